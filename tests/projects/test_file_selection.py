@@ -41,5 +41,15 @@ def test_word_in_a_path_does_not_make_data_configuration(tmp_path):
     packed = {*BASE, "config.json", "configs/small.json"}
     project = read_project(write_files(tmp_path, dict.fromkeys([*data, *packed], "")))
     assert project.files.keys() == packed
-    (warning,) = (line for line in project.describe() if line.startswith("warning"))
-    assert all(name in warning for name in data)
+    assert all(name in project.left_out_warning for name in data)
+
+
+@pytest.mark.parametrize(
+    "decision",
+    [{".gitignore": "settings/"}, {"pyproject.toml": '[tool.roost]\ninclude = ["settings/"]'}],
+)
+def test_a_rule_ends_the_warning_about_a_file_that_0_3_packed(tmp_path, decision):
+    """PROJ-002."""
+    write_files(tmp_path, {**BASE, "settings/model.json": "{}"})
+    assert "settings/model.json" in read_project(tmp_path).left_out_warning
+    assert read_project(write_files(tmp_path, decision)).left_out_warning is None

@@ -207,6 +207,7 @@ def test_try_runs_exactly_the_packed_files_of_a_project(
         ".gitignore": "ignored.py",
         "ignored.py": "",
         "step.toml": "3",
+        "parameters.json": "{}",
         "src/helper.py": "def double(x): return 2 * x",
         "train.py": "step = int(open('step.toml').read())" + TRAIN,
     }
@@ -215,6 +216,8 @@ def test_try_runs_exactly_the_packed_files_of_a_project(
     done = roost("try", "./project", "--workers", 1, *SMALL)
     assert "src/helper.py" in done.out, done.err
     assert load_runs()[0].model["w"] == 12
+    assert [notice.code for notice in load_runs()[0].notices].count("left_out") == 1
+    assert done.err.count("runs without parameters.json") == 2  # at the start and at the end
     Path("project/src/helper.py").write_text("import ignored")
     assert "No module named 'ignored'" in roost("try", "./project", *SMALL).err
 

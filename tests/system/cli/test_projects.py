@@ -110,6 +110,7 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
         "train.py": TRAIN,
         "src/study/settings.py": "STEP = 1\n",
         "requirements.txt": "torch\nalpha",
+        "settings/model.json": "{}",
     }
     client, start = connect(state=site / "state"), ("experiment", "start", "./study", "--rounds", 2)
     write_files(Path("study"), files)
@@ -118,6 +119,9 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
             review_and_approve(roost, site / name, "--python", sys.prefix, "--add-missing")
     assert "study_v2 from 3 updates" in "".join(output)
     assert "no dataset" not in "".join(output)
+    assert "runs without settings/model.json" in output[-1]
+    (stored,) = (n for n in client.experiments()[0].notices if n.code == "left_out")
+    assert stored.text in output[-1]
 
     write_files(Path("study"), {"src/study/settings.py": "STEP = 10\n"})
     with request(site, ", ".join(DEVICES), *start, "--at-least", 2) as output:
@@ -157,6 +161,7 @@ def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> 
     """PROJ-013, PROJ-015, PROG-015."""
     client, west = connect(state=site / "state"), ("--dir", site / "west")
     write_files(Path("report"), {"main.py": REPORT, "requirements.txt": "alpha"})
+    write_files(Path("report"), {"parameters.json": "{}"})
     run = (
         "task",
         "run",
@@ -175,6 +180,7 @@ def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> 
     first = roost(*run)
     digest = roost("program", "review", "report", "--json", *west).json[0]["digest"]
     assert f"99.0 {digest} ['scans']" in first.out, first
+    assert "runs without parameters.json" in first.err.splitlines()[-1]
 
     allow = (
         "data",

@@ -13,7 +13,7 @@ from roost.cli.rounds.progress import (
 from roost.cli.rounds.training_step_summary import format_device_steps, format_step_range
 from roost.cli.task_formatting import format_task_progress
 from roost.client.errors import RoostError
-from roost.client.formatting.notices import NoticePrinter, format_failure
+from roost.client.formatting.notices import NoticePrinter, format_failure, format_reminders
 from roost.client.formatting.transfers import format_transfer
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.status_reader import SendRequest
@@ -205,9 +205,11 @@ class ExperimentReporter:
         self.notices.show_round(complete)
 
     def report_end(self) -> None:
-        """Report the experiment's notices that no round has shown."""
+        """Report the experiment's notices that no round has shown, and repeat its reminders."""
         if self._last_state is not None:
             self.notices.show_experiment(self._last_state)
+            for line in format_reminders(self._last_state.notices):
+                self.out.note(line)
 
 
 def wait_for_task(

@@ -35,7 +35,7 @@ from roost.client.experiments import (
     describe_base_version,
     stop_experiment,
 )
-from roost.client.formatting.notices import NoticePrinter, format_failure
+from roost.client.formatting.notices import NoticePrinter, format_failure, format_reminders
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
@@ -414,6 +414,7 @@ def _report_outcome(
         record = Experiment(state.experiment_id, lambda: nullcontext(connection)).results()
         summary["sites"] = [site.model_dump(mode="json") for site in record.sites]
         lines += format_comparison(record)
+    lines += format_reminders(state.notices) if state.state.final else ()
     call.out.result(summary, "\n  ".join(lines))
     return 1 if state.state is ExperimentStatus.FAILED else 0
 

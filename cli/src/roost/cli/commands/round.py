@@ -21,7 +21,7 @@ from roost.cli.rounds.progress import (
 from roost.cli.table_rows import round_rows, warn_if_truncated
 from roost.cli.wait_with_progress import wait_for_round
 from roost.client.errors import RoostError
-from roost.client.formatting.notices import NoticePrinter
+from roost.client.formatting.notices import NoticePrinter, format_reminders
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
@@ -239,6 +239,7 @@ def _report_outcome(
         *format_device_metrics(
             complete, devices or {}, _objective(connection, complete) if devices else None
         ),
+        *format_reminders(notices),
     ]
     summary = complete.model_dump(mode="json", exclude_none=True)
     extra = {"devices": devices} if devices else {}

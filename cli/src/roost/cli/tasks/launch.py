@@ -4,7 +4,9 @@ from roost.cli.options import CommandContext
 from roost.cli.tasks.follow import follow_rolling_update, follow_task_group, report_task_outcome
 from roost.cli.tasks.secure_sums import follow_sum_task
 from roost.cli.wait_with_progress import wait_for_task
+from roost.client.formatting.notices import format_reminders
 from roost.client.projects.packing import Project
+from roost.client.requests.preparation_notices import NoticeRecorder
 from roost.client.state.watch import subscribe_new_task_group, subscribe_task
 from roost.client.tasks import prepare_task
 from roost.protocol.task.request import TaskRequest
@@ -15,10 +17,25 @@ def launch_task(
     call: CommandContext, request: TaskRequest, project: Project | None, *, detach: bool
 ) -> int:
     """Start or update a task, report its progress, and return the exit code."""
+    note = NoticeRecorder(call.out.note, call.out.note)
+    code = _launch(call, request, project, note, detach=detach)
+    for line in format_reminders(note.notices):
+        call.out.note(line)
+    return code
+
+
+def _launch(
+    call: CommandContext,
+    request: TaskRequest,
+    project: Project | None,
+    note: NoticeRecorder,
+    *,
+    detach: bool,
+) -> int:
     name, several = request.task_id, request.proplets is not None
     with call.connect() as connection:
         request, is_update = prepare_task(
-            connection, request, call.out.note, prefer_sum=True, project=project
+            connection, request, note, prefer_sum=True, project=project
         )
         if is_update:
             return follow_rolling_update(call, connection, request, detach=detach)

@@ -27,6 +27,7 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
             origin=project.path,
             settings=project.settings.model_dump(),
             attachments=attachments,
+            left_out_warning=project.left_out_warning,
         )
         if not sources.mention(rb"data_folder") and (name := _unpacked_path(sources, project)):
             show(

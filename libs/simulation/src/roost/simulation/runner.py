@@ -97,6 +97,8 @@ class SimulationRun:
         )
         creator = simulation.proplets[:1]
         notices = [Notice.of(NoticeCode.SCRIPT, text, creator) for text in script_warnings]
+        if warning := simulation.sources.left_out_warning:
+            notices.append(Notice.of(NoticeCode.LEFT_OUT, warning))
         if may_be_small and not self._journal.record.is_small:
             notices += [Notice.of(NoticeCode.SCRIPT, text) for text in _memory_effects(simulation)]
         NoticePrinter(out.note).show(notices, creator)

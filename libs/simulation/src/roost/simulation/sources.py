@@ -32,6 +32,7 @@ class Sources:
         attachments: The project's base models and large files, or None.
         dependencies: The project's dependencies, or None if they are unknown.
         requirement_hint: The instruction to declare another dependency, with `{}` for its name.
+        left_out_warning: The warning about files that may be missing from the project, or None.
     """
 
     entry: str = ""
@@ -43,6 +44,7 @@ class Sources:
     attachments: LocalAttachments | None = None
     dependencies: "Dependencies | None" = None
     requirement_hint: str = ""
+    left_out_warning: str | None = None
 
     def mention(self, pattern: bytes) -> bool:
         """Return whether a regular expression occurs in the code."""

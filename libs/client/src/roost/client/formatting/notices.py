@@ -21,6 +21,11 @@ def format_notice(notice: Notice, participants: Collection[str] = ()) -> str:
     return f"{notice.level} on {where}: {notice.text}"
 
 
+def format_reminders(notices: Iterable[Notice]) -> list[str]:
+    """Return the warnings that a final summary repeats, because they cast doubt on the result."""
+    return [format_notice(notice) for notice in notices if notice.code == NoticeCode.LEFT_OUT]
+
+
 def format_failure(failure: DeviceFailure) -> str:
     """Format a failure's device and cause on one line."""
     event = "sent an update that was rejected" if failure.kind == "rejected" else "sent no update"

@@ -35,6 +35,7 @@ _DECLARES_OBJECTIVE: Final = re.compile(rb"""(?m)^[^#\n]*\bobjective *= *["'](ma
 _CALLS_DATA_FOLDER: Final = re.compile(rb"^[^#\n]*\bdata_folder\(", re.MULTILINE)
 _NO_ENTRY: Final = re.compile(r"(.*/)?(setup|conftest|__init__|test_[^/]*)\.py|tests?/.*")
 _MAX_NAMES_SHOWN: Final = 20
+_MAX_NAMES_WARNED: Final = 8
 
 
 class ProjectSettings(BaseModel):
@@ -96,16 +97,25 @@ class ProjectFolder:
         scripts = (content for name, content in self.files.items() if name.endswith(".py"))
         return any(map(_DECLARES_OBJECTIVE.search, scripts))
 
+    @property
+    def left_out_warning(self) -> str | None:
+        """The warning about files that Roost 0.3.0 packed and no rule decides on, or None."""
+        paths = [path for path, reason in self.left_out.items() if reason == NO_LONGER_PACKED]
+        if not paths:
+            return None
+        return (
+            f"project {self.name} runs without {abbreviate_names(paths, _MAX_NAMES_WARNED)}, which "
+            "Roost 0.3.0 packed. If a file is configuration, add it to `include` under "
+            "[tool.roost] in pyproject.toml; otherwise add it to .gitignore"
+        )
+
     def describe(self) -> Iterator[str]:
         """Yield lines that list the packed files, and the others grouped by reason."""
         yield f"packed: {', '.join(self.files)}"
         for reason in sorted(set(self.left_out.values())):
             paths = [path for path, cause in self.left_out.items() if cause == reason]
             if reason == NO_LONGER_PACKED:
-                yield (
-                    f"warning: left out {', '.join(paths[:MAX_BUNDLE_FILES])}, which Roost 0.3.0 "
-                    "packed; add any that is configuration to `include` in [tool.roost]"
-                )
+                yield f"left out ({reason}): {', '.join(paths[:MAX_BUNDLE_FILES])}"
                 continue
             hint = "; to send one, add it to `include` in [tool.roost]" if reason == "data" else ""
             yield f"left out ({reason}): {abbreviate_names(paths, _MAX_NAMES_SHOWN)}{hint}"

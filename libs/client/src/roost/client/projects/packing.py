@@ -62,6 +62,7 @@ class PackedProject:
         arguments: The arguments that an approval covers, or None.
         values: The request's hyperparameters, including the values of variable arguments.
         attachments: Its base models and large files, or None.
+        left_out_warning: The warning about files that may be missing from it, or None.
     """
 
     name: str
@@ -74,6 +75,7 @@ class PackedProject:
     arguments: "Arguments | None" = None
     values: Mapping[str, object] = field(default_factory=dict)
     attachments: "LocalAttachments | None" = None
+    left_out_warning: str | None = None
 
     @property
     def image(self) -> str:
@@ -188,6 +190,7 @@ def pack_project(
         arguments,
         values,
         attachments,
+        folder.left_out_warning,
     )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")

@@ -16,7 +16,7 @@ from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.delivery import deliver_project, require_possible, select_devices
 from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
-from roost.client.requests.preparation_notices import progress_callback
+from roost.client.requests.preparation_notices import progress_callback, report_left_out
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
@@ -74,6 +74,7 @@ def deliver_for_task(
         task_args=request.args,
         installed=_list_programs(devices),
     )
+    report_left_out(tell, print_note, packed.left_out_warning)
     deliver_project(wire, packed, ApprovalProgress(packed.digest, devices, needed), note)
     args, env = (*project.args, *request.args), dict(request.env)
     if (arguments := packed.arguments) and arguments.source:
@@ -134,6 +135,7 @@ def plan_training_delivery(
         hyperparams=fields.get("hyperparams"),
         installed=_list_programs(devices),
     )
+    report_left_out(tell, print_note, packed.left_out_warning)
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
     if packed.declares_objective:

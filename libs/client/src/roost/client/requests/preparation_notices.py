@@ -70,6 +70,16 @@ def report_script_warning(tell: Notify | None, text: str, device: str) -> None:
     report_to_listener(tell, _WARNING_PREFIX + text)
 
 
+def report_left_out(tell: Notify | None, default: Notify, warning: str | None) -> None:
+    """Display and record a project's warning about missing files, which summaries repeat."""
+    if warning is None:
+        return
+    if isinstance(tell, NoticeRecorder):
+        tell.notices = merge_notices(tell.notices, [Notice.of(NoticeCode.LEFT_OUT, warning)])
+        tell = tell.tell
+    (tell or default)(_WARNING_PREFIX + warning)
+
+
 def progress_callback(tell: Notify | None, default: Notify) -> Notify:
     """Return a callback for progress lines, which records only the warnings among them."""
     if not isinstance(tell, NoticeRecorder):

@@ -23,6 +23,7 @@ class NoticeCode(StrEnum):
     """The subject of a notice. It is a string on the wire, since later releases may add codes."""
 
     PREPARATION = "preparation"
+    LEFT_OUT = "left_out"
     SCRIPT = "script"
     MODEL_WORSE = "model_worse"
     CODE_MISMATCH = "code_mismatch"

@@ -20,7 +20,7 @@ from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
 
 NOTICES_PROPERTY: Final = "notices"
-_ALLOWED_CODES: Final = (NoticeCode.PREPARATION, NoticeCode.SCRIPT)
+_ALLOWED_CODES: Final = (NoticeCode.PREPARATION, NoticeCode.LEFT_OUT, NoticeCode.SCRIPT)
 
 
 class _NoticeList(Message):
