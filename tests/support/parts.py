@@ -24,6 +24,7 @@ _LIBRARY_PATHS = (
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
 _RELEASE_PATHS = {
     "failover": ("system/failover/", "system/test_standby_", "system/docs/test_cloud_vm_guide.py"),
+    "browser": ("system/browser/",),
     "proxies": ("system/proxies/",),
     "cluster": ("system/cluster/",),
     "faults": ("system/faults/", "system/hostile/", "system/simulation/"),

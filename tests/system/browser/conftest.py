@@ -15,7 +15,6 @@ from tests.support.cli import roost  # noqa: F401 - a fixture
 from .deployment import ROWS, Deployment, running_site
 from .webdriver import DEADLINE_S, SMALL, Browser, missing_requirement, running
 
-BROWSERS = ("chromium", "webkit")
 PICTURES = "ROOST_TEST_PICTURES"
 """Environment: where screenshots go; by default to the test's own folder."""
 
@@ -203,7 +202,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
         yield made
 
 
-@pytest.fixture(scope="module", params=BROWSERS)
+@pytest.fixture(
+    scope="module", params=[pytest.param("chromium", marks=pytest.mark.thorough), "webkit"]
+)
 def browser(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Browser]:

@@ -13,7 +13,7 @@ from .dashboards import FITS, SAID, fill, open_dashboard, visit
 from .deployment import LINUX, Deployment, running_service
 from .webdriver import Browser
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 CONNECTIONS = 6
 """So many a browser opens to one host, for all its tabs together."""
 SLOWER = 200

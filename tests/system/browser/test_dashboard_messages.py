@@ -150,6 +150,7 @@ def test_html_in_user_supplied_text_is_escaped(both: tuple[Browser, Operator]) -
     page.run("document.querySelector('dialog').close()")
 
 
+@pytest.mark.thorough
 def test_page_load_requests_each_resource_once(both: tuple[Browser, Operator]) -> None:
     page, _ = both
     visit(page, "")
@@ -159,6 +160,7 @@ def test_page_load_requests_each_resource_once(both: tuple[Browser, Operator]) -
     assert len(asked) == len(set(asked)) > 0, asked
 
 
+@pytest.mark.thorough
 def test_wait_reason_is_shown_on_round_device_and_attention_panels(
     both: tuple[Browser, Operator],
 ) -> None:
@@ -181,6 +183,7 @@ def test_wait_reason_is_shown_on_round_device_and_attention_panels(
     page.when(f"!{SAID}", "#round", "sleep")
 
 
+@pytest.mark.thorough
 def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> None:
     page, operator = both
     tell(operator, *trial("brisk", 0.1, 0.9), *trial("timid", 0.01, 0.3))
@@ -199,6 +202,7 @@ def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> 
     assert page.run(FITS)
 
 
+@pytest.mark.thorough
 def test_record_is_shown_and_its_failure_stays_until_dismissed(
     both: tuple[Browser, Operator],
 ) -> None:
@@ -232,6 +236,7 @@ def test_record_is_shown_and_its_failure_stays_until_dismissed(
     assert not page.run("return document.querySelector('[data-testid=dismiss-e]')")
 
 
+@pytest.mark.thorough
 def test_list_of_a_thousand_devices_is_paginated_and_searchable(
     both: tuple[Browser, Operator],
 ) -> None:
@@ -260,6 +265,7 @@ def test_list_of_a_thousand_devices_is_paginated_and_searchable(
     page.run("document.querySelector('dialog').close()")
 
 
+@pytest.mark.thorough
 def test_completed_round_shows_its_warning_beside_the_model_version(
     both: tuple[Browser, Operator],
 ) -> None:

@@ -17,7 +17,7 @@ from .dashboards import FITS, SAID, chromium, fill
 from .test_dashboard_newcomer import choose_file
 from .webdriver import Browser
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
 PEOPLE = 150
 _DEVICES_REPORT = """

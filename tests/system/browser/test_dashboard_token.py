@@ -15,7 +15,7 @@ from tests.support.ports import free_port
 
 from .dashboards import SAID, chromium, fill, serving, visit
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 _AS_IF_REACHED_BY_OTHERS = """
 import roost.dashboard.__main__ as dashboard
 dashboard.is_loopback = lambda _: False

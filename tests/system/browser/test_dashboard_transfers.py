@@ -15,7 +15,7 @@ from tests.ios_bridge.conftest import Operator
 
 from .dashboards import FITS, SAID, open_dashboard, visit
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
 
 def test_a_round_shows_bytes_rate_and_time_left(broker: Mosquitto, tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from .webdriver import Browser
 pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: no mosquitto here"),
     pytest.mark.system,
+    pytest.mark.thorough,
     pytest.mark.slow,
 ]
 BINDING = """\
@@ -85,7 +86,6 @@ def test_a_device_shows_its_release_and_is_drained(page: Browser) -> None:
     page.when(SAID, "#state", "Online")
 
 
-@pytest.mark.thorough
 def test_a_device_is_updated_to_the_release_of_the_server(page: Browser) -> None:
     visit(page, "devices/attic")
     confirm(page, "Update Roost")

@@ -20,7 +20,7 @@ from .deployment import LINUX
 from .test_phone_media import mount, phone, stored  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
 _COUNT_DOWNLOADS = """
 window.downloaded = 0;
@@ -80,7 +80,7 @@ def run_round(phone, name, version, action="start"):
     return downloads
 
 
-@pytest.mark.parametrize("megabytes", [2, pytest.param(91, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("megabytes", [2, 91])
 def test_later_rounds_download_only_the_head(phone, photos, megabytes, tmp_path):
     """BLOB-030, MODEL-065, MODEL-066, PHONE-090, PHONE-091."""
     name, file = f"frozen{megabytes}-{phone.device}", tmp_path / "model.safetensors"

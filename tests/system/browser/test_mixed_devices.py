@@ -13,7 +13,7 @@ from .conftest import Phone
 from .deployment import LINUX, ROWS, Deployment
 from .webdriver import missing_requirement, running
 
-pytestmark = [pytest.mark.system, pytest.mark.slow]
+pytestmark = [pytest.mark.system, pytest.mark.thorough, pytest.mark.slow]
 COMPUTERS = {"macbook": "darwin", "gaming-pc": "win32"}
 
 

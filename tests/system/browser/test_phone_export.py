@@ -9,7 +9,7 @@ import pytest
 from .conftest import Phone
 from .webdriver import Browser
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 RECORDED = Path(__file__).parents[2] / "upgrade" / "phone"
 
 _KEEP = """

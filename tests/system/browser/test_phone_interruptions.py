@@ -17,7 +17,7 @@ from .deployment import LINUX, Deployment
 from .test_phone_invitation import Roost
 from .webdriver import Browser
 
-pytestmark = [pytest.mark.system, pytest.mark.slow]
+pytestmark = [pytest.mark.system, pytest.mark.thorough, pytest.mark.slow]
 PLAIN = ("download", "training", "upload", "report")
 SECURE = ("download", "training", "masking", "upload", "report", "agreement", "unmasking")
 HYPERPARAMS = {"epochs": 2, "lr": 0.1, "batch_size": 8, "seed": 1}

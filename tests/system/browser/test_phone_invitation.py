@@ -27,7 +27,7 @@ from .deployment import Deployment
 from .test_phone_screenshots import capture_screenshots, emulate_screen
 from .webdriver import SMALL, Browser, missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 Roost = Callable[..., CommandResult]
 GUIDES = ROOT / "docs/guides/devices"
 EXAMPLE = ROOT / "web/client/example/index.html"
@@ -250,7 +250,6 @@ def test_packed_example_trains_and_predicts_only_on_an_allowed_origin(
     assert call("roost.predict('Great service')")[0]["text"] == "positive"
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["image", "text", "series", "table", "drawing", "demo"])
 def test_each_kind_of_task_fits_small_and_large_screens(
     site: Deployment, chromium: Browser, roost: Roost, kind: str, tmp_path: Path, pictures: Path

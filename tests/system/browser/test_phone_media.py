@@ -21,7 +21,7 @@ from .deployment import LINUX, Deployment
 from .test_phone_screenshots import capture_screenshots
 from .webdriver import SMALL, missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
 EXIF_ORIENTATION, EXIF_MAKE, ROTATE_CLOCKWISE = 0x0112, 0x010F, 6
 TEXT = "Good night, sweet prince,\r\ngood morning, Straße 🌙, good night"
@@ -252,7 +252,6 @@ def test_recorded_storage_restores_data_model_and_history(phone: Phone) -> None:
     browser.when("document.querySelector('select#text-label')?.textContent.includes('happy')")
 
 
-@pytest.mark.thorough
 def test_controls_are_labeled_and_fit_small_and_large_screens(
     site: Deployment, tmp_path: Path, pictures: Path
 ) -> None:

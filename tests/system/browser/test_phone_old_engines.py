@@ -12,7 +12,7 @@ from .deployment import LINUX, Deployment
 from .test_phone_media import assert_trains_like_proplet
 from .webdriver import Browser, missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
 # Flips one bit in the output of each masking program whose size is not listed as correct.
 _FAULTY_ENGINE = """

@@ -16,7 +16,7 @@ from .conftest import Phone
 from .deployment import Deployment
 from .webdriver import missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 DEVICE = "iphone-plain"
 HOST = "roost.local"
 GUEST = Path(__file__).parents[3] / "examples" / "word-count" / "word-count.wasm"

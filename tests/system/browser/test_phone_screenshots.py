@@ -10,7 +10,7 @@ from .conftest import Phone
 from .deployment import Deployment
 from .webdriver import LARGE, SMALL, Browser, Screen, missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 SCHEMES = ("light", "dark")
 _WIDTHS = "return [document.documentElement.scrollWidth, innerWidth]"
 _CUT_OFF = """
@@ -80,7 +80,6 @@ def screen_of(screen: Screen, height: int) -> Screen:
     return Screen(screen.name, screen.width, max(screen.height, height), screen.ratio)
 
 
-@pytest.mark.thorough
 def test_invited_waiting_drawing_and_removed_screens_render(phone: Phone, pictures: Path) -> None:
     browser = phone.browser
     browser.open(phone.site.invite(phone.device))

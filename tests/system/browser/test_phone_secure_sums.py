@@ -14,7 +14,7 @@ from .conftest import Phone
 from .deployment import LINUX
 from .webdriver import DEADLINE_S
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 WARM = """
   (drop (call $write (i32.const 2) (i32.const 1024) (i32.const 5)))
   (drop (call $write (i32.const 1) (i32.const 1024) (i32.const 5)))"""

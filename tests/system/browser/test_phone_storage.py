@@ -9,7 +9,7 @@ from .conftest import Phone
 from .deployment import Deployment
 from .webdriver import BLANK, missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 DEVICE = "iphone-that-leaves"
 
 

@@ -23,7 +23,7 @@ from .test_phone_media import (
 from .webdriver import Browser
 
 # ruff: noqa: F811
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 
 _CLOSE_DATABASE_ONCE = """
 const plain = IDBDatabase.prototype.transaction;
@@ -35,7 +35,7 @@ IDBDatabase.prototype.transaction = function (...args) {
 """
 
 
-@pytest.mark.parametrize("count", [5, pytest.param(170, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("count", [5, 170])
 def test_every_photo_is_used_after_the_database_was_closed(
     phone: Phone, count: int, tmp_path: Path
 ) -> None:

@@ -22,7 +22,7 @@ from tests.system.docs.test_privacy_budgets import Owner
 from .conftest import Phone
 from .webdriver import Browser, missing_requirement, running
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra]
+pytestmark = [pytest.mark.system, pytest.mark.thorough, pytest.mark.slow, pytest.mark.extra]
 
 SCRIPT = Path(__file__).parents[3] / "examples/images/train.py"
 NET = """

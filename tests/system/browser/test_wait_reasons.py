@@ -39,7 +39,7 @@ from .conftest import Phone
 from .deployment import LINUX, Deployment
 from .webdriver import missing_requirement, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.thorough]
 PHONE = "bert"
 SPEAKING = (
     "import runpy, sys; from roost.protocol.task import protocol_versions as versions; "
