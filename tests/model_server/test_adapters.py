@@ -248,6 +248,22 @@ def test_model_submitted_by_manifest_is_downloaded(bench: AdapterHarness) -> Non
     assert isinstance(event, InvalidModelSubmitted)
 
 
+def test_scores_beside_a_model_join_its_label_but_not_its_file(bench: AdapterHarness) -> None:
+    """MODEL-110."""
+    properties = (("scores", '{"metrics": {"loss": 0.5}, "parent_evaluation": {"loss": 0.7}}'),)
+    offer = bench.publish(
+        bench.blob(LARGE).encode(), content_type=MANIFEST_CONTENT_TYPE, properties=properties
+    )
+    (fetched,) = bench.perform(FetchSubmission(offer.manifest, offer.scores))
+    for event, content in ((bench.publish(JSON, properties=properties), JSON), (fetched, LARGE)):
+        assert (event.label.metrics, event.label.parent_evaluation) == (
+            {"loss": 0.5},
+            {"loss": 0.7},
+        )
+        assert event.size == len(content)
+    assert isinstance(bench.publish(JSON, properties=(("scores", "[]"),)), InvalidModelSubmitted)
+
+
 def test_round_state_yields_its_base_model_only_while_open(bench: AdapterHarness) -> None:
     """MODEL-035."""
     for status, base in ((RoundStatus.OPEN, "fl/models/m_v1"), (RoundStatus.FAILED, None)):

@@ -54,6 +54,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         context.blobs,
         max_bytes,
         context.blob_server,
+        separate_scores=settings.generated_acl,
     )
     alerts = AlertChannels(settings.alert_command, settings.alert_url, clock, context.stopping.wait)
     return ServiceComponents(

@@ -59,13 +59,17 @@ class EffectHandlers:
         blobs: BlobFolder | None = None,
         max_state_bytes: int = RetentionLimits().max_bytes,
         server: BlobServer | None = None,
+        *,
+        separate_scores: bool = False,
     ) -> None:
         """Create the handlers from the fetcher and the stores that they use."""
         self._fetcher = fetcher
         self._spool, self._models, self._clock = spool, models, clock
         self._max_state_bytes = max_state_bytes
         self._downloader = UpdateDownloader(fetcher, spool, clock, FETCH_TIMEOUT_S)
-        self._publisher = ModelPublisher(session, models, clock, blobs or BlobFolder(), server)
+        self._publisher = ModelPublisher(
+            session, models, clock, blobs or BlobFolder(), server, separate_scores=separate_scores
+        )
 
     def table(self) -> Mapping[type[Any], Callable[[Any], Iterable[Any] | None]]:
         """Return the handler for each effect type."""

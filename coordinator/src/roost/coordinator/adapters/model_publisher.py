@@ -1,6 +1,7 @@
 """Sending new versions to the model server: inline, by hard link, on demand or as chunks."""
 
 import itertools
+import json
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Final
@@ -22,7 +23,7 @@ from roost.chassis.transfer.server import BlobServer
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.core.effects import DropOutgoing, PublishModel
 from roost.coordinator.core.round.task_tracking import OWN_REQUEST
-from roost.protocol.round.model_label import ModelLabel
+from roost.protocol.round.model_label import SCORES_PROPERTY, ModelLabel, ModelScores
 from roost.protocol.round.topics import MODEL_PUBLISH
 from roost.wire.blob import Manifest, inline_limit
 
@@ -58,8 +59,14 @@ class ModelPublisher:
         clock: Callable[[], float],
         blobs: BlobFolder,
         server: BlobServer | None = None,
+        *,
+        separate_scores: bool = False,
     ) -> None:
-        """Create the handlers. Without `server`, large models are never served on demand."""
+        """Create the handlers. Without `server`, large models are never served on demand.
+
+        With `separate_scores`, a model's metrics stay out of its file, which every device can read.
+        """
+        self._separate_scores = separate_scores
         self._session, self._models, self._clock = session, models, clock
         self._blobs, self._server = blobs, server
         self._staged: dict[str, _StagedModel] = {}
@@ -101,6 +108,8 @@ class ModelPublisher:
     def _stage(self, effect: PublishModel) -> _StagedModel:
         """Label and hash a model, unless it is already staged with this label."""
         label, previous = _label(effect), self._find(effect.publish_id)
+        if self._sends_scores(effect):
+            label = ModelScores().add_to(label)
         if previous.label == label:
             return previous  # It may take hours until a model server accepts it.
         # The old blob may have a version number under which it is no longer accepted.
@@ -113,25 +122,44 @@ class ModelPublisher:
         self._staged[effect.publish_id] = _StagedModel(label, manifest)
         return self._staged[effect.publish_id]
 
+    def _sends_scores(self, effect: PublishModel) -> bool:
+        return self._separate_scores and effect.accepts_scores
+
+    def _request(self, effect: PublishModel, message: Publish) -> Publish:
+        """Label a request as the coordinator's, for the audit trail, and add separate metrics."""
+        properties = (*message.properties, *OWN_REQUEST)
+        if self._sends_scores(effect):
+            scores = ModelScores(
+                metrics=dict(effect.metrics), parent_evaluation=effect.parent_evaluation
+            )
+            # MQTT strings exclude some characters that a metric's name may have.
+            properties += ((SCORES_PROPERTY, json.dumps(scores.model_dump(mode="json"))),)
+        return replace(message, properties=properties)
+
     def _send(self, effect: PublishModel, staged: _StagedModel) -> None:
         path, manifest = self._models.outgoing_path(effect.publish_id), staged.manifest
         if manifest is None:
-            self._publish([_own(Publish(MODEL_PUBLISH.template, path.read_bytes()))])
+            self._publish(
+                [self._request(effect, Publish(MODEL_PUBLISH.template, path.read_bytes()))]
+            )
         elif effect.on_demand and self._server is not None:
             manifest = manifest.model_copy(update={"on_demand": True, "retained": False})
             self._blobs.put(manifest, path, trusted=True)
             self._server.offer(manifest, path)
-            self._publish([_own(manifest_message(MODEL_PUBLISH.template, manifest))])
+            self._publish(
+                [self._request(effect, manifest_message(MODEL_PUBLISH.template, manifest))]
+            )
         elif staged.busy_until is None or effect.at >= staged.busy_until:
-            self._send_chunks(effect.publish_id, staged, manifest)
+            self._send_chunks(effect, staged, manifest)
 
-    def _send_chunks(self, publish_id: str, staged: _StagedModel, manifest: Manifest) -> None:
+    def _send_chunks(self, effect: PublishModel, staged: _StagedModel, manifest: Manifest) -> None:
         """Send a large model to a model server that cannot request it.
 
         The first attempt omits the chunks if the file is in the shared folder.
         """
-        began, path = self._clock(), self._models.outgoing_path(publish_id)
-        messages: Iterable[Publish] = [_own(manifest_message(MODEL_PUBLISH.template, manifest))]
+        began, path = self._clock(), self._models.outgoing_path(effect.publish_id)
+        request = self._request(effect, manifest_message(MODEL_PUBLISH.template, manifest))
+        messages: Iterable[Publish] = [request]
         if not self._blobs.put(manifest, path, trusted=True) or staged.busy_until is not None:
             staged.has_chunks = True
             messages = itertools.chain(blob_messages(manifest, path), messages)
@@ -166,8 +194,3 @@ def _label(effect: PublishModel) -> ModelLabel:
         roost_ancestry=effect.ancestry,
         roost_code=effect.code,
     )
-
-
-def _own(request: Publish) -> Publish:
-    """Label a request as the coordinator's, for the audit trail."""
-    return replace(request, properties=(*request.properties, *OWN_REQUEST))

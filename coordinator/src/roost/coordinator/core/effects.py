@@ -138,7 +138,8 @@ class PublishModel:
     """Send a model to the model server, which confirms it by updating the model index.
 
     ``at`` is the time of the request, in epoch seconds. ``on_demand`` is whether the model server
-    can request a large model, so that no chunks need to be retained.
+    can request a large model, so that no chunks need to be retained. ``accepts_scores`` is whether
+    it accepts the metrics outside the model's file.
     """
 
     publish_id: str
@@ -154,6 +155,7 @@ class PublishModel:
     on_demand: bool = False
     ancestry: str | None = None
     code: str | None = None
+    accepts_scores: bool = False
 
     lane = "publish"  # Versions must arrive in order.
     ahead = True  # The model server creates one version, however often the model is sent.

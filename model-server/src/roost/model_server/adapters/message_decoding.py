@@ -8,6 +8,7 @@ from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.model_server.adapters.retained_chunks import replaces_inline, with_retained
+from roost.model_server.adapters.submissions import with_scores
 from roost.model_server.core.chunk_retention import MAX_RETAINED_BYTES
 from roost.model_server.core.events import (
     ExperimentStateReceived,
@@ -22,6 +23,7 @@ from roost.model_server.core.events import (
 from roost.model_server.core.states import OWNER
 from roost.protocol.round.messages import ExperimentState, ModelRequest, RoundStart, RoundState
 from roost.protocol.round.model import JSON_TENSORS, is_json
+from roost.protocol.round.model_label import SCORES_PROPERTY, ModelScores
 from roost.protocol.round.topics import (
     EXPERIMENT_STATE,
     MODEL_INDEX,
@@ -88,12 +90,14 @@ class MessageDecoder:
         if received.retain:
             return InvalidModelSubmitted(at, RETAINED_REQUEST, f"{received.topic} is retained")
         try:
+            text = received.property(SCORES_PROPERTY)
+            scores = None if text is None else ModelScores.decode(text.encode())
             if received.content_type == MANIFEST_CONTENT_TYPE:
-                return ModelManifestArrived(at, Manifest.decode(received.payload))
+                return ModelManifestArrived(at, Manifest.decode(received.payload), scores)
             if _is_operator_request(received.payload):
                 request = decode_request(ModelRequest, received.payload)
                 return OperatorRequestReceived(at, request, received.requester)
-            return self._files.store_submission(received.payload, at)
+            return with_scores(self._files.store_submission(received.payload, at), scores)
         except RejectedError as error:
             return InvalidModelSubmitted(at, error.refusal, error.detail)
 

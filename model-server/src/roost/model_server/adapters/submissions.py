@@ -1,19 +1,26 @@
 """Downloading models that were submitted as blobs."""
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.errors import ChassisError, InsufficientSpaceError
 from roost.chassis.storage.disk_faults import is_storage_error
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.model_server.core.effects import COORDINATOR, FetchSubmission
-from roost.model_server.core.events import InvalidModelSubmitted
+from roost.model_server.core.events import InvalidModelSubmitted, ModelSubmitted
 from roost.model_server.ports import RetainedContentFetcher
+from roost.protocol.round.model_label import ModelScores
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, NO_DISK_SPACE
 from roost.wire.refusal import RejectedError
 
 FETCH_TIMEOUT_S: Final = 10.0
 """Seconds without progress after which a download fails. Resubmitting resumes it."""
+
+
+def with_scores(event: ModelSubmitted, scores: ModelScores | None) -> ModelSubmitted:
+    """Add the metrics that were sent beside a model's file, if any, to its label."""
+    return event if scores is None else replace(event, label=scores.add_to(event.label))
 
 
 class SubmissionFetcher:
@@ -37,7 +44,8 @@ class SubmissionFetcher:
         try:
             if not self._files.recover_download(source, into):
                 self._fetcher.fetch_blob(source, FETCH_TIMEOUT_S, into, link=trusted)
-            return [self._files.read(into, self._clock(), source, trusted=trusted)]
+            event = self._files.read(into, self._clock(), source, trusted=trusted)
+            return [with_scores(event, effect.scores)]
         except (ChassisError, OSError) as error:
             refusal, detail = BLOB_UNAVAILABLE, str(error)
             if isinstance(error, InsufficientSpaceError) or is_storage_error(error):

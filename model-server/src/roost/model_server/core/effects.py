@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from roost.model_server.core.states import Version
+from roost.protocol.round.model_label import ModelScores
 from roost.wire.blob import Manifest
 
 LANE = "models"
@@ -19,10 +20,11 @@ _LONG_FETCH_BYTES = 64 * 1024**2
 class FetchSubmission:
     """Download a submitted model that was sent as a blob.
 
-    Results in the same event as an inline model.
+    Results in the same event as an inline model. `scores` are its metrics, if its file omits them.
     """
 
     manifest: Manifest
+    scores: ModelScores | None = None
 
     ahead = True
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from roost.chassis.core import Event
 from roost.model_server.core.states import Version
 from roost.protocol.round.messages import Evaluation, MeasureOn, ModelRequest
-from roost.protocol.round.model_label import ModelLabel
+from roost.protocol.round.model_label import ModelLabel, ModelScores
 from roost.protocol.round.objective import ExperimentResult
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
@@ -42,6 +42,7 @@ class ModelManifestArrived(Event):
     """A model arrived as a manifest, and its content has yet to be fetched."""
 
     manifest: Manifest
+    scores: ModelScores | None = None
 
 
 @dataclass(frozen=True, slots=True)

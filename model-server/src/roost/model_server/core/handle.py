@@ -163,7 +163,7 @@ def _offered(changes: PendingChanges, event: ModelManifestArrived) -> None:
         changes.emit(note("model.repeated", sha256=sha256))
     else:
         changes.put("fetching", sha256, event.at)
-        changes.emit(FetchSubmission(event.manifest))
+        changes.emit(FetchSubmission(event.manifest, event.scores))
 
 
 def _unreadable(changes: PendingChanges, event: InvalidModelSubmitted) -> None:

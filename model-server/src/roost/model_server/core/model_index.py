@@ -84,6 +84,7 @@ def current_index_json(view: StateView) -> str:
         },
         refusals=refusals(view),
         on_demand=True,
+        accepts_scores=True,
         retains_all=retains_all(view) or None,
         requests=others[-_OUTCOMES_SHOWN:] or None,
         promotion_requests=promotions[-_OUTCOMES_SHOWN:],

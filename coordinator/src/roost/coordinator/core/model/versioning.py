@@ -102,13 +102,13 @@ def advance_publication(
     sent = replace(publication, version=version, tries=publication.tries + 1)
     wait = backoff(sent.tries, FIRST_RETRY_S, MAX_RETRY_S) + size // STORED_BYTES_PER_S
     return sent, (
-        _publish_effect(sent, version, at, on_demand=bool(index and index.on_demand)),
+        _publish_effect(sent, version, at, index or ModelIndex()),
         SetTimer(publication_timer_key(sent.publish_id), at + wait),
     )
 
 
 def _publish_effect(
-    publication: ModelPublication, version: int, at: float, *, on_demand: bool
+    publication: ModelPublication, version: int, at: float, index: ModelIndex
 ) -> PublishModel:
     return PublishModel(
         publication.publish_id,
@@ -121,9 +121,10 @@ def _publish_effect(
         at,
         publication.parent_evaluation,
         publication.privacy,
-        on_demand,
+        bool(index.on_demand),
         publication.ancestry.encode() if publication.ancestry and publication.binary else None,
         publication.code.to_label() if publication.code else None,
+        bool(index.accepts_scores),
     )
 
 

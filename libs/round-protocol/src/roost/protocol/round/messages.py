@@ -697,6 +697,9 @@ class ModelIndex(Message):
         description="true if the model server serves and accepts on-demand blobs, and accepts "
         "requests to delete and retain versions",
     )
+    accepts_scores: bool | None = Field(
+        default=None, description="true if a model's metrics may be sent outside its file"
+    )
     retains_all: bool | None = Field(
         default=None, description="true if the broker retains every version up to 64 MiB"
     )

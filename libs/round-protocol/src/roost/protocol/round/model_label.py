@@ -20,7 +20,7 @@ from roost.protocol.round.model import ModelFormat
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.refusals import BAD_MODEL
 from roost.wire.ids import DerivedId, Sha256, derive_id
-from roost.wire.message import MessagePart, summarize_validation_error
+from roost.wire.message import Message, MessagePart, summarize_validation_error
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import check_fields
 
@@ -28,6 +28,8 @@ _INTEGER_FIELDS: Final = ("version", "parent")
 _MAPS: Final = ("metrics", "parent_evaluation")
 _SPENT: Final = "dp_spent"
 _ROLLBACK: Final = "rollback"
+SCORES_PROPERTY: Final = "scores"
+"""The MQTT user property of a publish request that holds its `ModelScores`."""
 
 
 class ModelLabel(MessagePart):
@@ -59,6 +61,17 @@ class ModelLabel(MessagePart):
     roost_code: str | None = Field(
         default=None, description="JSON text of the code digests and libraries that trained it"
     )
+
+
+class ModelScores(Message):
+    """The metrics of a label, sent beside a model file, because devices read that (MODEL-110)."""
+
+    metrics: Metrics = Field(default_factory=dict)
+    parent_evaluation: Evaluation = Field(default_factory=dict, max_length=65)
+
+    def add_to(self, label: ModelLabel) -> ModelLabel:
+        """Return a label with these metrics."""
+        return label.model_copy(update={name: getattr(self, name) for name in _MAPS})
 
 
 _FIELDS: Final = frozenset(ModelLabel.model_fields)
