@@ -1,5 +1,6 @@
 """The read model stays true over lost connections, and with a broker that keeps things back."""
 
+import logging
 import socket
 from dataclasses import replace
 
@@ -88,6 +89,22 @@ def test_wait_for_retained_succeeds_only_when_its_marker_returns(
     assert not harness.watch.wait_for_retained()
     harness.session.drop()
     assert not harness.watch.wait_for_retained()
+
+
+def test_shutdown_ends_open_event_streams_without_an_error(
+    harness: DashboardHarness, caplog: pytest.LogCaptureFixture
+) -> None:
+    listening = socket.create_server(("127.0.0.1", 0))
+    server = WebServer(harness.app, listening, lambda: None)
+    server.start()
+    url = f"http://127.0.0.1:{listening.getsockname()[1]}/api/v1/events"
+    with httpx.stream("GET", url, headers={"Host": NAME}, timeout=60) as response:
+        chunks = response.iter_bytes()
+        next(chunks)
+        server.stop()
+        with pytest.raises(httpx.TransportError):
+            list(chunks)
+    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 def test_server_responds_only_after_retained_state_is_loaded(harness: DashboardHarness) -> None:

@@ -51,7 +51,8 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
     watch.sharing.scratch = settings.state_dir  # In a container, /tmp is held in memory.
     is_open = is_loopback(listening)
     public = open_public_socket(settings)
-    needs_tokens = not is_open or settings.cors_origins or public
+    has_tokens = AccessTokens.exist_in(settings.state_dir)  # Clients may still be sending them.
+    needs_tokens = not is_open or settings.cors_origins or public or has_tokens
     build_app = partial(
         create_app,
         watch,

@@ -140,7 +140,7 @@ def create_app(
     credentials = Credentials(access_tokens, users_file)
     requires_token = access_tokens is not None and not is_open
     app.state.watch, app.state.site = watch, site
-    app.state.credentials, app.state.requires_token = credentials, requires_token
+    app.state.credentials = credentials
     app.state.machine = machine or LocalStorage()
     install_error_handlers(app)
 

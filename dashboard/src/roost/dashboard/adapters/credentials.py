@@ -44,6 +44,11 @@ class AccessTokens:
             tokens.append(file.read_text().strip())
         return cls(*tokens)
 
+    @staticmethod
+    def exist_in(folder: Path) -> bool:
+        """Return whether a state directory holds a token."""
+        return any((folder / name).exists() for name in _FILES)
+
 
 @dataclass(frozen=True)
 class Caller:

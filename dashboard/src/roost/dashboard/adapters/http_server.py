@@ -1,7 +1,9 @@
 """The HTTP server, which runs in a thread alongside the service's core."""
 
+import asyncio
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
@@ -11,7 +13,9 @@ from roost.dashboard.adapters.same_origin import LOOPBACK_HOSTS
 from roost.dashboard.settings import DashboardSettings
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-_SHUTDOWN_TIMEOUT_S: Final = 1
+_GRACE_S: Final = 0.5
+"""The time that requests get to finish at shutdown. Event streams never finish."""
+_SHUTDOWN_TIMEOUT_S: Final = 2
 _JOIN_MARGIN_S: Final = 1.0
 _DEFAULT_HTTP_PORT: Final = 80
 """The default HTTP port, which browsers omit from the Host header."""
@@ -75,6 +79,27 @@ class _Server(uvicorn.Server):
         if not self.should_exit:
             super().run([*(sockets or ()), *self._others])
 
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        asyncio.get_running_loop().call_later(_GRACE_S, self._abort_requests)
+        await super().shutdown(sockets)
+
+    def _abort_requests(self) -> None:
+        """End the open responses. Uvicorn logs an error for any whose connection is still open."""
+        for connection in self.server_state.connections:
+            connection.transport.abort()
+        for task in self.server_state.tasks:
+            task.cancel()
+
+
+def _ignore_cancellation(app: ASGIApp) -> ASGIApp:
+    """Wrap an application, so that Uvicorn logs no traceback for a request ended by shutdown."""
+
+    async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+        with suppress(asyncio.CancelledError):
+            await app(scope, receive, send)
+
+    return serve
+
 
 class WebServer(ServerThread):
     """A thread that serves an ASGI application."""
@@ -95,7 +120,7 @@ class WebServer(ServerThread):
             public: A second listening socket, or None.
         """
         config = uvicorn.Config(
-            application,
+            _ignore_cancellation(application),
             ws="none",
             lifespan="off",
             log_config=None,

@@ -2,7 +2,7 @@
 
 Programs send a token as `Authorization: Bearer`, and browsers exchange one for a cookie. Tokens are
 never accepted in a query string, where they would end up in histories and logs. On a loopback
-address a token is optional, and only identifies the caller.
+address a token is optional, but an invalid one is rejected.
 """
 
 import re
@@ -37,7 +37,7 @@ class TokenAuthMiddleware:
     """Middleware that authenticates API requests and checks their role. The page is public."""
 
     def __init__(self, app: ASGIApp, credentials: Credentials, *, is_required: bool) -> None:
-        """Wrap an application. Unless `is_required`, callers without a valid token may do all."""
+        """Wrap an application. Unless `is_required`, callers without any token may do all."""
         self._app, self._credentials, self._is_required = app, credentials, is_required
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -47,12 +47,11 @@ class TokenAuthMiddleware:
         if not is_api or (scope["method"], path) == ("POST", SESSION):
             await self._app(scope, receive, send)
             return
-        caller = scope[_CALLER] = self._authenticate(Headers(scope=scope))
+        headers = Headers(scope=scope)
+        caller = scope[_CALLER] = self._authenticate(headers)
         if caller is None:
             with acting_for(None):  # The context may derive from an earlier request's.
-                await (unauthorized_response() if self._is_required else self._app)(
-                    scope, receive, send
-                )
+                await self._route_unknown_caller(headers)(scope, receive, send)
         elif (reason := _find_denial(caller, scope["method"], path)) is not None:
             await problem_response(HTTPStatus.FORBIDDEN, reason)(scope, receive, send)
         else:
@@ -63,11 +62,30 @@ class TokenAuthMiddleware:
     def _authenticate(self, headers: Headers) -> Caller | None:
         if headers.get("authorization"):
             return authenticate_bearer(self._credentials, headers)
-        try:
-            cookies = SimpleCookie(headers.get("cookie", ""))
-        except CookieError:
-            return None
-        return self._credentials.by_cookie(cookies[COOKIE].value) if COOKIE in cookies else None
+        cookie = _session_cookie(headers)
+        return None if cookie is None else self._credentials.by_cookie(cookie)
+
+    def _route_unknown_caller(self, headers: Headers) -> ASGIApp:
+        """Return a 401 response, or the application if no token was required or sent."""
+        if self._is_required:
+            return unauthorized_response()
+        if authorization := headers.get("authorization"):  # A proxy may use another scheme.
+            is_bearer = f"{authorization} ".lower().startswith(_BEARER)
+            return unauthorized_response("the token is invalid") if is_bearer else self._app
+        if _session_cookie(headers) is None:
+            return self._app
+        # A stale cookie must not lock a browser out of a dashboard that needs no token.
+        response = unauthorized_response("the session has ended")
+        response.delete_cookie(COOKIE)
+        return response
+
+
+def _session_cookie(headers: Headers) -> str | None:
+    try:
+        cookies = SimpleCookie(headers.get("cookie", ""))
+    except CookieError:
+        return None
+    return cookies[COOKIE].value if COOKIE in cookies else None
 
 
 class _RevocableExchange:
@@ -127,11 +145,11 @@ def authenticate_bearer(credentials: Credentials, headers: Headers) -> Caller | 
     return credentials.by_token(authorization[len(_BEARER) :].strip()) if is_bearer else None
 
 
-def unauthorized_response() -> ASGIApp:
+def unauthorized_response(problem: str = "a token is required") -> Response:
     """Return a 401 response that explains where to find a token."""
     return problem_response(
         HTTPStatus.UNAUTHORIZED,
-        "a token is required: use your password from `roost user add`, or viewer-token or "
+        f"{problem}: use your password from `roost user add`, or viewer-token or "
         "operator-token from the dashboard's state directory",
         {"WWW-Authenticate": "Bearer"},
     )
@@ -188,7 +206,7 @@ router = APIRouter(tags=["Authentication"])
     "/session", summary="Get the caller's role and permissions", response_model_exclude_none=True
 )
 def _session(request: Request) -> Permissions:
-    """On a loopback address, every caller without a personal token is an operator."""
+    """On a loopback address, every caller without a token is an operator."""
     return Permissions.of(request.scope.get(_CALLER))
 
 
@@ -199,17 +217,11 @@ def _log_in(
     """Log in from a browser. This is not needed on a loopback address."""
     credentials: Credentials = request.app.state.credentials
     caller = credentials.by_token(session.token.strip())
-    if caller is not None:
-        origin = request.headers.get("origin", "")  # Behind a TLS proxy, the scheme here is http.
-        is_secure = request.url.scheme == "https" or origin.startswith("https://")
-        response.set_cookie(
-            COOKIE,
-            caller.cookie,
-            _COOKIE_MAX_AGE_S,
-            httponly=True,
-            samesite="strict",
-            secure=is_secure,
-        )
-    elif request.app.state.requires_token:
+    if caller is None:
         raise HTTPException(HTTPStatus.UNAUTHORIZED, "invalid dashboard access token")
+    origin = request.headers.get("origin", "")  # Behind a TLS proxy, the scheme here is http.
+    is_secure = request.url.scheme == "https" or origin.startswith("https://")
+    response.set_cookie(
+        COOKIE, caller.cookie, _COOKIE_MAX_AGE_S, httponly=True, samesite="strict", secure=is_secure
+    )
     return Permissions.of(caller)
