@@ -1,34 +1,53 @@
-"""A board that is revoked while it is away leaves the broker whole."""
+"""Revoking credentials while the disk is full."""
 
-import subprocess
+import errno
+import itertools
+import os
 from pathlib import Path
 
 import pytest
-from roost.site import device_admin
-from roost.site.login_check import broker_settings_from_env, find_login_error
+from roost.chassis import files
+from roost.site import team_admin
+from roost.site.broker_folder import BrokerFolder
+from roost.site.team import Team
+from roost.site.users import Role
 
-from tests.support.secured_broker import make_site, running_broker
-
-#: Mosquitto looks for sessions that have expired once a second.
-TWO_LOOKS_S = 2.5
+from tests.support.cli import Roost
+from tests.support.secured_broker import NOW, WORKLOADS, make_site
 
 
-@pytest.mark.system
-def test_broker_survives_revoking_an_offline_device(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("command", "login"),
+    [("user revoke ada", "ada:"), ("proplet revoke p1", "p1:"), ("team remove red", "red")],
+)
+def test_failed_revocation_says_so_and_can_be_repeated(
+    tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch, command: str, login: str
 ) -> None:
-    """Mosquitto 2.0 lists a waiting session twice once its password is gone, and frees it once."""
-    monkeypatch.setenv("GLIBC_TUNABLES", "glibc.malloc.perturb=90:glibc.malloc.tcache_count=0")
-    with running_broker(tmp_path, make_site(tmp_path)) as broker:
-        broker.add("attic")
-        board = broker_settings_from_env(
-            broker.folder.environment("attic", broker.passwords["attic"], broker.site.url)
-        )
-        assert find_login_error(board) is None  # and its session waits for it
-        assert (
-            device_admin.revoke(broker.folder, "attic")
-            is device_admin.RevocationOutcome.DISCONNECTED
-        )
-        with pytest.raises(subprocess.TimeoutExpired):
-            broker.process.wait(TWO_LOOKS_S)
-        assert find_login_error(board) is not None
+    """Each attempt runs out of space one write later, until one succeeds."""
+    folder = BrokerFolder(tmp_path / "site" / "broker")
+    folder.setup(make_site(tmp_path, loopback_port=None), NOW)
+    folder.add_user("ada", Role.ANALYST, "secret")
+    folder.add_user("p1", Role.DEVICE, "secret")
+    team_admin.add_team(folder, Team.new("red", str(WORKLOADS)))
+    remaining = [0]
+
+    def write_until_full(_descriptor: int) -> None:
+        remaining[0] -= 1
+        if remaining[0] < 0:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def has_password() -> bool:
+        lines = folder.paths.passwords("everyone").read_text().splitlines()
+        return any(line.startswith(login) for line in lines)
+
+    assert has_password()
+    monkeypatch.setattr(files, "sync_descriptor", write_until_full)
+    for writes in itertools.count():
+        remaining[0] = writes
+        result = roost(*command.split(), "--state", tmp_path / "site")
+        if result.code == 0:
+            break
+        assert "still valid" in result.err
+        assert "No space left on device" in result.err
+    assert writes > 1
+    assert not has_password()

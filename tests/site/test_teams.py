@@ -216,7 +216,7 @@ def test_an_interrupted_removal_passes_no_password_on_to_a_later_team(
     old = team(secured_broker.folder, "red").read_environment("people", "operator")
     with monkeypatch.context() as patch:
         patch.setattr(step, Mock(side_effect=PermissionError))
-        with pytest.raises(PermissionError):
+        with pytest.raises(RoostError if step.endswith("reload") else PermissionError):
             team_admin.remove_team(secured_broker.folder, "red")
     new = team(secured_broker.folder, "red").read_environment("people", "operator")
     assert new["ROOST_PASSWORD"] != old["ROOST_PASSWORD"]

@@ -3,6 +3,7 @@
 Commands are imported on demand, so that `roost --help` and small commands start quickly.
 """
 
+import errno
 import importlib
 import io
 import os
@@ -224,6 +225,8 @@ def _unwind_on_sigterm() -> Iterator[None]:
 def _as_cli_error(error: ModuleNotFoundError | OSError) -> RoostError | None:
     """Convert an error that the user can fix to a `RoostError`; return None for a bug in Roost."""
     if isinstance(error, OSError):
+        if not error.filename and error.errno in (errno.ENOSPC, errno.EDQUOT):
+            return RoostError(f"{error.strerror}: free disk space, then repeat this command")
         return error.filename and RoostError(f"{error.filename}: {error.strerror}")
     message = explain_missing_package(error.name)
     return RoostError(message) if message else None

@@ -38,6 +38,7 @@ from roost.site.mosquitto import BASELINE_RELEASE, MosquittoRelease
 from roost.site.mosquitto_process import wait_for_reload, wait_until_started
 from roost.site.mosquitto_secure_config import render_secure_config
 from roost.site.paths import SitePaths
+from roost.site.revocation import explaining_failed_revocation, find_revoked
 from roost.site.secret_files import (
     change_owner,
     lock_folder,
@@ -260,12 +261,25 @@ class BrokerFolder:
             workloads = workload_topics(site)
 
             def store(users: BrokerUsers) -> None:
-                record_user_changes(self.paths, self.users(), users, time.time())
-                write_private(self.paths.users, users.dump())
-                self._write_auth_files(site, users, workloads)
+                before = self.users()
+                revoked = find_revoked(before, users)
+                with explaining_failed_revocation(revoked, self.paths):
+                    if revoked:  # The list changes last, so that a failed attempt can be repeated.
+                        self._write_auth_files(site, users, workloads)
+                    record_user_changes(self.paths, before, users, time.time())
+                    self._write_users(users)
+                if not revoked:
+                    self._write_auth_files(site, users, workloads)
                 self.reload()
 
             yield store
+
+    def _write_users(self, users: BrokerUsers) -> None:
+        try:
+            write_private(self.paths.users, users.dump())
+        except OSError:
+            if self.users() != users:  # Otherwise only syncing the directory failed.
+                raise
 
     def regenerate_acl(self) -> None:
         """Regenerate the ACL from the current workload bindings.

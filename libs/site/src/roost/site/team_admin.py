@@ -11,6 +11,7 @@ from roost.site.broker_folder import BrokerFolder
 from roost.site.cluster.maintenance import connect_for_maintenance
 from roost.site.device_admin import connect_anonymously
 from roost.site.mosquitto_process import running_pid
+from roost.site.revocation import explaining_failed_revocation
 from roost.site.secret_files import make_private_folder, write_private
 from roost.site.team import TEAMS_PREFIX, Team, validate_team_name
 from roost.site.users import BrokerUsers
@@ -81,8 +82,9 @@ def remove_team(site: BrokerFolder, name: str) -> None:
             "start it, then try again"
         )
     with site.edit_users() as store:
-        write_private(_tombstone(site, name), "")
-        folder.paths.team.unlink(missing_ok=True)
+        with explaining_failed_revocation([f"team {name}"], site.paths):
+            write_private(_tombstone(site, name), "")
+            folder.paths.team.unlink(missing_ok=True)
         _finish_removal(site, name, store)
 
 
@@ -98,7 +100,8 @@ def _tombstone(site: BrokerFolder, name: str) -> Path:
 
 def _finish_removal(site: BrokerFolder, name: str, store: Callable[[BrokerUsers], None]) -> None:
     """Revoke a removed team's users, delete its folder and clear its messages; safe to repeat."""
-    store(site.users())
+    with explaining_failed_revocation([f"team {name}"], site.paths):
+        store(site.users())
     if (root := site.paths.teams / name).exists():
         shutil.rmtree(root)
     _clear_messages(site, name)
