@@ -1,4 +1,4 @@
-"""Upgraded services on a broker whose operator keeps the ACL of the last release."""
+"""Upgraded services on a broker whose operator keeps the ACL of an earlier release."""
 
 import os
 import re
@@ -33,15 +33,14 @@ def generate_acl(checkout, **env):
     return subprocess.check_output(command, cwd=checkout, env=os.environ | env, text=True)
 
 
-@pytest.fixture(scope="module")
-def released_acl(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("release")
-    return generate_acl(folder, PYTHONPATH=export_release(folder, release=LAST_RELEASE))
+def released_acl(folder, release):
+    (checkout := folder / "release").mkdir()
+    return generate_acl(checkout, PYTHONPATH=export_release(checkout, release=release))
 
 
 @pytest.fixture
-def port(tmp_path, start_mosquitto, released_acl):
-    (tmp_path / "acl").write_text(released_acl)
+def port(tmp_path, start_mosquitto):
+    (tmp_path / "acl").write_text(released_acl(tmp_path, "800f087e"))
     yield from start_mosquitto(tmp_path, f"acl_file {tmp_path}/acl\n")
 
 
@@ -79,12 +78,13 @@ def roost(tmp_path, port):
 
 
 def test_training_works_and_the_doctor_names_the_missing_rules(roost):
-    """WIRE-073."""
+    """WIRE-073, WIRE-075."""
     assert "completed, 2 of 2 rounds" in roost("experiment start --dataset fruit --id e --rounds 2")
     roost("model promote latest --name fruit")
     report = " ".join(roost("doctor").split())
     assert "not let model-server write `fl/models/production/+` (read by every user)" in report
     assert "`fl/experiments/+/results/+` (read by operator)" in report
+    assert "lets devices read each other's output and metrics: p1 can read states" in report
 
 
 def grants(acl):
@@ -93,8 +93,9 @@ def grants(acl):
     return {(user, *rule) for user, _, rules in sections for rule in pattern.findall(rules)}
 
 
-def test_the_changelog_lists_every_new_rule(released_acl):
+def test_the_changelog_lists_every_new_rule(tmp_path):
     """Redacted states are published only under a generated ACL."""
     notes = (ROOT / "CHANGELOG.md").read_text("utf-8").split("\n## ")[1]
-    added = {topic for *_, topic in grants(generate_acl(ROOT)) - grants(released_acl)}
+    before = grants(released_acl(tmp_path, LAST_RELEASE))
+    added = {topic for *_, topic in grants(generate_acl(ROOT)) - before}
     assert [t for t in added if f"`{t}`" not in notes and not t.endswith("/redacted")] == []

@@ -18,10 +18,12 @@ from urllib.parse import unquote
 import psutil
 import pytest
 from roost.doctor.cluster import check_nodes
+from roost.manager.core.bindings.topics import WorkloadTopics
 from roost.site import acl, device_admin
+from roost.site.acl import proplet_permissions
 from roost.site.broker_folder import BrokerFolder
 from roost.site.cluster.login_endpoint import LOGIN_PATH
-from roost.site.cluster_access.accounts import AccountCache, cluster_secret
+from roost.site.cluster_access.accounts import Account, AccountCache, cluster_secret
 from roost.site.cluster_access.admission import CLAIM_S, Admission, LoginDeniedError
 from roost.site.state_dir import StateDir
 from roost.site.users import Role
@@ -196,10 +198,30 @@ def test_settings_are_private_repeatable_and_deny_by_default(
     assert parsed["rmqtt-acl"]["rules"] == [["deny", "all"]]
     assert "http_acl_req" not in parsed["rmqtt-auth-http"]
     assert parsed["rmqtt"]["listener"]["tls"]["devices"]["message_expiry_interval"] == "0s"
+    assert (
+        "does not check last wills" in next(check_nodes(StateDir.at(site.paths.root.parent))).found
+    )
     assert "have not been run" in roost("broker", "cluster", "--kind", "emqx").err
     assert (root / "node-1/emqx.conf").read_text().startswith("# NOT RUN")
     assert site.modified_auth_files() == []
     assert len(list(check_nodes(StateDir.at(site.paths.root.parent)))) == 3
+
+
+def test_device_subscribes_to_models_only_by_name() -> None:
+    """A cluster does not check deliveries, so the wildcard would deliver the index (WIRE-082)."""
+    rules = Account("p1", "", "", proplet_permissions(WorkloadTopics()), is_device=True).rules()
+
+    def is_allowed(subscription: str) -> bool:
+        return next(
+            rule["permission"] == "allow"
+            for rule in rules
+            if rule["action"] != "publish"
+            and (rule["topic"] == f"eq {subscription}" or matches(rule["topic"], subscription))
+        )
+
+    allowed = ("fl/models/m_v1", "fl/rounds/+/complete/redacted", "proplets/+/presence")
+    denied = ("fl/models/+", "fl/models/#", "fl/models/index", "tasks/t/state", "tasks/+/state")
+    assert tuple(filter(is_allowed, (*allowed, *denied))) == allowed
 
 
 def test_conflicting_options_are_rejected(site: BrokerFolder, roost: Roost) -> None:

@@ -172,6 +172,7 @@ def test_viewer_receives_every_state_but_no_printed_text(site: Site) -> None:
     assert marked_topics(site, "a-viewer") == marked_topics(site, "a-sensor") == set()
     states = marked_topics(site, "a-analyst") - {"proplets/p1/logged"}  # Log pages have no copy.
     copies = {f"{topic}/redacted" for topic in states}
+    copies |= {f"{topic}/viewer" for topic in states if topic.endswith("/complete")}
     assert copies <= dict(site.messages["a-viewer"]).keys()
 
 
@@ -182,7 +183,7 @@ def test_other_roles_keep_their_topics_and_fields(site: Site, user: str) -> None
         "fl/rounds/late-e:0001/complete", "fl/experiments/late-e/state",
     }  # fmt: skip
     messages = dict(site.messages[user])
-    assert not [topic for topic in messages if topic.endswith("/redacted")]
+    assert not [topic for topic in messages if topic.endswith(("/redacted", "/viewer"))]
     for state in (
         json.loads(messages["tasks/late/state"]),
         site.apis[user].get("/tasks/late").json(),

@@ -8,6 +8,7 @@ import click
 from roost.cli.options import CommandContext, with_local_options
 from roost.client.errors import UsageError
 from roost.site.broker_folder import BrokerFolder
+from roost.site.cluster.caveats import RMQTT_WILL_WARNING
 from roost.site.settings import ClusterSettings, SiteSettings
 from roost.site.workload_folders import find_workload_folders
 from roost.supervisor.site_options import SiteOptions, resolve_site_settings
@@ -17,8 +18,7 @@ _START = {
     "emqx": "put its files in /etc/emqx and start EMQX",
 }
 _CAVEATS = {
-    "rmqtt": "RMQTT 0.24 does not check last wills against permissions, so every user and device "
-    "can publish to any topic. Enroll only devices that you trust",
+    "rmqtt": RMQTT_WILL_WARNING,
     "emqx": "the settings for EMQX have not been run; check them against its documentation",
 }
 

@@ -30,6 +30,15 @@ class ScheduledCall(Protocol):
         """Cancel the call."""
 
 
+class ReadProbe(Protocol):
+    """A connection that can test what the broker lets it read."""
+
+    probe_delivered: bool
+
+    def probe_read_access(self, topic: str) -> None:
+        """Request a topic's retained message, and set `probe_delivered` if it arrives."""
+
+
 def call_later(seconds: float, callback: Callable[[], None]) -> ScheduledCall:
     """Schedule a call on a daemon thread after a delay."""
     timer = threading.Timer(seconds, callback)
@@ -54,6 +63,7 @@ class LogLevelController:
         place: str | None = None,
         *,
         denied_topics: Callable[[], tuple[str, ...]] = tuple,
+        probe: ReadProbe | None = None,
     ) -> None:
         """Subscribe to log level requests.
 
@@ -65,11 +75,12 @@ class LogLevelController:
             later: Schedules a call after a number of seconds.
             place: The service's host and state folder, included in replies to identify it.
             denied_topics: Returns the topics that the broker denies, which replies also include.
+            probe: Tests whether the service can read a topic, or None to ignore such requests.
         """
         self._name, self._usual = name, Level(level)
         self._shown, self._place = self._usual, place
         self._session, self._metrics, self._later = session, metrics, later
-        self._denied_topics = denied_topics
+        self._denied_topics, self._probe = denied_topics, probe
         self._lock = threading.Lock()
         self._alarm: ScheduledCall | None = None
         self._order = 0
@@ -92,6 +103,8 @@ class LogLevelController:
     def _apply_request(self, order: SetLogLevel) -> None:
         with self._lock:
             if order.ask:
+                if order.probe and self._probe is not None:
+                    self._probe.probe_read_access(order.probe)
                 self._reply(None)
                 return
             self._order += 1
@@ -120,12 +133,14 @@ class LogLevelController:
         self._reply(for_s)
 
     def _reply(self, for_s: float | None) -> None:
+        is_delivered = self._probe is not None and self._probe.probe_delivered
         reply = LogLevelNow(
             service=self._name,
             level=self._shown,
             for_s=for_s,
             place=self._place,
             denied_topics=self._denied_topics()[:MAX_DENIED_TOPICS] or None,
+            probe_delivered=is_delivered or None,
         )
         topic = LOG_LEVEL_NOW.format(service=self._name)
         self._session.publish(

@@ -15,6 +15,7 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.doctor import disk_space, success_messages
+from roost.doctor.device_permissions import check_generated_permissions
 from roost.doctor.finding import (
     PROBLEM,
     WARNING,
@@ -97,7 +98,9 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
         return  # They belong to another user.
     if folder.exists and not folder.paths.is_team and not folder.has_cluster:
         yield from _check_per_device_rules(folder)
-    if changed:
+    outdated = [*check_generated_permissions(folder, call.state.option)] if folder.exists else []
+    yield from outdated
+    if changed and not outdated:
         # An ACL with patterns admits devices that it does not name.
         listings = [text for text in texts or [""] if "\npattern " not in text]
         mentioned = [set(re.findall(r"[\w.-]+", text)) for text in listings]

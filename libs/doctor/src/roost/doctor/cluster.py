@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding
 from roost.site import certificates
 from roost.site.broker_folder import BrokerFolder
+from roost.site.cluster.caveats import RMQTT_WILL_WARNING
 from roost.site.cluster_access.node_api import NodeApiError, node_apis
 from roost.site.state_dir import StateDir
 
@@ -19,6 +20,8 @@ def check_nodes(state: StateDir) -> Iterator[Finding]:
     if not folder.has_cluster:
         return
     site, paths = folder.site(), folder.paths
+    if site.cluster is not None and site.cluster.kind == "rmqtt":
+        yield Finding("cluster", WARNING, RMQTT_WILL_WARNING)
     for node in node_apis(paths, site):
         subject = f"cluster node {node.host}"
         update = (

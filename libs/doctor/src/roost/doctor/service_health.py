@@ -19,6 +19,7 @@ from roost.doctor import (
 )
 from roost.doctor.broker import is_reachable
 from roost.doctor.denied_topics import check_denied_topics
+from roost.doctor.device_permissions import probe_device_permissions
 from roost.doctor.earlier_guests import check_allowed_guests
 from roost.doctor.finding import (
     PROBLEM,
@@ -38,6 +39,7 @@ from roost.protocol.task.workloads import WorkloadsState
 from roost.site.broker import parse_broker_url
 from roost.site.broker.external_broker_checks import ping_services
 from roost.site.broker.feature_probe import FEATURES, find_missing_features
+from roost.site.broker_folder import BrokerFolder
 from roost.site.context import SiteContext
 from roost.site.ports import PortOwner, find_port_owner
 from roost.site.state_dir import SERVICES, StateDir, lock_holder_pid
@@ -81,6 +83,10 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
             replies = _ping(
                 connection, {name for name, payload in published.items() if payload is not None}
             )
+            # A broker without users has no ACL, and the files of Roost's own are checked directly.
+            has_own_acl = call.broker is None and BrokerFolder(call.state.broker).exists
+            is_probed = broker_settings(broker=url).username is not None and not has_own_acl
+            exposure = probe_device_permissions(connection, snapshot) if is_probed else []
             stuck_rounds = check_stuck_rounds(connection, snapshot, index, time.time())
     except RoostError as error:
         yield explain_unreachable_broker(call.state, url, error)
@@ -97,6 +103,7 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
                 name, running, has_published=payload is not None
             )
     yield from check_denied_topics(replies or ())
+    yield from exposure
     if state is not None:
         yield from _check_workloads(state)
     yield from check_broker_retention(index)

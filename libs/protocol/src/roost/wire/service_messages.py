@@ -18,6 +18,7 @@ MAX_LOG_LEVEL_DURATION_S: Final = 604_800.0
 MAX_LOCATION_CHARS: Final = 1024
 MAX_FAULT_CHARS: Final = 4096
 MAX_DENIED_TOPICS: Final = 64
+_PLAIN_TOPIC: Final = r"^[a-z]{1,32}(/[a-z]{1,32}){0,3}$"
 
 OPERATOR, SERVICE = "operator", "service"
 
@@ -42,6 +43,11 @@ class SetLogLevel(Message):
         description="seconds from receipt until the configured level is restored",
     )
     ask: bool = Field(default=False, description="if true, report the level without changing it")
+    probe: Annotated[str, Field(pattern=_PLAIN_TOPIC)] | None = Field(
+        default=None,
+        description="with `ask`: a retained topic to request once; later replies report whether "
+        "the broker delivered it",
+    )
 
 
 class LogLevelNow(Message):
@@ -61,6 +67,9 @@ class LogLevelNow(Message):
         default=None,
         max_length=MAX_DENIED_TOPICS,
         description="topics on which the broker's ACL denied the service's last message",
+    )
+    probe_delivered: bool | None = Field(
+        default=None, description="true if the broker delivered the topic of the last `probe`"
     )
 
 

@@ -113,6 +113,8 @@ class Session(SessionBase):
         self.on_forbidden: Callable[[str, str], None] = lambda _topic_filter, _reason: None
         self.reconnect_delay_s: Callable[[], float] = float
         self.redacted_topics: Sequence[Topic] = ()
+        self._probed: str | None = None
+        self.probe_delivered = False
         self._client = self._make_client(rng, will)
         self._outgoing = OutgoingMessages(self._client, client_id, self._prefix, clock)
         self.max_packet_bytes = settings.max_packet_bytes
@@ -211,6 +213,16 @@ class Session(SessionBase):
             # It goes first, so that ``done`` covers it. A callback makes it wait in a full queue.
             self._outgoing.publish(copy, lambda _problem: None)
         self._outgoing.publish(message, done)
+
+    def probe_read_access(self, topic: str) -> None:
+        """Request a topic's retained message once, and set `probe_delivered` if it arrives.
+
+        A denial is not an error.
+        """
+        self._probed, self.probe_delivered = topic, False
+        if topic not in self._held:
+            self._subscribe_packet([(topic, SubscribeOptions(qos=0))])
+            self._unsubscribe_packet([topic])
 
     def denied_topics(self) -> tuple[str, ...]:
         """Return topics on which the broker's ACL denied the last message."""
@@ -352,6 +364,9 @@ class Session(SessionBase):
             return
         # An unacknowledged message would block the acks of all later ones.
         self.ack(token)
+        if received is not None and received.topic == self._probed:
+            self.probe_delivered = True
+            return
         self._log.debug("message.unexpected", topic=message.topic)
         if received is not None and not self._clean:  # A clean session inherits no subscriptions.
             self._subscriptions.unsubscribe_stray(received.topic)

@@ -81,10 +81,13 @@ def _was_used(connection: BrokerConnection, proplets: Sequence[str]) -> bool:
     )
 
 
-def ping_services(connection: BrokerConnection, services: Iterable[str]) -> list[LogLevelNow]:
+def ping_services(
+    connection: BrokerConnection, services: Iterable[str], *, probe: str | None = None
+) -> list[LogLevelNow]:
     """Ping services with a log-level query, which has no side effects; return their responses.
 
-    This waits until all have responded, or for `PING_TIMEOUT_S`.
+    This waits until all have responded, or for `PING_TIMEOUT_S`. With `probe`, each service also
+    requests that retained topic, and reports to the next ping whether it arrived.
     """
     responses: dict[str, LogLevelNow] = {}
     missing = set(services)
@@ -92,7 +95,8 @@ def ping_services(connection: BrokerConnection, services: Iterable[str]) -> list
     def ping() -> None:
         for name in sorted(missing):
             topic = LOG_LEVEL.format(service=name)
-            connection.publish(topic, SetLogLevel(ask=True), expiry_s=PING_TIMEOUT_S)
+            request = SetLogLevel(ask=True, probe=probe)
+            connection.publish(topic, request, expiry_s=PING_TIMEOUT_S)
 
     connection.subscribe(LOG_LEVEL_NOW.filter)
     with connection.repeating(ping):
