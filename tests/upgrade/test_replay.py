@@ -12,7 +12,9 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
+from roost.site.mosquitto import find_mosquitto
 
+from tests.support.ports import free_port
 from tests.support.releases import LAST_RELEASE, RELEASES, activated, install_release
 
 from .replay.cases import CASES, REFUSED
@@ -43,11 +45,14 @@ STILL_REFUSED = {
 }
 DIFFERENCES = {"800f087e": {*CHANGED, *RESTORED, *STILL_REFUSED}, "30ccddfa": {*RESTORED}}
 """The cases whose results differ from those of the preceding release."""
+SECRET = "enrolled_device"
+"""The case whose random numbers were public in the last release, and must all differ now."""
 
 
 def run_cases(folder: Path, python: str = sys.executable) -> dict:
     folder.chmod(0o755)  # Under root, programs run as another user.
     environment = activated(python) | {"ROOST_KEPT": str(folder / "kept")}
+    environment["SITE_PORT"] = str(free_port(others=2))
     subprocess.run([python, FOLDER / "cases.py"], cwd=folder, env=environment, check=True)
     return json.loads((folder / "results.json").read_text())
 
@@ -81,13 +86,16 @@ def test_the_last_release_has_a_result_for_every_case():
 
 @pytest.mark.system
 @pytest.mark.slow
+@pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
 def test_programs_give_their_recorded_results(tmp_path):
     """The site still has a copy of an earlier release's binding, which must not matter."""
     (tmp_path / "workloads").mkdir()
     (tmp_path / "workloads" / ROUNDS).write_text(released(RECORDED[0])[ROUNDS])
     actual = run_cases(tmp_path)
     expected = recorded(LAST_RELEASE)
-    wrong = [name for name in CASES if not matches(actual[name], expected[name])]
+    assert not any(map(matches, actual[SECRET], expected[SECRET]))
+    assert len(actual[SECRET]) == len(expected[SECRET])
+    wrong = [n for n in CASES if n != SECRET and not matches(actual[n], expected[n])]
     assert {name: actual[name] for name in wrong} == {name: expected[name] for name in wrong}
 
 

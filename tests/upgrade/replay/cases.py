@@ -1,16 +1,21 @@
 """Command lines, scripts and SDK programs as users of the released versions wrote them.
 
-Run in an empty folder, with any release, this writes each case's result to `results.json`. It uses
-only public interfaces. Add cases, but never adapt one to new code.
+Run in an empty folder, with any release, this writes each case's result to `results.json`. It needs
+three free ports from `SITE_PORT`, and uses only public interfaces.
+Add cases, but never adapt one to new code.
 """
 
 import asyncio
 import json
+import os
 import random
 import shlex
+import subprocess
 import sys
+import time
 import traceback
-from contextlib import redirect_stdout
+from contextlib import ExitStack, redirect_stdout
+from functools import cache
 from pathlib import Path
 
 import numpy as np
@@ -31,7 +36,17 @@ model = {{"w": np.zeros(1, "f"), "head.bias": np.zeros(1, "f")}}
 with fl.round(model, samples=10, keep={keep!r}):
     model["w"] += {step}
 """
+NOISE = """\
+import numpy as np
+import roost.train as fl
+
+model, split = {"w": np.zeros(2)}, np.random.rand()
+fl.evaluate(lambda: {"loss": -model["w"][1]}, samples=1)
+with fl.round(model, samples=1):
+    model["w"] += split, np.random.rand()
+"""
 CASES = {}
+RUNNING = ExitStack()
 REFUSED = "refused"
 VARYING = {"folder", "snapshot", "usage", "durations", "since", "launch", "notes", "left_out"}
 """Fields that hold paths, times, random ids or wording."""
@@ -287,10 +302,59 @@ def appended_table():
     return [[file.name, np.load(file).tolist()] for file in sorted(folder.glob("[xy].npy"))]
 
 
+@cache
+def enroll_device():
+    """Start a second site, whose only device has enrolled, and return a client of it."""
+    state = StateDir.at("secured")
+    options = f"--proplets 0 --port {free_port()} --dashboard-port off --host 127.0.0.1"
+    listen = ("--listen", f"127.0.0.1:{os.environ['SITE_PORT']}")
+    RUNNING.enter_context(running_roost(state, *options.split(), *listen)).ready(state)
+    invitation = roost("proplet invite --name north --state secured")[-1]["line"]
+    roost(f"proplet join {shlex.quote(invitation)} --dir north")
+    Path("noise.py").write_text(NOISE)
+    command = f"--file north/data/programs.toml -- {sys.executable} -m roost.train noise.py"
+    roost(f"program allow default {command}")
+    roost(f"program allow public --env ROOST_PUBLIC_SEEDS=1 {command}")
+    settings = dict(
+        word.split("=", 1) for word in shlex.split(Path("north/proplet.env").read_text())
+    )
+    proplet = subprocess.Popen([sys.executable, "-m", "roost.proplet"], env=os.environ | settings)
+    RUNNING.enter_context(proplet)
+    RUNNING.callback(proplet.terminate)
+    client = connect(state="secured")
+    while not client.proplets():
+        assert proplet.poll() is None
+        time.sleep(0.1)
+    return client
+
+
+def train_on_enrolled_device(program, options=""):
+    """Return the sums of the numbers that a script draws before and inside its block."""
+    client, names = enroll_device(), f"--id {program} --model {program} --program {program}"
+    roost(f"experiment start {names} --rounds 2 --state secured {options}")
+    return client.models.pull(name=program)["w"].tolist()
+
+
+@case
+def enrolled_device():
+    return train_on_enrolled_device("default", "--local-baselines")
+
+
+@case
+def enrolled_device_alone_equals_its_federation():
+    (site,) = enroll_device().experiments("default").results().sites
+    return site.alone["loss"] == site.federated["loss"] < 0
+
+
+@case
+def enrolled_device_with_public_seeds():
+    return train_on_enrolled_device("public")
+
+
 if __name__ == "__main__":
     results, state = {}, StateDir.at(".roost")
     options = f"--proplets 3 --port {free_port()} --dashboard-port off"
-    with running_roost(state, *options.split()) as site:
+    with running_roost(state, *options.split()) as site, RUNNING:
         site.ready(state)
         for name, function in CASES.items():
             try:
