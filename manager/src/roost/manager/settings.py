@@ -12,7 +12,7 @@ from roost.manager.core.changes import MAX_TASKS
 class ManagerSettings(RegistrySettings, StatefulServiceSettings):
     """Configuration of the manager."""
 
-    durable_files = ("images/*",)
+    durable_files = ("images/*", "inputs/*", "task-blobs/*")
 
     state_dir: Path = Field(
         default=Path(".roost/manager"), description="folder in which the manager stores its state"

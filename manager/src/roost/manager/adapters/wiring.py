@@ -19,6 +19,7 @@ from roost.manager.adapters.input_copies import InputCopies
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
 from roost.manager.adapters.proplet_metrics import GAUGES, LABEL, read_proplet_gauges
+from roost.manager.adapters.task_blobs import TaskBlobs
 from roost.manager.adapters.wall_clock import WallClock
 from roost.manager.adapters.workloads_folder import WorkloadsFolder
 from roost.manager.bindings import Bindings, InvalidBindingsError
@@ -26,11 +27,14 @@ from roost.manager.core.effects import (
     Alert,
     ApplyBindings,
     CopyInput,
+    DeleteBlobs,
     InspectImage,
     OfferImage,
     ReadBindings,
     ReadClock,
     ResolveImage,
+    RestoreInput,
+    SyncBlobs,
     WatchInput,
     WithdrawImage,
     WithdrawInputs,
@@ -133,6 +137,7 @@ def build(
     images.remove_partial_downloads()
     inspector = ImageInspector(images.registry, context.session, context.fetcher, context.clock)
     inputs = InputCopies(context, settings.state_dir / "inputs")
+    blobs = TaskBlobs(context, settings.state_dir / "task-blobs")
     alerts = AlertSender(
         settings.alert_command, settings.alert_url, context.clock, context.stopping.wait
     )
@@ -170,7 +175,10 @@ def build(
             WithdrawImage: images.withdraw,
             WatchInput: inputs.watch,
             CopyInput: inputs.copy,
+            RestoreInput: inputs.restore,
             WithdrawInputs: inputs.withdraw,
+            SyncBlobs: blobs.sync,
+            DeleteBlobs: blobs.delete,
             ReadClock: WallClock(context.clock).read,
             Alert: alerts.send,
         },

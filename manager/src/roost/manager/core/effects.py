@@ -9,6 +9,7 @@ from typing import Final
 # Images share blobs, so a single lane keeps a withdrawal from overlapping with an offer.
 _OFFERS: Final = "image offers"
 _INPUTS: Final = "followed inputs"
+_BLOBS: Final = "task blobs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,9 +83,21 @@ class WatchInput:
 
 @dataclass(frozen=True, slots=True)
 class CopyInput:
-    """Store the latest message of a followed topic, and publish it as a blob."""
+    """Store a followed topic's message and publish it as a blob, unless a newer one has arrived."""
 
     topic: str
+    fingerprint: str = ""
+    lane: str = _INPUTS
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreInput:
+    """Publish a stored copy on its followed topic, or clear the topic if `sha256` is None."""
+
+    topic: str
+    sha256: str | None
+    fingerprint: str
+    only_if_missing: bool = False
     lane: str = _INPUTS
 
 
@@ -95,6 +108,24 @@ class WithdrawInputs:
     topics: tuple[str, ...]
     copies: tuple[str, ...]
     lane: str = _INPUTS
+
+
+@dataclass(frozen=True, slots=True)
+class SyncBlobs:
+    """Make both the manager and the broker have users' blobs, and bundles with attachments."""
+
+    blobs: tuple[str, ...]
+    bundles: tuple[str, ...]
+    lane: str = _BLOBS
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteBlobs:
+    """Delete the copies of all users' blobs except the given ones, named as in `SyncBlobs`."""
+
+    blobs: tuple[str, ...]
+    bundles: tuple[str, ...]
+    lane: str = _BLOBS
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,5 +158,5 @@ class Alert:
 
 SERVICE_EFFECTS = (
     ReadBindings, ApplyBindings, ResolveImage, OfferImage, WithdrawImage, ReadClock, Alert,
-    InspectImage, WatchInput, CopyInput, WithdrawInputs,
+    InspectImage, WatchInput, CopyInput, WithdrawInputs, RestoreInput, SyncBlobs, DeleteBlobs,
 )  # fmt: skip

@@ -1,6 +1,7 @@
 """Events that the manager handles in addition to those of the chassis."""
 
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.placement.node_pressure import NodePressure
@@ -178,12 +179,23 @@ class ImageNotOffered:
     message: str
 
 
+class InputOrigin(Enum):
+    """The way in which a message on a followed topic reached the manager."""
+
+    LIVE = auto()
+    RETAINED = auto()
+    ECHO = auto()  # The manager has just republished it.
+
+
 @dataclass(frozen=True, slots=True)
 class InputChanged:
-    """A message arrived on a topic that a service follows."""
+    """A message arrived on a topic that a service follows. See `InputHistory` for the fields."""
 
     at: float
     topic: str
+    fingerprint: str = ""
+    origin: InputOrigin = InputOrigin.LIVE
+    has_owner: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +206,7 @@ class InputCopied:
     topic: str
     sha256: str | None = None
     problem: str | None = None
+    fingerprint: str = ""
 
 
 @dataclass(frozen=True, slots=True)

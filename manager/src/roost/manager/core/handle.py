@@ -23,7 +23,7 @@ from roost.manager.core.dispatch import (
     images,
     start_requests,
 )
-from roost.manager.core.effects import SERVICE_EFFECTS, CopyInput
+from roost.manager.core.effects import SERVICE_EFFECTS
 from roost.manager.core.events import (
     BindingsApplied,
     BindingsRead,
@@ -56,6 +56,7 @@ from roost.manager.core.handlers import (
     rolling_updates,
     rollout_guard,
     schedules,
+    task_blobs,
     workloads_state,
 )
 from roost.manager.core.migrations import MIGRATIONS
@@ -132,6 +133,7 @@ class ManagerCore:
         dispatcher.fill_free_slots(changes)
         status.count_changes(changes, event.at)
         start_requests.send_deferred_starts(changes, view.all(DEFERRED_START), event.at)
+        task_blobs.store_new(changes)
         if changes.count(ENDED) > MAX_ENDED + PRUNE_SLACK:
             _prune(changes, event.at)
         return changes.decision()
@@ -164,6 +166,7 @@ def _on_connected(changes: ManagerChanges, event: Connected) -> None:
     start_requests.resend_pending_starts(changes, event.at)
     images.republish_images(changes)
     followed_inputs.watch_all(changes)
+    task_blobs.sync_all(changes)
     rolling_updates.on_connected(changes, event.at)
     proplet_records.schedule_silence_check(changes, event.at)
 
@@ -191,6 +194,7 @@ def _on_timer(changes: ManagerChanges, event: TimerFired) -> None:
         group_selection.schedule_discovery_check(changes, event.at)
     elif event.key == _PRUNE:
         _prune(changes, event.at)
+        task_blobs.sync_all(changes)
     elif event.key == workloads_state.TIMER:
         workloads_state.publish(changes, event.at)
     elif event.key == schedules.TIMER:
@@ -210,7 +214,7 @@ def _on_entity_timer(changes: ManagerChanges, event: TimerFired, heard_at: float
     elif event.key.startswith(held_launches.TIMER):
         held_launches.on_timeout(changes, event.key.removeprefix(held_launches.TIMER), event.at)
     elif event.key.startswith(followed_inputs.RETRY_TIMER):
-        changes.emit(CopyInput(event.key.removeprefix(followed_inputs.RETRY_TIMER)))
+        followed_inputs.retry_copy(changes, event.key.removeprefix(followed_inputs.RETRY_TIMER))
     elif event.key.startswith(START_TIMER):
         start_requests.on_resend_timer(changes, event.key.removeprefix(START_TIMER), event.at)
     else:
@@ -233,6 +237,7 @@ def _prune(changes: ManagerChanges, at: float) -> None:
     eviction.evict_silent(changes, at)
     images.withdraw_unused_images(changes, at)
     followed_inputs.withdraw_unused(changes)
+    task_blobs.delete_unused(changes)
     image_inspection.forget_unused(changes)
     changes.emit(SetTimer(_PRUNE, at + PRUNE_EVERY_S))
 

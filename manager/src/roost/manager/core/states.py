@@ -16,6 +16,8 @@ from roost.wire.requester import Requester
 
 SINGLETON_ID: Final = "the"
 """The id of a singleton entity."""
+FINGERPRINT_DIGITS: Final = 16
+"""The number of a digest's hex digits that identify a message in an `InputHistory`."""
 
 TASK: Final = "task"
 """The open tasks."""
@@ -51,6 +53,10 @@ FOLLOWED: Final = "followed"
 """The retained topics that services follow."""
 FOLLOWER: Final = "follower"
 """The services that follow a topic."""
+INPUT_HISTORY: Final = "input_history"
+"""The messages that each followed topic has had."""
+TASK_BLOB: Final = "task_blob"
+"""The users' blobs of which the manager stores a copy, by SHA-256."""
 
 # Volatile state, rebuilt after each start:
 
@@ -144,6 +150,39 @@ class FollowedTopic:
     latest: str | None = None
     stored: tuple[str, ...] = ()
     problem: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class InputHistory:
+    """The messages of a followed topic, by fingerprint. That of an empty message is empty.
+
+    Attributes:
+        current: The last message that counted, or None if there was none.
+        copied: The message that `FollowedTopic.latest` is from, or None if none was copied.
+        replaced: The earlier messages, oldest first.
+        has_owner: Whether its publisher republishes it, so that the manager must not.
+        is_outdated: Whether the broker holds another message than `current`.
+        ignored: The last stale message that was found since `current` changed, if any.
+    """
+
+    current: str | None = None
+    copied: str | None = None
+    replaced: tuple[str, ...] = ()
+    has_owner: bool = False
+    is_outdated: bool = False
+    ignored: str | None = None
+
+    @property
+    def can_restore(self) -> bool:
+        """Whether the manager owns the topic and has its current content."""
+        return not self.has_owner and self.current is not None and self.copied == self.current
+
+
+@dataclass(frozen=True, slots=True)
+class TaskBlob:
+    """A user's blob that a task needs. A project's bundle names further blobs, its attachments."""
+
+    is_bundle: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,6 +351,8 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     INACTIVE_MEMBER: InactiveMember,
     FOLLOWED: FollowedTopic,
     FOLLOWER: Follower,
+    INPUT_HISTORY: InputHistory,
+    TASK_BLOB: TaskBlob,
 }
 # Launches are stored permanently: 427 bytes each on disk, none in memory.
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})

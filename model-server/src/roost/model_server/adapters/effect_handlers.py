@@ -55,6 +55,7 @@ from roost.model_server.core.events import (
 from roost.model_server.core.states import Version
 from roost.model_server.ports import RetainedContentFetcher
 from roost.protocol.round.topics import MODEL_INDEX, PRODUCTION_MODEL, quantized_topic
+from roost.protocol.task.followed_topics import PUBLISHED_AT_PROPERTY
 from roost.wire.blob import INLINE_LIMIT, Manifest, PayloadManifest, StablePart
 from roost.wire.refusal import RejectedError
 
@@ -190,8 +191,8 @@ class EffectHandlers:
 
         def perform() -> Iterable[Any]:
             self._verify_or_restore(version, is_on_broker=version.size <= INLINE_LIMIT)
-            messages = self._serve_version(version, retained=effect.retained)
-            self._send(_as_alias(m, version) for m in messages if m.topic == version.topic)
+            messages, at = self._serve_version(version, retained=effect.retained), self._clock()
+            self._send(_as_alias(m, version, at) for m in messages if m.topic == version.topic)
             return ()
 
         return self._try_with_file(version, perform)
@@ -268,7 +269,9 @@ class EffectHandlers:
         a takeover does not wait until all versions are downloaded.
         """
         retained = effect.retained
-        with_alias = partial(_with_alias, version=version, promoted=effect.promoted)
+        with_alias = partial(
+            _with_alias, version=version, promoted=effect.promoted, at=self._clock()
+        )
 
         def defer(topic: str, manifest: Manifest, path: Path) -> bool:
             is_on_demand = manifest.size > INLINE_LIMIT and manifest.digest not in retained
@@ -430,17 +433,19 @@ class EffectHandlers:
 
 
 def _with_alias(
-    messages: Iterable[Publish], version: Version, promoted: Collection[str]
+    messages: Iterable[Publish], version: Version, promoted: Collection[str], at: float
 ) -> Iterator[Publish]:
     """Yield a version's messages and, if it is in production, the copy for its alias."""
     for message in messages:
         yield message
         if message.topic == version.topic and version.id in promoted:
-            yield _as_alias(message, version)
+            yield _as_alias(message, version, at)
 
 
-def _as_alias(message: Publish, version: Version) -> Publish:
-    return replace(message, topic=PRODUCTION_MODEL.format(name=version.name))
+def _as_alias(message: Publish, version: Version, at: float) -> Publish:
+    """Return the alias's message. Its time tells a rollback from a stale copy (TASK-316)."""
+    topic = PRODUCTION_MODEL.format(name=version.name)
+    return replace(message, topic=topic, properties=((PUBLISHED_AT_PROPERTY, repr(at)),))
 
 
 def _index_message(text: str) -> Publish:

@@ -36,6 +36,11 @@ NOT_CONFIRMED: Final = Refusal(
     "not_confirmed",
     "Start the consumer. If it was replaced, publish an empty retained message on its topic.",
 )
+STALE_INPUT: Final = Refusal(
+    215,
+    "stale_input",
+    "Nothing to do. To return to the earlier version, publish it while the manager is running.",
+)
 SCHEDULE_INVALID: Final = Refusal(
     220,
     "schedule_invalid",

@@ -7,6 +7,7 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import Alert
 from roost.manager.core.states import KNOWN_PROPLET, LINK, SINGLETON_ID, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.refusals import STALE_INPUT
 from roost.protocol.task.request import TaskRequest
 
 _MANAGER: Final = "the manager"
@@ -61,6 +62,13 @@ def alert_rollback(changes: ManagerChanges, request: TaskRequest) -> None:
         id_ = request.task_id
         fix = f"Run `roost task show {id_}` for the cause, and `roost task restart {id_}` to retry"
         _emit(changes, Alert(f"service {id_}", "rolled back an update", cure=fix))
+
+
+def alert_stale_input(changes: ManagerChanges, topic: str, why: str) -> None:
+    """Alert that the broker's copy of a followed input was ignored, if alerts are enabled."""
+    if changes.alert_after_s is not None:
+        what = f"ignored a stale copy of {topic}"
+        _emit(changes, Alert(_MANAGER, what, why=why, cure=STALE_INPUT.cure.removesuffix(".")))
 
 
 def _emit(changes: ManagerChanges, alert: Alert) -> None:

@@ -18,9 +18,19 @@ from roost.manager.core.dispatch.input_pinning import (
 )
 from roost.manager.core.effects import CopyInput, WatchInput, WithdrawInputs
 from roost.manager.core.events import InputChanged, InputCopied
+from roost.manager.core.handlers import input_history
 from roost.manager.core.handlers.rolling_updates import advance_update, start_update
 from roost.manager.core.rolling_update_planning import RollingUpdate
-from roost.manager.core.states import FOLLOWED, FOLLOWER, TASK, UPDATE, FollowedTopic, Follower
+from roost.manager.core.states import (
+    FOLLOWED,
+    FOLLOWER,
+    INPUT_HISTORY,
+    TASK,
+    UPDATE,
+    FollowedTopic,
+    Follower,
+    InputHistory,
+)
 from roost.manager.core.task.model import Task
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import TaskStatus
@@ -33,11 +43,20 @@ def watch_all(changes: ManagerChanges) -> None:
     """Reread the followed topics and republish their copies, which the broker may have lost."""
     for topic, followed in changes.all(FOLLOWED).items():
         changes.emit(WatchInput(topic, followed.stored))
+    for topic in changes.all(FOLLOWED):
+        input_history.restore_if_missing(changes, topic)
 
 
 def on_input_changed(changes: ManagerChanges, event: InputChanged) -> None:
-    """Request a copy of a followed topic's latest message."""
-    changes.emit(CopyInput(event.topic))
+    """Request a copy of a followed topic's latest message, unless it is stale."""
+    if changes.get(FOLLOWED, event.topic) and input_history.admit_message(changes, event):
+        changes.emit(CopyInput(event.topic, event.fingerprint))
+
+
+def retry_copy(changes: ManagerChanges, topic: str) -> None:
+    """Request another attempt to copy a followed topic's latest message."""
+    history: InputHistory = changes.get(INPUT_HISTORY, topic) or InputHistory()
+    changes.emit(CopyInput(topic, history.current or ""))
 
 
 def on_input_copied(changes: ManagerChanges, event: InputCopied) -> None:
@@ -47,6 +66,7 @@ def on_input_copied(changes: ManagerChanges, event: InputCopied) -> None:
         stored = dict.fromkeys(filter(None, (*followed.stored, event.sha256)))
         changes.put(FOLLOWED, event.topic, FollowedTopic(event.sha256, tuple(stored)))
         changes.emit(note("input.copied", topic=event.topic, sha256=event.sha256))
+        input_history.record_copy(changes, event)
     else:
         changes.put(FOLLOWED, event.topic, replace(followed, problem=event.problem))
         changes.emit(
@@ -127,6 +147,7 @@ def withdraw_unused(changes: ManagerChanges) -> None:
     dropped = sorted(topics.keys() - in_use.keys())
     for topic in dropped:
         changes.put(FOLLOWED, topic, None)
+        changes.put(INPUT_HISTORY, topic, None)
         del topics[topic]
     for topic, followed in topics.items():
         needed = {followed.latest, *in_use[topic]}

@@ -1,0 +1,58 @@
+"""The manager stores the users' blobs that waiting work needs, and no others."""
+
+from roost.manager.core.effects import DeleteBlobs, SyncBlobs
+from roost.protocol.task.runtimes import DELIVERY_IMAGE
+
+from tests.manager.world import IMAGE, make_world
+
+A, B, C = ("a" * 64, "b" * 64, "c" * 64)
+
+
+def blob(sha256, name="data", owner="operator"):
+    return {"name": name, "blob": f"{owner}/{sha256}"}
+
+
+def take(world):
+    effects = [effect for effect in world.asked if isinstance(effect, SyncBlobs | DeleteBlobs)]
+    world.asked.clear()
+    return effects
+
+
+def test_project_is_stored_until_its_last_delivery_ends():
+    """TASK-317, TASK-318."""
+    world = make_world()
+    world.wait(3)
+    for name in ("first", "second"):
+        world.launch(name, image=DELIVERY_IMAGE, proplets=["x", "y"], inputs=[blob(A, "bundle")],
+                     deadline_s=86_400)  # fmt: skip
+        assert take(world) == [SyncBlobs((), (A,))]
+    world.launch("other", proplet="x", inputs=[blob(A), blob(B, "more")], deadline_s=86_400)
+    assert take(world) == [SyncBlobs((B,), ())]
+    world.receive("tasks/first/cancel")
+    world.restart()
+    world.connect()
+    assert take(world) == [SyncBlobs((B,), (A,))]
+    for name in ("second", "other"):
+        world.receive(f"tasks/{name}/cancel")
+    world.wait(3600)
+    assert (take(world), world.all("task_blob")) == ([DeleteBlobs((), ())], {})
+
+
+def test_schedules_and_dependent_tasks_keep_their_inputs_and_images():
+    """TASK-317."""
+    world = make_world()
+    world.launch("first", proplet="x", image=f"blob:operator/{A}", deadline_s=86_400)
+    world.launch("next", after=["first"], inputs=[blob(B)], deadline_s=86_400)
+    task = {"image": IMAGE, "inputs": [blob(C)]}
+    world.receive("tasks/schedules/nightly/set", {"cron": "0 3 1 1 *", "task": task})
+    assert take(world) == [SyncBlobs((sha256,), ()) for sha256 in (A, B, C)]
+    world.wait(3600)
+    assert take(world) == [SyncBlobs((A, B, C), ())]
+
+
+def test_task_that_starts_immediately_and_other_owners_blobs_cause_no_copy():
+    world = make_world()
+    world.presence("x")
+    world.launch("now", proplet="x", inputs=[blob(A)])
+    world.launch("waits", proplet="y", image="blob:operator/../x", inputs=[blob(B, owner="x")])
+    assert take(world) == []
