@@ -244,7 +244,7 @@ def test_retained_copies_expire(tmp_path: Path) -> None:
     assert kept == [("first", b"3", None), ("long", b"4", 40.0)]
     assert store._db.execute("SELECT count(*) FROM retained").fetchone() == (2,), "gone for good"
     store.save_retained(Publish("first", retain=True), 110.0)
-    assert [p.topic for p in store.retained(110.0)] == ["long"]
+    assert [(p.topic, p.payload) for p in store.retained(110.0)] == [("long", b"4"), ("first", b"")]
     store.close()
 
 

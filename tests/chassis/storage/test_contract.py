@@ -9,7 +9,13 @@ from roost.chassis.core import Migration
 from roost.chassis.effects import Publish
 from roost.chassis.errors import CorruptStateError, StateTooNewError
 from roost.chassis.storage.audit_trail import MAX_REJECTIONS_PER_HOUR, RecordedEntry, read_trail
-from roost.chassis.storage.port import MAX_CRASH_RECORDS, MAX_DEAD_LETTERS, PROCESS, StateStore
+from roost.chassis.storage.port import (
+    CLEARED_RETENTION_S,
+    MAX_CRASH_RECORDS,
+    MAX_DEAD_LETTERS,
+    PROCESS,
+    StateStore,
+)
 from roost.chassis.storage.serialization import SerializedState
 from roost.chassis.storage.store import open_readonly
 
@@ -138,8 +144,10 @@ def test_retained_messages_are_in_publishing_order_until_they_expire(location):
             ("c", 6),
             ("b", None),
             ("a", None),
+            ("d", CLEARED_RETENTION_S - 4),
         ]
-        assert [message.topic for message in store.retained(110.0)] == ["b", "a"]
+        assert store.retained(104.0)[-1].payload == b""
+        assert [m.topic for m in store.retained(100 + CLEARED_RETENTION_S)] == ["b", "a"]
     assert len(location.rows()["retained"]) == 2
 
 

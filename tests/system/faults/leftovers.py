@@ -218,7 +218,9 @@ def _copies(fleet: Fleet, found: dict[str, ReceivedMessage]) -> Iterator[str]:
     """Yield the retained topics that are not as their owners would have them."""
     wanted: dict[str, bytes] = {}
     for name in ("manager", "coordinator"):
-        wanted |= dict(rows(fleet.state(name), "SELECT topic, payload FROM retained"))
+        wanted |= dict(
+            rows(fleet.state(name), "SELECT topic, payload FROM retained WHERE length(payload)")
+        )
     for topic, payload in wanted.items():
         if topic not in found:
             yield f"the broker lacks {topic}"

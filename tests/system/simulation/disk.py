@@ -48,7 +48,10 @@ class Disk:
 
     def contains(self, name: str) -> bool:
         """Return whether the store has a retained topic or an entity of that name."""
-        query = "SELECT 1 FROM retained WHERE topic=? UNION SELECT 1 FROM entities WHERE id=?"
+        query = (
+            "SELECT 1 FROM retained WHERE topic=? AND length(payload) "
+            "UNION SELECT 1 FROM entities WHERE id=?"
+        )
         return self.database.execute(query, (name, name)).fetchone() is not None
 
     def path(self, name: str) -> "MemoryPath":

@@ -91,6 +91,7 @@ with gc_paused_for_imports():
     from roost.proplet.guest.persistent_storage import PersistentStorage
     from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
+    from roost.proplet.private_state import restrict_state_entries
     from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
@@ -225,6 +226,7 @@ def build(
     settings: PropletSettings, online: Presence, context: ServiceContext
 ) -> ServiceComponents:
     """Create and connect the proplet's components."""
+    restrict_state_entries(settings.state_dir)
     mounts = create_mounts(settings)
     cache, meter = _create_input_cache(settings, context), TransferMeter()
     transport = MqttTransport(context.session, context.fetcher)

@@ -129,6 +129,7 @@ def _rename(file: Path, to: Path) -> None:
 def _copy(source: Path, target: Path) -> None:
     """Copy a database in a single transaction on the target."""
     with closing(sqlite3.connect(source)) as old, closing(sqlite3.connect(target)) as new:
+        target.chmod(0o600)  # The requests in it can hold secrets.
         new.execute("PRAGMA synchronous=FULL")
         old.backup(new)
 

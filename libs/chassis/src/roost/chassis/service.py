@@ -46,6 +46,7 @@ from roost.chassis.storage.disk_faults import (
     is_storage_error,
 )
 from roost.chassis.storage.port import StateBackend, StateReader
+from roost.chassis.storage.private_state import is_root
 from roost.chassis.storage.state_lock import lock_state, require_local_state
 from roost.chassis.storage.store import SqliteBackend, SqliteReader
 from roost.chassis.transfer.blobs import BlobFolder
@@ -375,7 +376,9 @@ class _Process:
         """Get exclusive access to the state. Return None if the process is stopped as a standby."""
         settings = self._settings
         if not isinstance(settings, StatefulServiceSettings) or not settings.store_url:
-            lock_state(settings.state_dir)
+            # A device that runs as root starts programs as other users, who pass through it.
+            is_private = isinstance(settings, StatefulServiceSettings) or not is_root()
+            lock_state(settings.state_dir, is_private=is_private)
             require_local_state(settings.state_dir)
             return SqliteBackend(settings.state_dir)
         from roost.chassis.storage.postgres.backend import wait_for_state  # noqa: PLC0415 - only with the URL

@@ -24,7 +24,7 @@ from roost.site.broker_folder import BrokerFolder, workload_topics
 from roost.site.cluster.maintenance import clear_device_messages
 from roost.site.invitations import Invitation, InvitationStore, InvitationUrl
 from roost.site.login_check import log_in
-from roost.site.mosquitto_process import running_pid, wait_for_reload
+from roost.site.mosquitto_process import request_save, running_pid, wait_for_reload
 from roost.site.settings import WILDCARDS, SiteSettings
 from roost.site.users import BrokerUsers, Role, User, hash_password, new_password
 from roost.sums.key_certificates import key_fingerprint
@@ -177,7 +177,7 @@ def revoke(folder: BrokerFolder, name: str) -> RevocationOutcome:
         own_topics = [topic.format(proplet_id=name) for topic in (PRESENCE, TELEMETRY, KEYS)]
         clearing = (Publish(topic, retain=True) for topic in own_topics)
         log_in(settings, messages=[*_offline_presence(folder.site(), name), *clearing])
-        _clear_all(folder.site(), name)
+        _clear_all(folder, name)
         return RevocationOutcome.DISCONNECTED
     finally:
         folder.remove_user(name)
@@ -219,7 +219,7 @@ def apply_user_changes(folder: BrokerFolder, before: BrokerUsers) -> None:
             for message in offline:
                 connection.publish(message.topic, message.payload, retain=True, expiry_s=None)
             clear_retained(connection, own_topics)
-        _clear_all(site, name)
+        _clear_all(folder, name)
 
 
 def _end_session(folder: BrokerFolder, name: str) -> None:
@@ -268,19 +268,22 @@ def _clear_revoked(folder: BrokerFolder, name: str) -> bool:
             return False
         # The manager sees this and forgets the proplet too.
         clear_retained(connection, [presence, telemetry, keys])
-    _clear_all(site, name)
+    _clear_all(folder, name)
     return True
 
 
-def _clear_all(site: SiteSettings, name: str) -> None:
-    """Clear a proplet's retained messages. Only the anonymous user can read all of them."""
-    if site.loopback_port is None:
-        return
-    with connect_anonymously(site) as connection:
-        clear_retained(
-            connection,
-            retained_sizes(connection, proplet_owned_topics(name, workload_topics(site))),
-        )
+def _clear_all(folder: BrokerFolder, name: str) -> None:
+    """Clear a proplet's retained messages. Only the anonymous user can read all of them.
+
+    The broker then saves its store, because nobody would clear them again after a crash.
+    """
+    if (site := folder.site()).loopback_port is not None:
+        with connect_anonymously(site) as connection:
+            clear_retained(
+                connection,
+                retained_sizes(connection, proplet_owned_topics(name, workload_topics(site))),
+            )
+    request_save(folder.paths)
 
 
 def connect_anonymously(site: SiteSettings) -> AbstractContextManager[BrokerConnection]:

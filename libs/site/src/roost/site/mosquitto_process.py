@@ -55,6 +55,13 @@ def wait_until_started(paths: SitePaths) -> int | None:
     return pid
 
 
+def request_save(paths: SitePaths) -> None:
+    """Make a running Mosquitto save its store now, if this user may signal it (BROKER-099)."""
+    if sys.platform != "win32" and (pid := running_pid(paths)) and _handles_hangup(pid):
+        with suppress(OSError):
+            os.kill(pid, signal.SIGUSR1)
+
+
 def wait_for_reload(site: SiteSettings) -> None:
     """Wait for any reload to finish, because Mosquitto ignores a SIGHUP during one.
 

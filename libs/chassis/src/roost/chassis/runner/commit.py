@@ -31,6 +31,7 @@ class CommitBatch:
         done: Completed outbox entries, marked done in the same commit as their results.
         noted: The digests of the messages that the poison guard recorded as in progress.
         begins: Whether this is the process's first batch.
+        reused: The topics that are stored as cleared, and now get a message that is not stored.
         republish: Whether to republish retained topics, which the broker may have lost.
         stops: Whether the runner should stop.
     """
@@ -45,6 +46,7 @@ class CommitBatch:
     tokens: list[AckToken] = field(default_factory=list)
     done: list[int] = field(default_factory=list)
     noted: list[str] = field(default_factory=list)
+    reused: list[str] = field(default_factory=list)
     begins: bool = False
     republish: bool = False
     stops: bool = False
@@ -52,7 +54,7 @@ class CommitBatch:
     @property
     def durable(self) -> bool:
         """Whether the batch has any changes that must be written to the state store."""
-        changes = self.puts or self.timers or self.dead_letters or self.audit
+        changes = self.puts or self.timers or self.dead_letters or self.audit or self.reused
         return bool(changes or self.begins or any(self.rows))
 
 
@@ -93,6 +95,12 @@ class BatchCommitter:
             OSError: If files outside the store could not be written.
             Exception: If the batch could not be stored.
         """
+        batch.reused += (
+            effect.topic
+            for effect, row in zip(batch.effects, batch.rows, strict=True)
+            if row is None and isinstance(effect, Publish) and effect.retain and effect.payload
+            if self._store.is_cleared(effect.topic)
+        )
         if not batch.durable:
             self._store.require_lease()  # Its messages are about to be acknowledged.
             self._done += batch.done
@@ -101,6 +109,8 @@ class BatchCommitter:
         self._before_commit()
         with self._metrics.commits.time(), self._store as store:
             self._put(store, batch)
+            for topic in batch.reused:
+                store.forget_cleared(topic)
             for entry, effect, row in zip(batch.entries, batch.effects, batch.rows, strict=True):
                 self._journal(store, entry, effect, row)
             store.mark_done([*self._done, *batch.done])

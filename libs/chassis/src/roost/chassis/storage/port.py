@@ -31,6 +31,9 @@ PROCESS: Final = "process"
 """The name in the ``deaths`` table for the process itself, removed on a clean shutdown."""
 MAX_DEAD_LETTERS: Final = 1000
 MAX_CRASH_RECORDS: Final = 1000
+MAX_CLEARED_TOPICS: Final = 2000
+CLEARED_RETENTION_S: Final = 7 * 86_400.0
+"""How long a cleared topic is cleared again after each connect, in case the broker restored it."""
 
 RetainedRow: TypeAlias = tuple[bytes, bytes, float | None]
 """A retained message's JSON, its payload, and its expiry in Unix seconds if it has one."""
@@ -111,6 +114,7 @@ class StateStore(ABC):
         self.bodies = Serializer(kinds, effects)
         self.audit: AuditWriter | None = None
         self._last_outbox_id = 0
+        self._cleared: dict[str, None] = {}  # The cleared topics, oldest first.
 
     @abstractmethod
     def open_audit_trail(
@@ -220,22 +224,36 @@ class StateStore(ABC):
         """Return the due time of every stored timer, in Unix seconds, by timer key."""
 
     def save_retained(self, message: Publish, at: float) -> None:
-        """Store a copy of a retained message. An empty payload deletes the copy."""
-        if not message.payload:
-            self._write_retained(message.topic, None)
-            return
-        expires_at = None if message.expiry_s is None else at + message.expiry_s
+        """Store a copy of a retained message, or for a while that it clears a topic (WIRE-090)."""
+        expiry_s = message.expiry_s if message.payload else CLEARED_RETENTION_S
+        expires_at = None if expiry_s is None else at + expiry_s
         row = (dump_publish(message).body, message.payload, expires_at)
         self._write_retained(message.topic, row)
+        self._cleared.pop(message.topic, None)
+        if not message.payload:
+            self._cleared[message.topic] = None
+        while len(self._cleared) > MAX_CLEARED_TOPICS:
+            self.forget_cleared(next(iter(self._cleared)))
+
+    def is_cleared(self, topic: str) -> bool:
+        """Return whether a topic is stored as cleared, as of `retained` and the later changes."""
+        return topic in self._cleared
+
+    def forget_cleared(self, topic: str) -> None:
+        """Stop clearing a topic after each connect."""
+        self._cleared.pop(topic, None)
+        self._write_retained(topic, None)
 
     def retained(self, at: float) -> list[Publish]:
-        """Return the unexpired retained messages, in publishing order."""
-        return [
+        """Return the unexpired retained messages, also the empty ones, in publishing order."""
+        messages = [
             load_publish(
                 OutboxRow(PUBLISH, body, payload), None if expires_at is None else expires_at - at
             )
             for body, payload, expires_at in self._read_retained(at)
         ]
+        self._cleared = {message.topic: None for message in messages if not message.payload}
+        return messages
 
     @abstractmethod
     def add_dead_letter(self, at: float, event: str, error: str) -> None:

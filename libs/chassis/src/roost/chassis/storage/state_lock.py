@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.errors import InvalidSettingError, StateElsewhereError, StateLockedError
 from roost.chassis.file_locks import try_lock
 from roost.chassis.storage.disk_faults import is_storage_error
+from roost.chassis.storage.private_state import restrict_to_owner
 
 STORE_MARKER: Final = "store.json"
 """The file that marks a service's folder as one whose state is in PostgreSQL."""
@@ -26,8 +27,10 @@ def require_local_state(folder: Path) -> None:
         )
 
 
-def lock_state(folder: Path) -> int:
+def lock_state(folder: Path, *, is_private: bool = True) -> int:
     """Lock a state folder for this process and return the lock's file descriptor.
+
+    If `is_private`, the folder is also restricted to its owner.
 
     Raises:
         InvalidSettingError: If the folder cannot be created or written to.
@@ -47,6 +50,8 @@ def lock_state(folder: Path) -> int:
         raise StateLockedError(
             f"{folder} is used by process {pid}: stop it, or choose another state folder"
         )
+    if is_private:
+        restrict_to_owner(folder)
     os.ftruncate(fd, 0)
     os.write(fd, f"{os.getpid()}\n".encode())
     return fd

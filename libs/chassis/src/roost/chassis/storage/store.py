@@ -24,6 +24,7 @@ from roost.chassis.storage.port import (
     StateReader,
     StateStore,
 )
+from roost.chassis.storage.private_state import restrict_database
 from roost.chassis.storage.schema import check_integrity, check_schema_not_newer, migrate
 from roost.chassis.storage.serialization import OutboxRow
 
@@ -57,6 +58,7 @@ class Store(StateStore):
         with self._reading():
             check_schema_not_newer(path, migrations)
             self._db = self._connect(path)
+            restrict_database(path)
             self._db.execute("PRAGMA fullfsync=ON")  # macOS: also flush the drive's cache
             self._db.execute("PRAGMA journal_mode=WAL")
             self._db.execute("PRAGMA synchronous=FULL")
@@ -260,7 +262,8 @@ class SqliteReader:
     def retained_payloads(self, topic_filter: str) -> Iterator[bytes]:
         """Yield the payloads of the retained messages that match a filter, newest first."""
         query = "SELECT payload FROM retained WHERE topic LIKE ? ORDER BY rowid DESC"
-        return (payload for (payload,) in self._rows(query, topic_filter.replace("+", "%")))
+        rows = self._rows(query, topic_filter.replace("+", "%"))
+        return (payload for (payload,) in rows if payload)
 
     def outbox_size(self) -> float:
         """Return the number of unfinished effects, or NaN if it cannot be read."""

@@ -148,6 +148,8 @@ class EgressLog(BackgroundComponent):
 
     def _write(self, entry: dict[str, Any], *, before: bytes = b"", sync: bool = False) -> None:
         file = self.folder / LOG_FILE_NAME
+        if not file.exists():
+            file.touch(mode=0o600)
         with file.open("ab") as log:
             log.write(before + json.dumps(entry).encode() + b"\n")
             log.flush()

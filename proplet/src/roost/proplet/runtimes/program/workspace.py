@@ -202,6 +202,7 @@ class Workspace:
         name = str(number)
         file, checkpoint = self.tasks / f"{name}.json", self._borrow(run.checkpoint)
         task = TaskPaths(file, self.inputs / name, self.out / name, self.data, checkpoint)
+        task.file.touch(mode=0o600)  # The task's environment may hold a secret.
         task.file.write_text(describe_task(run), encoding="utf-8")
         run.inputs.rename(task.inputs)
         task.out.mkdir()

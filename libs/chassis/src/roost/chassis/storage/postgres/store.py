@@ -290,7 +290,7 @@ class PostgresReader:
         """Yield the payloads of the retained messages that match a filter, newest first."""
         query = "SELECT payload FROM retained WHERE topic LIKE :pattern ORDER BY position DESC"
         rows = self._rows(query, pattern=topic_filter.replace("+", "%").encode())
-        return (payload for (payload,) in rows)
+        return (payload for (payload,) in rows if payload)
 
     def outbox_size(self) -> float:
         """Return the number of unfinished effects, or NaN if it cannot be read."""
