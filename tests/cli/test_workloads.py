@@ -124,7 +124,7 @@ def test_packaged_bindings_are_copied_into_the_state_folder(
     packaged = tmp_path / "site-packages" / "workloads"
     packaged.mkdir(parents=True)
     (packaged / "a.toml").write_text("# a")
-    monkeypatch.setattr(workload_folders, "_SOURCE_CHECKOUT", tmp_path / "no-clone")
+    monkeypatch.setattr(workload_folders, "SOURCE_CHECKOUT", tmp_path / "no-clone")
     monkeypatch.setattr(workload_folders, "_PACKAGED", packaged)
     assert find_workload_folders(None).builtin == packaged
     state = StateDir.at(".roost")

@@ -16,8 +16,8 @@ from roost.site.backup import model_integrity, rotation
 from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_archive
 from roost.site.backup.restore import restore_backup
 from roost.site.backup.snapshot import snapshot
+from roost.site.backup.workloads import restore_workloads, save_workloads
 from roost.site.store_move import move_site
-from roost.site.workload_folders import bindings_folder_not_backed_up
 
 _RETRY_S = 600.0
 _SECRETS_WARNING = "it contains passwords, keys and models; make sure that only you can read it"
@@ -56,7 +56,7 @@ def backup(
     keep: int | None,
     every: float | None,
 ) -> None:
-    """Back up the state folder to FILE.
+    """Back up the state folder and your workload bindings to FILE.
 
     The backup is a point-in-time snapshot, so services can keep running. It excludes logs, caches,
     the broker's own store (services republish its content) and, without --with-data, the private
@@ -114,6 +114,7 @@ def _write_backup(call: CommandContext, file: Path, *, with_data: bool) -> _Back
     skipped: dict[Path, str] = {}
     label = BackupMetadata(FORMAT_VERSION, roost_version(), datetime.now(UTC), with_data)
     with snapshot(call.state, with_data=with_data, skipped=skipped) as folder:
+        skipped |= save_workloads(call.state, folder)
         files = write_archive(folder, label, file)
         lost = model_integrity.find_lost_models(folder)
     if lost is not None:
@@ -121,8 +122,6 @@ def _write_backup(call: CommandContext, file: Path, *, with_data: bool) -> _Back
             f"warning: this backup lacks models, so keep an earlier one: {lost}. `roost doctor"
             f"{call.state.option}` explains how to recover them"
         )
-    if (bindings := bindings_folder_not_backed_up(call.state)) is not None:
-        call.out.note(f"your workload bindings are not in the backup; save {bindings} separately")
     for path, reason in skipped.items():
         call.out.note(f"warning: not in the backup, save it separately: {path} ({reason})")
     return _BackupSummary(files, skipped)
@@ -166,7 +165,8 @@ def _report_backup(
 def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: str | None) -> None:
     """Restore the backup FILE into a new or empty state folder.
 
-    The next `roost up` resumes from it. Everything that happened after the backup is lost.
+    The next `roost up` resumes from it. Everything that happened after the backup is lost. Its
+    workload bindings are written to ./workloads, unless that folder already has some.
     """
     root = call.state.root
     if root.exists() and (not root.is_dir() or any(root.iterdir())):
@@ -175,6 +175,8 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
             "folder with --state, or move this one"
         )
     label, had_rollout = restore_backup(file, root)
+    for note in restore_workloads(call.state):
+        call.out.note(note)
     urls = {"--store-url": store_url, "--blob-url": blob_url}
     if options := " ".join(f"{option} URL" for option, url in urls.items() if url is not None):
         target = "the database" if blob_url is None else "the given stores"

@@ -13,7 +13,7 @@ from pathlib import Path
 from roost.chassis.files import write_atomic
 from roost.client.errors import UsageError
 from roost.manager.binding_layers import BindingLayers
-from roost.manager.bindings import InvalidBindingsError, binding_files
+from roost.manager.bindings import InvalidBindingsError
 from roost.protocol.round.topics import ROUND_START
 from roost.site.state_dir import StateDir
 from roost.wire.topic import matches
@@ -21,7 +21,7 @@ from roost.wire.topic import matches
 DEFAULT_FOLDER = Path("workloads")
 _PACKAGED = Path(__file__).with_name("workloads")
 """The bindings shipped in the package. This folder does not exist in a source checkout."""
-_SOURCE_CHECKOUT = Path(__file__).resolve().parents[5] / "workloads"
+SOURCE_CHECKOUT = Path(__file__).resolve().parents[5] / "workloads"
 _COPIED = ".copied.json"
 """The file next to the copies that records each file's SHA-256 at the time it was copied."""
 
@@ -67,7 +67,7 @@ def require_bindings_folder(folder: str | Path, how: str = "with --workloads") -
 def _builtin_folder(state: StateDir | None) -> Path | None:
     if _PACKAGED.is_dir():
         return _PACKAGED if state is None else copy_builtin_bindings(_PACKAGED, state.workloads)
-    return _SOURCE_CHECKOUT if _SOURCE_CHECKOUT.is_dir() else None
+    return SOURCE_CHECKOUT if SOURCE_CHECKOUT.is_dir() else None
 
 
 def active_workload_folders(state: StateDir) -> BindingLayers | None:
@@ -76,16 +76,6 @@ def active_workload_folders(state: StateDir) -> BindingLayers | None:
     if instance is None or not instance.workloads or state.running_pid() is None:
         return None
     return BindingLayers(*map(Path, instance.workloads))
-
-
-def bindings_folder_not_backed_up(state: StateDir) -> Path | None:
-    """Return the user's workload bindings folder if it has bindings that a backup would omit."""
-    instance = state.read_instance()
-    if instance is None or not instance.workloads:
-        return None
-    folder = Path(instance.workloads[0]).resolve()
-    is_saved = folder == _SOURCE_CHECKOUT or folder.is_relative_to(state.root.resolve())
-    return folder if not is_saved and binding_files(folder) else None
 
 
 def describe_binding_folders(folders: Sequence[str]) -> str:

@@ -6,6 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from roost.chassis.errors import StateTooNewError
+from roost.chassis.storage.private_state import restrict_database, restrict_to_owner
 from roost.chassis.storage.schema import check_schema_not_newer
 from roost.client.errors import UsageError
 from roost.manager.core.handlers.rollout_guard import RESTORED_TIMER
@@ -28,6 +29,7 @@ def restore_backup(file: Path, root: Path) -> tuple[BackupMetadata, bool]:
         partial.mkdir(mode=0o700, parents=True)
         label = extract_archive(file, partial)
         check_database_versions(partial)
+        _restrict_state(partial)
         had_rollout = cancel_rollouts(partial)
         partial.rename(root)
     except StateTooNewError as error:
@@ -40,6 +42,14 @@ def restore_backup(file: Path, root: Path) -> tuple[BackupMetadata, bool]:
     finally:
         shutil.rmtree(partial, ignore_errors=True)
     return label, had_rollout
+
+
+def _restrict_state(folder: Path) -> None:
+    """Make the services' state private, which it is not in a backup by an earlier release."""
+    for path in find_databases(folder):
+        restrict_database(path)
+        if path.parent.name != "state":  # The users of a proplet's programs pass through it.
+            restrict_to_owner(path.parent)
 
 
 def check_database_versions(folder: Path) -> None:
