@@ -136,6 +136,7 @@ def test_other_users_cannot_access_phone_or_bridge_topics(
     for topic in PRIVATE:
         admin_client.publish(topic)
     end = {"manager": "services/manager/log-level", "manager-fwd": "fl/rounds/r/updates/p"}
+    end["p1"] = "services/p1/log-level"
     if user == "manager-fwd":
         other.subscribe("fl/rounds/+/updates/+")
     last = end.get(user, "fl/coordinator/state")
@@ -152,10 +153,14 @@ def test_operators_can_invite_and_revoke_but_not_impersonate_phones(
     forbidden = [*PRIVATE[:-2], "phones/state", "phones/bridge"]
     assert {operator.publish(topic) for topic in forbidden} == {NOT_AUTHORIZED}
     assert admin_client.until(PRIVATE[-1]) == [PRIVATE[-2]]
-    for reader in (operator, connect(shared_broker, "eye"), connect(shared_broker, "p1")):
+    device = connect(shared_broker, "p1")
+    device.subscribe("phones/state", "proplets/pace")
+    for reader in (operator, connect(shared_broker, "eye")):
         reader.subscribe("phones/state")
         admin_client.publish("phones/state")
         assert reader.until("phones/state") == []
+    admin_client.publish("proplets/pace")
+    assert device.until("proplets/pace") == []
 
 
 def test_owntracks_user_can_only_publish_its_own_reports(
