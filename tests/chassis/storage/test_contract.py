@@ -99,6 +99,10 @@ def test_long_keys_with_a_common_prefix_are_distinct(location):
                     store.save_retained(Publish(key, b"1" * is_written, retain=True), 0.0)
         assert [key for key in keys if store.get(("note", key)) == Note(key)] == kept
         assert sorted(store.timers()) == sorted(kept)
+        assert [message.topic for message in store.retained(0.0) if message.payload] == kept
+        with store:
+            for key in keys[1::2]:
+                store.forget_cleared(key)
         assert [message.topic for message in store.retained(0.0)] == kept
 
 

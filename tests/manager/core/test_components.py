@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 from roost.manager.core.dispatch.image_inspection import RETRY_AFTER_S
-from roost.manager.core.effects import InspectImage
+from roost.manager.core.effects import InspectImage, SyncBlobs
 from roost.manager.core.events import ImageInspected, ImageResolved
 from roost.manager.core.handle import PRUNE_EVERY_S
 from roost.manager.core.states import COMPONENT, INSPECTION
@@ -88,7 +88,8 @@ def test_nothing_is_inspected_for_a_capable_proplet(world: World) -> None:
 def test_a_short_deadline_shortens_the_inspection(world: World) -> None:
     """TASK-115."""
     world.launch("t", image=BLOB, deadline_s=4)
-    assert world.asked == [InspectImage(BLOB, 1.0, "blob inspections")]
+    copy = SyncBlobs((BLOB.removeprefix("blob:operator/"),), ())
+    assert world.asked == [InspectImage(BLOB, 1.0, "blob inspections"), copy]
 
 
 def test_a_pinned_component_fails_with_the_reason(world: World) -> None:

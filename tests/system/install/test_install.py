@@ -193,9 +193,10 @@ def test_manual_blocks_do_not_depend_on_the_source_checkout():
     assert [block["name"] for block in found if of_clone.search(block["code"])] == []
 
 
-def test_backup_warns_that_user_bindings_are_not_included(site):
+def test_backup_includes_user_bindings(site):
     add_binding(site.user)
-    assert f"save {site.user.home}/workloads separately" in site.user.run("roost backup b.tar.gz")
+    assert "separately" not in site.user.run("roost backup b.tar")
+    assert "saved-workloads/" in site.user.run("tar -tf b.tar")
 
 
 def test_an_image_is_compiled_when_it_is_pushed(site):
