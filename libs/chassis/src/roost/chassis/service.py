@@ -356,6 +356,7 @@ class _Process:
             self._metrics,
             place=place,
             denied_topics=self._session.denied_topics,
+            probe=self._session,
         )
         try:
             with closing(store):
