@@ -58,13 +58,13 @@ class TaskSeeds:
         """Whether the setup code gets the public seed, as it does for a model trained with it."""
         if self.are_public:
             return True
-        # A request must not point to a file of its own choice.
+        # A request must not point to an arbitrary file.
         is_name = re.fullmatch(r"[^/\\:]*", self._device) and self._device != ".."
         return bool(is_name) and os.path.exists(self._model_file(_PUBLIC_SPLIT_SUFFIX))  # noqa: PTH110 - never raises
 
     @property
     def last_update_file(self) -> Path:
-        """The record of the model's last update, whose name tells which split it used."""
+        """The record of the model's last update, whose name shows which split it used."""
         return self._model_file(
             _PUBLIC_SPLIT_SUFFIX if self.has_public_split else _SECRET_SPLIT_SUFFIX
         )

@@ -1,4 +1,4 @@
-"""The device's secret, from which each program gets secrets of its own (PROG-016)."""
+"""The device's secret, from which each program gets separate secrets (PROG-016)."""
 
 import hmac
 import secrets
