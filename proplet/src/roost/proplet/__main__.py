@@ -66,6 +66,7 @@ with gc_paused_for_imports():
     )
     from roost.proplet.adapters.message_decoding import decode, own_presence_topic, subscriptions
     from roost.proplet.adapters.output_publisher import OutputPublisher
+    from roost.proplet.adapters.private_state import restrict_state_entries
     from roost.proplet.adapters.secure_sum.committee import CommitteeMember
     from roost.proplet.adapters.secure_sum.key_renewal import KeyRenewal
     from roost.proplet.adapters.secure_sum.key_store import SumKeys
@@ -91,7 +92,6 @@ with gc_paused_for_imports():
     from roost.proplet.guest.persistent_storage import PersistentStorage
     from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
-    from roost.proplet.private_state import restrict_state_entries
     from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
