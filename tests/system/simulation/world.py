@@ -197,7 +197,7 @@ class World:
         """Yield the retained topics that are not what their owner holds."""
         for topic, _, payload, expires_at in rows(process.disk, "retained"):
             living = expires_at is None or expires_at > process.clock()
-            if living and self.broker.payload(topic) != payload:
+            if living and (self.broker.payload(topic) or b"") != payload:
                 yield f"the broker does not hold {name}'s {topic}"
         if name in PROPLETS:
             yield from self._presence(name, process)
