@@ -106,8 +106,8 @@ def _record_pass(
     for index, moments in summary.published.items():
         arguments = [(bins, cells[index], moments, q, min_count) for q in quantiles]
         constant = None if moments.spread else Estimate(moments.mean, moments.mean, moments.mean)
-        summary.quantiles[index] = [constant or estimate_quantile(*each) for each in arguments]
-        summary.loose[index] = [not is_bounded_by_bins(*each) for each in arguments]
+        summary.quantiles[index] = [constant or estimate_quantile(*args) for args in arguments]
+        summary.loose[index] = [not is_bounded_by_bins(*args) for args in arguments]
 
 
 def _narrower_range(summary: NumericSummary, *, is_single: bool) -> tuple[float, float] | None:
