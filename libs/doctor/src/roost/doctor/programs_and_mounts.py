@@ -24,7 +24,11 @@ from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.site.context import SiteContext
 from roost.site.device import mount_rules
-from roost.site.device.allowed_programs import all_program_files, read_programs
+from roost.site.device.allowed_programs import (
+    all_program_files,
+    outdated_library_warning,
+    read_programs,
+)
 from roost.site.device.project_approvals import find_devices, find_versions
 
 _EXECUTE_BITS = 0o111
@@ -61,6 +65,10 @@ def check_programs(call: SiteContext, *more: Path) -> Iterator[Finding]:
         yield from _check_exists(name, script)
     for name, path in sorted({(name, path) for name, entry in entries for path in entry.write}):
         yield from _check_writable(name, Path(path))
+    # Upgrading a proplet leaves the environments of its owner's scripts unchanged.
+    for name, entry in {(name, e.command): (name, e) for name, e in entries}.values():
+        if warning := outdated_library_warning(entry):
+            yield Finding(f"program:{name}", WARNING, warning.removeprefix("warning: "))
 
 
 def _allowed_programs(

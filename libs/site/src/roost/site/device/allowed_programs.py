@@ -188,8 +188,8 @@ def isolate_writes_per_device(entry: ProgramEntry) -> ProgramEntry:
 
 def outdated_library_warning(entry: ProgramEntry) -> str | None:
     """Return a warning if a training script's `roost.train` cannot use secret seeds, else None."""
-    python = _python_of(Path(entry.command[0])) if _is_training_script(entry) else None
-    with suppress(OSError, subprocess.SubprocessError):  # It has no `roost.train`.
+    with suppress(OSError, subprocess.SubprocessError):  # It is unreadable, or lacks the library.
+        python = _python_of(Path(entry.command[0])) if _is_training_script(entry) else None
         if python and _probe(python, _OUTDATED_PROBE, entry.env).strip() == b"True":
             return (
                 f"warning: {python} has a roost.train from before 0.5.0, so the server can compute "
