@@ -59,7 +59,7 @@ def test_service_logs_an_untrusted_broker_once(
     session = Session(settings, "p1", rng=random.Random(1))
     session._client.reconnect_delay_set(0.01, 0.01)  # type: ignore[arg-type] # fractions work
     log = Log()
-    session._log = log  # type: ignore[assignment]
+    session._log = session._outages._log = log  # type: ignore[assignment]
     session.start()
     try:
         event, fields = log.errors.get(timeout=DEADLINE_S)

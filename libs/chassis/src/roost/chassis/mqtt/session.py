@@ -8,6 +8,7 @@ that are known before ``publish`` returns.
 
 import random
 import socket
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
@@ -37,6 +38,7 @@ from roost.chassis.mqtt.client import (
 )
 from roost.chassis.mqtt.incoming import OrderedAcks
 from roost.chassis.mqtt.macos_permission import probe_permission
+from roost.chassis.mqtt.outage_log import OutageLog
 from roost.chassis.mqtt.outgoing import OutgoingMessages
 from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
@@ -104,6 +106,7 @@ class Session(SessionBase):
         self._silence = ResponseWatchdog(
             lambda: detect_mqtt3_broker(settings, client_id), self._on_no_response
         )
+        self._outages = OutageLog(client_id, f"{settings.host}:{settings.port}", clock)
         self._initial_subscribes: set[int] = set()
         self._is_stopping = False
         self._distrust: str | None = None
@@ -280,6 +283,7 @@ class Session(SessionBase):
         if self._initial_subscribes:  # A response to an earlier message could be lost (WIRE-029).
             self._client.hold_messages(SUBSCRIBE_TIMEOUT_S)
         self._connected.set()
+        self._outages.record_success()
         self._log.info("broker.connected", generation=self.generation)
         self.on_connected(self.generation)
 
@@ -302,7 +306,7 @@ class Session(SessionBase):
 
     def _on_connect_fail(self, _client: paho.Client, _userdata: Any) -> None:
         self._silence.cancel()
-        self._log.debug("broker.unreachable", host=self._settings.host, port=self._settings.port)
+        self._outages.record_failure(sys.exception())  # paho calls this while handling the error.
         is_direct = not self._settings.uses_discovery and self._settings.tunnel is None
         if self._blocked is None and is_direct:
             self._blocked = probe_permission(self._settings.host, self._settings.port)
