@@ -4,6 +4,7 @@ Such a proplet runs programs as other users, who must pass through the folder. I
 therefore restricted one by one. Any other proplet restricts the folder itself.
 """
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +19,8 @@ def restrict_state_entries(folder: Path) -> None:
     if not is_root():
         return
     for name in _PRIVATE_FOLDERS:
-        (folder / name).mkdir(mode=0o700, parents=True, exist_ok=True)
+        with suppress(OSError):  # A full disk must not prevent the start.
+            (folder / name).mkdir(mode=0o700, parents=True, exist_ok=True)
     for entry in folder.iterdir():
         if not entry.is_symlink() and (entry.name in _PRIVATE_FOLDERS or entry.is_file()):
             restrict_to_owner(entry)
