@@ -202,7 +202,9 @@ def test_settings_are_private_repeatable_and_deny_by_default(
         "does not check last wills" in next(check_nodes(StateDir.at(site.paths.root.parent))).found
     )
     assert "have not been run" in roost("broker", "cluster", "--kind", "emqx").err
-    assert (root / "node-1/emqx.conf").read_text().startswith("# NOT RUN")
+    assert (emqx := (root / "node-1/emqx.conf").read_text()).startswith("# NOT RUN")
+    assert 'retainer.max_publish_rate = "infinity"' in emqx
+    assert "force_shutdown.max_mailbox_size = 1000000" in emqx
     assert site.modified_auth_files() == []
     assert len(list(check_nodes(StateDir.at(site.paths.root.parent)))) == 3
 

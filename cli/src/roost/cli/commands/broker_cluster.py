@@ -19,7 +19,8 @@ _START = {
 }
 _CAVEATS = {
     "rmqtt": RMQTT_WILL_WARNING,
-    "emqx": "the settings for EMQX have not been run; check them against its documentation",
+    "emqx": "the settings for EMQX have not been run; check them against its documentation. From "
+    "EMQX 5.9, a cluster needs a license key, because the free license allows one node",
 }
 
 

@@ -139,6 +139,10 @@ def _emqx_files(
         "mqtt.max_clientid_len": _MAX_CLIENT_ID,
         "mqtt.shared_subscription": False,
         "retainer.max_payload_size": _MAX_PACKET,
+        # Above this rate, EMQX acknowledges retained messages without storing them.
+        "retainer.max_publish_rate": "infinity",
+        "force_shutdown.max_mailbox_size": _MAX_QUEUED,
+        "force_shutdown.max_heap_size": "1GB",
         "dashboard.listeners.http.bind": f"{node.host}:{node.port}",
         "dashboard.default_password": node.secret,
         "api_key.bootstrap_file": f"{_EMQX_ETC}/api-keys",
