@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import socket
 import subprocess
 import sys
 from collections.abc import Callable
@@ -39,6 +41,7 @@ from roost.site.users import (
 )
 from roost.supervisor.remote_access import remote_access_warning
 
+from tests.support.ports import free_port
 from tests.support.secured_broker import NOW, WORKLOADS, make_site
 
 
@@ -477,3 +480,12 @@ def test_user_with_labels_can_be_removed() -> None:
     board = User("attic", Role.DEVICE, "x", {"room": "attic"})
     users = BrokerUsers().with_user(board).with_user(User("anna", Role.OPERATOR, "x"))
     assert users.without("attic").names_with_role(*Role) == ["anna"]
+
+
+def test_setup_names_a_process_that_holds_a_port(roost: Roost) -> None:
+    setup = ("broker", "setup", "--listen", f"127.0.0.1:{free_port(others=2)}", "--loopback")
+    with socket.create_server(("127.0.0.1", port := free_port())):
+        busy = roost(*setup, port)
+    assert busy.code == 0
+    assert f"port {port} is in use (pid {os.getpid()} " in busy.err
+    assert "is in use" not in roost(*setup, port).err

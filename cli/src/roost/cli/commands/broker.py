@@ -1,5 +1,6 @@
 """`roost broker`: configure a broker that devices can reach, with its users and certificates."""
 
+from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
@@ -23,6 +24,7 @@ from roost.site.external_certificate import install_certificate
 from roost.site.invitations import InvitationStore
 from roost.site.mosquitto import detect_release, find_mosquitto
 from roost.site.mosquitto_process import running_pid
+from roost.site.ports import find_port_owner
 from roost.site.settings import site_name_from_host
 from roost.site.users import Role
 from roost.site.workload_folders import find_workload_folders, require_bindings_folder
@@ -137,6 +139,23 @@ def setup(
     )
     if release.offline_queue_warning is not None:
         call.out.note(release.offline_queue_warning)
+    for warning in _find_port_conflicts(broker):
+        call.out.note(warning)
+
+
+def _find_port_conflicts(broker: BrokerFolder) -> Iterator[str]:
+    """Yield a warning for each port of a stopped broker that another process listens on."""
+    site = broker.site()
+    ports = () if running_pid(broker.paths) else (site.loopback_port, site.port, site.people_port)
+    for port in filter(None, ports):
+        if (owner := find_port_owner(port)) is not None:
+            fix = "Stop that process"
+            if "mosquitto" in f"{owner.user} {owner.command}":
+                fix = "If it is the package's broker, run `sudo systemctl disable --now mosquitto`"
+            yield (
+                f"warning: this broker cannot start while port {port} is in use ({owner}). {fix}, "
+                "or choose other ports with --listen and --loopback"
+            )
 
 
 @group.command("credentials")
