@@ -41,6 +41,14 @@ def test_dominated_moments_are_withheld_and_the_quartiles_stay_accurate(tmp_path
     assert "one person dominates" in " ".join(result.notes)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_finer_pass_does_not_lose_a_quartile(tmp_path, seed):
+    sites = [{"cost": site["income"][:80] / 33.3} for site in incomes(1.3e9, seed=seed)]
+    (row,) = guarded(tmp_path, sites).describe(DATA, ["cost"]).rows()
+    exact = np.quantile(pool(sites)["cost"], [0.25, 0.5, 0.75])
+    assert [row[q] for q in ("25%", "50%", "75%")] == pytest.approx(exact, rel=0.05)
+
+
 def test_a_person_dominates_through_several_rows(tmp_path):
     fleet = LocalFleet(tmp_path, incomes(4e7, rows=3), id="person")
     fleet.settings = {"site-2": {"min_subset": 5}}

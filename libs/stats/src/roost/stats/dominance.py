@@ -42,8 +42,8 @@ def find_dominated(
     for name in sorted({name for name, _ in dominated}):
         study.note(
             f"A mean and standard deviation of {name!r} are withheld (*), because one person "
-            "dominates them and they would reveal that person's value. Use the quantiles, or "
-            "exclude the extreme values with --where."
+            "dominates them and they would reveal that person's value. Report the median and "
+            "quartiles instead."
         )
     return dominated
 

@@ -106,8 +106,15 @@ def _record_pass(
     for index, moments in summary.published.items():
         arguments = [(bins, cells[index], moments, q, min_count) for q in quantiles]
         constant = None if moments.spread else Estimate(moments.mean, moments.mean, moments.mean)
-        summary.quantiles[index] = [constant or estimate_quantile(*args) for args in arguments]
-        summary.loose[index] = [not is_bounded_by_bins(*args) for args in arguments]
+        estimates = [constant or estimate_quantile(*args) for args in arguments]
+        loose = [not is_bounded_by_bins(*args) for args in arguments]
+        # A quantile at the end of a narrower range can merge with the cell outside it.
+        for at, was_loose in enumerate(summary.loose.get(index, ())):
+            if loose[at] and not was_loose:
+                _, low, high = summary.quantiles[index][at]
+                value = min(max(estimates[at].value, low), high)
+                estimates[at], loose[at] = Estimate(value, low, high), False
+        summary.quantiles[index], summary.loose[index] = estimates, loose
 
 
 def _narrower_range(summary: NumericSummary, *, is_single: bool) -> tuple[float, float] | None:
