@@ -1,6 +1,8 @@
 """What a device hands in to a private sum, and what it refuses to hand in for ever."""
 
 import struct
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -148,3 +150,21 @@ def test_replay_guard_keeps_claims_after_a_torn_write(tmp_path: Path) -> None:
         True, False, True, False,
     ]  # fmt: skip
     assert file.stat().st_size == 3 * 64
+
+
+SEARCH_BESIDE_UNREADABLE_PAGES = """
+import mmap, random, sys
+from pathlib import Path
+from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
+(file := Path(sys.argv[1])).write_bytes(random.Random(0).randbytes(20480))
+unreadable = []
+for number in range(3000):
+    unreadable.append(mmap.mmap(-1, 20480, prot=0))
+    assert ReplayGuard(file).recorded(str(number)) is None
+"""
+
+
+@pytest.mark.system
+def test_replay_guard_does_not_read_past_a_file_of_whole_pages(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", SEARCH_BESIDE_UNREADABLE_PAGES, tmp_path / "used"]
+    subprocess.run(command, check=True)

@@ -57,9 +57,11 @@ class ReplayGuard:
             self.file.open("rb") as file,
             mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
         ):
-            offset = content.find(key)
+            # CPython 3.11.2 reads one byte past the end, which can be outside the mapping.
+            end = len(content) - 1
+            offset = content.find(key, 0, end)
             while offset >= 0 and offset % (2 * _DIGEST_BYTES):
-                offset = content.find(key, offset + 1)
+                offset = content.find(key, offset + 1, end)
             return (
                 None if offset < 0 else content[offset + _DIGEST_BYTES : offset + 2 * _DIGEST_BYTES]
             )
