@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import pytest
+from roost.proplet.runtimes.program.project_store import ProjectStore
 
 from tests.projects.conftest import pack
 from tests.support.package_index import serve_index, write_files
@@ -51,6 +52,15 @@ def test_released_installation_is_retained_without_the_index(run_released, roost
     with serve_index(device.root / "builds") as builds:
         builds.add("alpha", "1.0+cpu")
         assert "alpha==1.0+cpu" in roost("program", "approve", digest, "--index", builds.url).err
+
+
+def test_approval_with_public_seeds_is_ready_on_a_released_device(run_released, device):
+    files = {"study/main.py": "", "study/requirements.txt": "", "in/bundle": ""}
+    write_files(device.root, files)
+    run_released(PACK + INSTALL.replace("(), {})", '(), {"public_seeds": True})'), device.root)
+    store = ProjectStore(device.root / "device/state")
+    assert all(approval.public_seeds for approval in store.decisions().approved.values())
+    assert [status.state for status in store.statuses()] == ["ready"]
 
 
 def test_released_device_installs_constraints_and_private_packages(run_released, device, index):

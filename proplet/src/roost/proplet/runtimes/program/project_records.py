@@ -151,7 +151,8 @@ class Decisions(_Stored):
         """Return a project's state."""
         if (approval := self.approval_of(digest, record)) is None:
             return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
-        if record.attempted != approval:
+        # A proplet from before 0.5.0 records the approval without `public_seeds`.
+        if record.attempted not in (approval, approval.model_copy(update={"public_seeds": False})):
             return ProjectState.INSTALLING
         return ProjectState.READY if record.failure is None else ProjectState.FAILED
 
