@@ -183,7 +183,9 @@ def test_configuration_and_waiting_project_outlive_the_brokers_store(roost, tmp_
                 assert [file for file in files if b"marked-secret" in file.read_bytes()] == []
 
         second.mkdir()
-        json_result("restore", tmp_path / "site.backup", cwd=second)
+        with command("restore", tmp_path / "site.backup", cwd=second) as restore:
+            assert "return to the backup's version of config/" in restore.communicate()[0]
+        assert restore.returncode == 0
         with server(options, second), ExitStack() as others:
             for device in ("south", "west"):
                 others.enter_context(proplet(tmp_path / device / "proplet.env"))

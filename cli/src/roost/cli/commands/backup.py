@@ -14,7 +14,7 @@ from roost.cli.options import CommandContext, with_local_options
 from roost.client.errors import RoostError, UsageError
 from roost.site.backup import model_integrity, rotation
 from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_archive
-from roost.site.backup.restore import restore_backup
+from roost.site.backup.restore import list_followed_topics, restore_backup
 from roost.site.backup.snapshot import snapshot
 from roost.site.backup.workloads import restore_workloads, save_workloads
 from roost.site.store_move import move_site
@@ -177,6 +177,11 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
     label, had_rollout = restore_backup(file, root)
     for note in restore_workloads(call.state):
         call.out.note(note)
+    if topics := list_followed_topics(root):
+        call.out.note(
+            f"warning: services return to the backup's version of {', '.join(topics)}. If one "
+            "has changed since, publish or promote it again once the site is running"
+        )
     urls = {"--store-url": store_url, "--blob-url": blob_url}
     if options := " ".join(f"{option} URL" for option, url in urls.items() if url is not None):
         target = "the database" if blob_url is None else "the given stores"

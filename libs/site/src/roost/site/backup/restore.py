@@ -10,7 +10,7 @@ from roost.chassis.storage.private_state import restrict_database, restrict_to_o
 from roost.chassis.storage.schema import check_schema_not_newer
 from roost.client.errors import UsageError
 from roost.manager.core.handlers.rollout_guard import RESTORED_TIMER
-from roost.manager.core.states import TASK
+from roost.manager.core.states import FOLLOWED, TASK
 from roost.protocol.task.release import UPDATE
 from roost.site.backup.archive import BackupMetadata, extract_archive
 from roost.site.backup.file_selection import find_databases, parts_within_site
@@ -61,6 +61,17 @@ def check_database_versions(folder: Path) -> None:
     for path in find_databases(folder):
         service = parts_within_site(path.relative_to(folder))[0]
         check_schema_not_newer(path, MIGRATIONS.get(service, ()))
+
+
+def list_followed_topics(folder: Path) -> list[str]:
+    """Return the topics that the services in a restored state folder follow."""
+    topics: list[str] = []
+    for path in find_databases(folder):
+        if path.parent.name == "manager":
+            with closing(sqlite3.connect(path)) as database:
+                rows = database.execute("SELECT id FROM entities WHERE kind=?", (FOLLOWED,))
+                topics += (topic for (topic,) in rows)
+    return sorted(topics)
 
 
 def cancel_rollouts(folder: Path) -> bool:
