@@ -44,7 +44,9 @@ def test_dominated_moments_are_withheld_and_the_quartiles_stay_accurate(tmp_path
 @pytest.mark.parametrize("seed", range(4))
 def test_a_finer_pass_does_not_lose_a_quartile(tmp_path, seed):
     sites = [{"cost": site["income"][:80] / 33.3} for site in incomes(1.3e9, seed=seed)]
-    (row,) = guarded(tmp_path, sites).describe(DATA, ["cost"]).rows()
+    result = guarded(tmp_path, sites).baseline(DATA, ["cost"], medians=["cost"])
+    (row,), (overall,) = result.rows("numeric"), result.rows("overall")
+    assert overall.get("error", 0) < 1000
     exact = np.quantile(pool(sites)["cost"], [0.25, 0.5, 0.75])
     assert [row[q] for q in ("25%", "50%", "75%")] == pytest.approx(exact, rel=0.05)
 

@@ -139,8 +139,12 @@ def _overall_row(study: Study, summary: NumericSummary, quantiles: Sequence[floa
     ):
         least = study.options.min_count
         estimates = {q: estimate_pooled_quantile(*summary.binned, q, least) for q in quantiles}
-        row |= {f"{100 * q:g}%": estimate.value for q, estimate in estimates.items()}
-        row["error"] = max(estimate.error for estimate in estimates.values())
+        error = max(estimate.error for estimate in estimates.values())
+        bounds = [bound for estimate, _ in summary.estimates() for bound in estimate]
+        # An error beyond the groups' bounds comes from the moments, which it would reveal.
+        if not summary.dominated or error <= max(bounds) - min(bounds):
+            row |= {f"{100 * q:g}%": estimate.value for q, estimate in estimates.items()}
+            row["error"] = error
     return row
 
 
