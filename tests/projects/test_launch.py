@@ -46,9 +46,12 @@ def test_task_arguments_are_free_unless_declared(launch):
         launch(declared, args=("free",))
 
 
-def test_owner_allows_public_seeds_for_the_same_digest(launch):
+def test_owner_allows_public_seeds_for_the_same_digest(launch, roost):
     """SEED-006."""
-    default, allowed, withdrawn = launch(""), launch("", "--public-seeds"), launch("")
+    default, allowed = launch(""), launch("", "--public-seeds")
+    assert "uses public seeds" in roost("program", "list").out
+    withdrawn = launch("")
+    assert "uses public seeds" not in roost("program", "list").out
     assert allowed["ROOST_PUBLIC_SEEDS"] == "1"
     assert "ROOST_PUBLIC_SEEDS" not in default | withdrawn
     assert allowed["ROOST_PROJECT_DIGEST"] == default["ROOST_PROJECT_DIGEST"]

@@ -411,7 +411,7 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
             "proplet": version.device.proplet.name,
             "state": version.state.value,
             "requested_by": version.record.requested_by,
-            "message": version.record.failure,
+            "message": version.record.failure or _describe_seeds(version),
         }
         for version in project_approvals.find_versions(devices, None)
     ]
@@ -425,6 +425,11 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
         if rows:
             call.out.line()
             call.out.table(list(rows[0]), rows, empty="")
+
+
+def _describe_seeds(version: Version) -> str | None:
+    approval = version.device.decisions().approval_of(version.digest, version.record)
+    return "uses public seeds" if approval and approval.public_seeds else None
 
 
 def forbid_project(call: CommandContext, devices: list[DeviceProjects], project: str) -> bool:
