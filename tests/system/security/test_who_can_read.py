@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 from roost.client import connect
-from roost.client.mqtt.connection import BrokerConnection, get_retained
-from roost.client.state.queries import load_snapshot
+from roost.client.mqtt.connection import BrokerConnection, broker_settings, get_retained
+from roost.client.state.queries import fetch_model_catalog, load_snapshot
 from roost.client.state.read_model import EntityKind
 from roost.doctor.device_permissions import probe_device_permissions
 from roost.hierarchy.update_acceptance import encode_login_file, was_update_aggregated
@@ -55,7 +55,8 @@ BLOB = "blobs/{}/" + "a" * 64 + "/0"
 PRODUCED = {
     "A task's printed output and errors": [PRINTED],
     "A task's output files": [FILE],
-    "A device's metrics and sample counts": [METRIC, SAMPLES, HELD_OUT, TEST_SCORE],
+    "A device's metrics and sample counts": [SAMPLES],
+    "A version's mean metrics, and a test device's scores": [METRIC, HELD_OUT, TEST_SCORE],
     "A device's model update, up to 1 MB": [UPDATE],
     "Whose updates a round accepted": ['"p1":"accepted"'],
     "Models": [MODEL],
@@ -235,6 +236,23 @@ def test_doctors_probe_finds_no_device_that_reads_states(site: Site) -> None:
             probe_device_permissions(connection, load_snapshot(connection, EntityKind.PROPLET))
             == []
         )
+
+
+def test_a_device_finds_the_versions_of_a_model(site: Site) -> None:
+    """MODEL-111."""
+    broker = site.broker
+    login = broker.folder.environment(
+        "south", broker.passwords[broker.add("south")], broker.site.url
+    )
+    settings = {name.removeprefix("ROOST_").lower(): value for name, value in login.items()}
+    with BrokerConnection.connect_as(broker_settings(**settings)) as connection:
+        versions = fetch_model_catalog(connection, DEADLINE_S).models["global_model"].versions
+    assert [(version.version, version.metrics) for version in versions] == [(0, {}), (1, {})]
+
+
+def test_the_bridge_reads_the_topics_that_invitations_name(site: Site) -> None:
+    assert b'"publish_id"' in site.received["Phone bridge"]
+    assert b'"active_models"' in site.received["Phone bridge"]
 
 
 def test_released_devices_take_part_in_a_secure_sum(site: Site) -> None:

@@ -25,7 +25,13 @@ def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComp
     process, count = f"{context.rng.getrandbits(64):016x}", itertools.count()
     files = ModelFiles(settings.state_dir, lambda: f"{process}-{next(count)}", context.files)
     performers = EffectHandlers(
-        context.session, context.fetcher, files, context.clock, context.blobs, context.blob_server
+        context.session,
+        context.fetcher,
+        files,
+        context.clock,
+        context.blobs,
+        context.blob_server,
+        has_catalog=settings.username is not None,
     )
     return ServiceComponents(
         core=ModelServerCore(settings.limits),

@@ -12,9 +12,8 @@ from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
-from roost.client.state.queries import model_index
+from roost.client.state.queries import fetch_model_catalog, model_index
 from roost.protocol.round.messages import ModelIndex
-from roost.protocol.round.topics import MODEL_INDEX
 from roost.site.device.local_proplets import (
     LocalProplet,
     get_local_proplet,
@@ -87,7 +86,7 @@ class SiteSelection:
     def read_index(self, call: CommandContext, connection: BrokerConnection) -> ModelIndex | None:
         """Return the model index. A device may wait for a topic, but may not list any."""
         if self._login(call):
-            return ModelIndex.decode(connection.fetch(MODEL_INDEX.template, call.timeout_s))
+            return fetch_model_catalog(connection, call.timeout_s)
         return model_index(connection)
 
     def _login(self, call: CommandContext) -> dict[str, str]:

@@ -20,7 +20,7 @@ from roost.protocol.phone.topics import BRIDGE as BRIDGE_ROLE
 from roost.protocol.phone.topics import OWNTRACKS
 from roost.protocol.phone.topics import PHONE as PHONE_ROLE
 from roost.protocol.phone.topics import TOPICS as PHONE_TOPICS
-from roost.protocol.round.topics import MODEL
+from roost.protocol.round.topics import COORDINATOR_STATE, MODEL, MODEL_INDEX
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import (
     FLEET_PAGE,
@@ -85,6 +85,8 @@ _REQUESTS: Final = tuple(
 """The requests that can be attributed, besides the launches of workloads."""
 _ANALYST_TOPICS: Final = (FOLLOW, LOG, SUM_RESEND, SUM_DISCARD)
 """The other topics that analysts need to follow their work and collect its results."""
+_INVITATION_TOPICS: Final = (MODEL_INDEX.filter, COORDINATOR_STATE.filter)
+"""The topics on which the bridge looks up an invitation's model, and whether it still trains."""
 _DEVICE_SUBTREES: Final = (f"proplets/{USER}/#", f"tasks/sums/+/+/{USER}")
 """Filters that each cover several topics of one device, and no topic of another user."""
 
@@ -351,10 +353,14 @@ def _bridge_permissions(
     as_bridge = _table_permissions((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, OBSERVER)
     grants = [as_bridge.for_user(BRIDGE), *map(as_proplet.for_user, phones)]
     return Permissions(
-        [OWNTRACKS.filter, *{topic for rights in grants for topic in rights.read}],
+        [
+            OWNTRACKS.filter,
+            *_INVITATION_TOPICS,
+            *{topic for rights in grants for topic in rights.read},
+        ],
         [*{topic for rights in grants for topic in rights.write}],
         [
-            *_model_siblings(workloads),
+            *_denied_to_bridge(workloads),
             *(topic.replace(USER, name) for name in proplets for topic in per_proplet),
         ],
     )
@@ -377,7 +383,7 @@ def compact_bridge_permissions(
     # A grant reaches a device's topic through a wildcard, or through a level equal to its name.
     reachable = [topic for topic in denied if any(overlaps(topic, grant) for grant in granted)]
     levels = {level for grant in granted for level in grant.split("/")}
-    rights.deny = _model_siblings(workloads) + [
+    rights.deny = _denied_to_bridge(workloads) + [
         topic.replace(USER, name)
         for name in devices
         for topic in (denied if name in levels else reachable)
@@ -402,6 +408,10 @@ def _model_siblings(workloads: WorkloadTopics) -> list[str]:
         and covers(MODEL.filter, topic.filter)
         and not any(covers(named, topic.filter) for named in inputs)
     ]
+
+
+def _denied_to_bridge(workloads: WorkloadTopics) -> list[str]:
+    return [topic for topic in _model_siblings(workloads) if topic not in _INVITATION_TOPICS]
 
 
 def _readable_blobs(workloads: WorkloadTopics) -> Iterator[str]:

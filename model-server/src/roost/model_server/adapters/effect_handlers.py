@@ -15,6 +15,7 @@ from roost.chassis.ports import SessionPort
 from roost.chassis.transfer.blobs import BlobFolder, manifest_message
 from roost.chassis.transfer.fetcher import packet_limit, publish_all
 from roost.chassis.transfer.server import BlobServer
+from roost.model_server.adapters.catalog import build_catalog
 from roost.model_server.adapters.frozen_part import find_frozen_part
 from roost.model_server.adapters.model_files import FileDamagedError, ModelFiles
 from roost.model_server.adapters.retained_chunks import (
@@ -54,7 +55,12 @@ from roost.model_server.core.events import (
 )
 from roost.model_server.core.states import Version
 from roost.model_server.ports import RetainedContentFetcher
-from roost.protocol.round.topics import MODEL_INDEX, PRODUCTION_MODEL, quantized_topic
+from roost.protocol.round.topics import (
+    MODEL_CATALOG,
+    MODEL_INDEX,
+    PRODUCTION_MODEL,
+    quantized_topic,
+)
 from roost.protocol.task.followed_topics import PUBLISHED_AT_PROPERTY
 from roost.wire.blob import INLINE_LIMIT, Manifest, PayloadManifest, StablePart
 from roost.wire.refusal import RejectedError
@@ -75,8 +81,11 @@ class EffectHandlers:
         clock: Callable[[], float],
         blobs: BlobFolder | None = None,
         server: BlobServer | None = None,
+        *,
+        has_catalog: bool = False,
     ) -> None:
-        """Create the handlers from the fetcher and the model files that they use."""
+        """Create the handlers. With `has_catalog`, they also publish the index for devices."""
+        self._has_catalog = has_catalog
         self._session, self._fetcher, self._files = session, fetcher, files
         self._blobs, self._server = blobs or BlobFolder(), server or BlobServer(session)
         self._clock, self._since = clock, clock()
@@ -201,10 +210,17 @@ class EffectHandlers:
         """Publish the model index as a retained message."""
 
         def perform() -> Iterable[Any]:
-            self._send([_index_message(effect.text)])
+            self._send_index(effect.text)
             return ()
 
         return self._try_publish(perform)
+
+    def _send_index(self, text: str) -> None:
+        catalog = [(MODEL_CATALOG, build_catalog(text))] if self._has_catalog else []
+        self._send(
+            Publish(topic.template, payload, retain=True)
+            for topic, payload in (*catalog, (MODEL_INDEX, text.encode()))
+        )
 
     def clear(self, effect: Clear) -> Iterable[Any]:
         """Remove versions from the broker and from disk."""
@@ -250,7 +266,7 @@ class EffectHandlers:
             finally:
                 for manifest, path in reversed(deferred):  # Rounds need the newest versions first.
                     self._fetches.submit(self._fetch_and_offer, manifest, path)
-            self._send([_index_message(effect.text)])
+            self._send_index(effect.text)
             return [BrokerRepublished(self._clock())]
 
         return [*self._try_publish(perform), *events]
@@ -446,7 +462,3 @@ def _as_alias(message: Publish, version: Version, at: float) -> Publish:
     """Return the alias's message. Its time tells a rollback from a stale copy (TASK-316)."""
     topic = PRODUCTION_MODEL.format(name=version.name)
     return replace(message, topic=topic, properties=((PUBLISHED_AT_PROPERTY, repr(at)),))
-
-
-def _index_message(text: str) -> Publish:
-    return Publish(MODEL_INDEX.template, text.encode(), retain=True)

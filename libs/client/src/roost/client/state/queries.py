@@ -2,9 +2,11 @@
 
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from types import MappingProxyType
 
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.errors import WaitTimeoutError
 from roost.client.mqtt.connection import (
     BrokerConnection,
     decode_received,
@@ -21,6 +23,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.state import TaskState
 
 _BATCH_SIZE = 50
+_MIN_WAIT_S = 0.1
 
 
 def load_snapshot(wire: BrokerConnection, *kinds: EntityKind) -> ReadModel:
@@ -72,6 +75,22 @@ def can_run_image(presence: Presence | None, image: str) -> bool:
         runtimes.can_run_image(candidate, presence.runtimes, presence.programs)
         for candidate in image.split(" ")
     )
+
+
+def fetch_model_catalog(connection: BrokerConnection, timeout_s: float) -> ModelIndex:
+    """Return the model index, or its copy without scores, with a device's permissions.
+
+    Raises:
+        WaitTimeoutError: If neither arrives in time.
+    """
+    # A device is denied the index; an older server, or one without logins, has no catalog.
+    deadline, wait_s = time.monotonic() + timeout_s, min(1.0, timeout_s)
+    while True:
+        for topic in (rounds.MODEL_INDEX, rounds.MODEL_CATALOG):
+            with suppress(WaitTimeoutError):
+                return ModelIndex.decode(connection.fetch(topic.template, wait_s))
+        if (wait_s := min(2 * wait_s, (deadline - time.monotonic()) / 2)) < _MIN_WAIT_S:
+            raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting for the model index")
 
 
 def model_index(wire: BrokerConnection) -> ModelIndex | None:

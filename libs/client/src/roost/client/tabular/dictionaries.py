@@ -13,8 +13,7 @@ from typing import Final
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection
-from roost.protocol.round.messages import ModelIndex
-from roost.protocol.round.topics import MODEL_INDEX
+from roost.client.state.queries import fetch_model_catalog
 from roost.protocol.task.presence import Presence
 from roost.tables.dictionary.table_schema import format_table_schema, parse_table_schema
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
@@ -72,7 +71,7 @@ def fetch_dictionary(wire: BrokerConnection, reference: str, timeout_s: float) -
     """
     name, _, wanted = reference.partition("@")
     try:
-        index = ModelIndex.decode(wire.fetch(MODEL_INDEX.template, timeout_s))
+        index = fetch_model_catalog(wire, timeout_s)
     except WaitTimeoutError as error:
         raise RoostError("cannot list the dictionaries: no model server responded") from error
     model = index.models.get(name + _SUFFIX)

@@ -122,6 +122,14 @@ MODEL_INDEX: Final = Topic(
     retained=True,
     about="List of model versions; written last.",
 )
+MODEL_CATALOG: Final = Topic(
+    "fl/models/catalog",
+    ModelIndex,
+    (MODEL_SERVER,),
+    (ANYONE,),
+    retained=True,
+    about="The index without scores, for devices; published if the model server has a login.",
+)
 MODEL_ROLLBACK: Final = Topic(
     "fl/models/rollback",
     Rollback,
@@ -240,7 +248,7 @@ TOPICS: Final = (
     ROUND_COMPLETE, MODEL_PUBLISH, MODEL, QUANTIZED_MODEL, MODEL_INDEX, MODEL_ROLLBACK, MODEL_ADOPT,
     EXPERIMENT_START, EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS,
     EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE, PRODUCTION_MODEL,
-    INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR,
+    INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR, MODEL_CATALOG,
 )  # fmt: skip
 
 
