@@ -39,6 +39,7 @@ from tests.support.cli import Roost as Run
 from tests.support.cli import RunningRoost, kill_and_wait
 from tests.support.hypothesis_settings import examples
 from tests.support.model_versions import version
+from tests.support.enrolled_devices import await_online
 from tests.support.ports import free_port
 from tests.support.tensor_files import widen_to_f32
 
@@ -212,6 +213,7 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
     at = ("--proplets", "1", "--port", str(free_port()), "--dashboard-port", "off")
     with running_roost(state, *at, "--upstream", above.broker, "--site", "north") as site:
         site.ready(state)
+        await_online("north", *running.at)  # A site is ready even without its upstream.
         here = connect(state=state.root)
         first = outcome(above, "r-site-1", {"epochs": 1})
         assert first.verdicts == {"north": "accepted"}
