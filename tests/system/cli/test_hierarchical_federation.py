@@ -37,9 +37,9 @@ from roost.supervisor.upstream_link import UpstreamLink
 
 from tests.support.cli import Roost as Run
 from tests.support.cli import RunningRoost, kill_and_wait
+from tests.support.enrolled_devices import await_online
 from tests.support.hypothesis_settings import examples
 from tests.support.model_versions import version
-from tests.support.enrolled_devices import await_online
 from tests.support.ports import free_port
 from tests.support.tensor_files import widen_to_f32
 
