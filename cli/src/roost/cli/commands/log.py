@@ -75,7 +75,7 @@ def level(call: CommandContext, service: str, wanted: str, duration: str) -> int
             )
     until = f" for {duration}, then at its usual level" if current.for_s is not None else ""
     call.out.result(
-        current.model_dump(exclude={"v", "place", "denied_topics"}),
+        current.model_dump(include={"service", "level", "for_s"}),
         f"{service} logs at level {current.level.value}{until}",
     )
     return 0
