@@ -70,7 +70,9 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Browser, Op
         stack.callback(broker.kill)
         operator = Operator(broker.url)
         stack.callback(operator.session.stop)
-        yield stack.enter_context(open_dashboard(broker.folder, broker.url))[0], operator
+        page = stack.enter_context(open_dashboard(broker.folder, broker.url))[0]
+        publish_markup(operator)
+        yield page, operator
 
 
 def tell(operator: Operator, *messages: ReceivedMessage) -> None:
@@ -107,8 +109,8 @@ def trial(name: str, rate: float, accuracy: float) -> list[ReceivedMessage]:
     ]
 
 
-def test_html_in_user_supplied_text_is_escaped(both: tuple[Browser, Operator]) -> None:
-    page, operator = both
+def publish_markup(operator: Operator) -> None:
+    """Publish a device, rounds, a task and a model whose texts contain HTML."""
     # The experiment's page moves on from the finished round to the running one, so both show it.
     reserve = {"spare": ReserveCall(why=EVIL, after_s=1.0, launch="x")}
     tell(
@@ -126,6 +128,10 @@ def test_html_in_user_supplied_text_is_escaped(both: tuple[Browser, Operator]) -
         task(BUILT_IN, "failed", message=EVIL, stderr_tail=EVIL, reason=EVIL),
         index(),
     )
+
+
+def test_html_in_user_supplied_text_is_escaped(both: tuple[Browser, Operator]) -> None:
+    page, _ = both
     model = quote(EVIL, safe="")
     for address, place in (
         ("", "#devices"),
