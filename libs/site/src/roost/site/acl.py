@@ -85,7 +85,7 @@ _REQUESTS: Final = tuple(
 """The requests that can be attributed, besides the launches of workloads."""
 _ANALYST_TOPICS: Final = (FOLLOW, LOG, SUM_RESEND, SUM_DISCARD)
 """The other topics that analysts need to follow their work and collect its results."""
-_INVITATION_TOPICS: Final = (MODEL_INDEX.filter, COORDINATOR_STATE.filter)
+_INVITATION_TOPICS: Final = (MODEL.filter, MODEL_INDEX.filter, COORDINATOR_STATE.filter)
 """The topics on which the bridge looks up an invitation's model, and whether it still trains."""
 _DEVICE_SUBTREES: Final = (f"proplets/{USER}/#", f"tasks/sums/+/+/{USER}")
 """Filters that each cover several topics of one device, and no topic of another user."""
