@@ -4,6 +4,7 @@ import os
 import socket
 
 import pytest
+from roost.chassis.logs import set_level
 from roost.chassis.mqtt.outage_log import REPEAT_AFTER_S, OutageLog
 from structlog.testing import capture_logs
 
@@ -13,6 +14,7 @@ from tests.support.forks import start_service
 
 def test_each_kind_of_error_is_repeated_rarely_and_the_recovery_is_logged():
     now = 0.0
+    set_level("info")
     with capture_logs() as entries:
         outages = OutageLog("p1", "roost.example:1883", lambda: now)
         outages.record_success()
