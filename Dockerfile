@@ -53,7 +53,7 @@ RUN groupadd --gid 10001 roost \
        /roost/broker /roost/broker/store \
        /roost/broker/authority /roost/broker/services /roost/broker/people \
        /roost/broker/invites /roost/manager /roost/model-server /roost/coordinator /roost/sum-server \
-       /roost/dashboard /roost/operator \
+       /roost/dashboard /roost/ios-bridge /roost/operator \
        /roost/images /roost/data \
        /roost/proplets/proplet-1 /roost/proplets/proplet-2 /roost/proplets/proplet-3
 COPY deploy/with-settings deploy/set-up deploy/operate /usr/local/bin/

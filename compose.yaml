@@ -1,6 +1,6 @@
 # Runs a broker, all services and three proplets in containers: `docker compose up --build --wait`.
 # Optional settings: ROOST_ADDRESS is the address that ports are published on (default: loopback), and
-# ROOST_HOST is the name that other machines use for this one.
+# ROOST_HOST is the name that other machines use for this one. `--profile phones` adds the phone bridge.
 # See docs/guides/operations/deployment.md.
 
 name: roost
@@ -57,16 +57,19 @@ services:
   # Runs once to create certificates, users, ACLs, per-service passwords and the proplets' digits data.
   # Existing files are kept. Other containers wait for these files instead of using `depends_on`, as podman
   # does not restart a container whose dependency has exited. `up --wait` needs one dependent: `operator`.
+  # It also runs the commands that need the site's files: `docker compose run --rm set-up roost user list`.
   set-up:
     <<: *container
     image: roost-cli
     build:
       context: .
       args: {PACKAGE: roost-cli}
-    command: [set-up]
+    command: [set-up, --phones]
     restart: "no"
     environment:
+      ROOST_SETTINGS: /roost/operator/roost.env
       ROOST_STATE: /roost
+      ROOST_SUPERVISOR: compose
       ROOST_WORKLOADS: /workloads
       ROOST_HOST: ${ROOST_HOST:-}
     volumes:
@@ -81,6 +84,7 @@ services:
       - coordinator:/roost/coordinator
       - sum-server:/roost/sum-server
       - dashboard:/roost/dashboard
+      - ios-bridge:/roost/ios-bridge
       - operator:/roost/operator
       - test-data:/roost/data
       - proplet-1:/roost/proplets/proplet-1
@@ -123,6 +127,7 @@ services:
           context=ssl.create_default_context(cafile='/roost/broker/ca.pem'))"
     environment:
       ROOST_STATE: /roost
+      ROOST_SUPERVISOR: compose
       ROOST_MDNS: "off"
       ROOST_AFTER: /roost/broker/acl
     ports:
@@ -213,6 +218,31 @@ services:
       - ${ROOST_ADDRESS:-127.0.0.1}:8080:8081
     volumes: ["dashboard:/roost/dashboard"]
 
+  # Serves phones over HTTPS on port 8470, and the CA certificate for them on 8471. Create invitations with
+  # `docker compose run --rm set-up roost phone invite NAME`.
+  ios-bridge:
+    <<: *container
+    profiles: [phones]
+    image: roost-ios-bridge
+    build:
+      context: .
+      args: {PACKAGE: roost-ios-bridge}
+    command: [python, -m, roost.ios_bridge]
+    depends_on:  # It reads its certificate only once, and each run of `set-up` issues a new one.
+      set-up: {condition: service_completed_successfully}
+    healthcheck: *healthz
+    environment:
+      ROOST_SETTINGS: /roost/ios-bridge/roost.env
+      ROOST_STATE_DIR: /roost/ios-bridge
+      ROOST_HOST: ${ROOST_HOST:-}  # Compose recreates the container when this changes.
+      ROOST_MDNS: "off"
+      ROOST_HTTP_PORT: "8080"
+      ROOST_LOG_FORMAT: json
+    ports:
+      - ${ROOST_ADDRESS:-127.0.0.1}:8470:8470
+      - ${ROOST_ADDRESS:-127.0.0.1}:8471:8471
+    volumes: ["ios-bridge:/roost/ios-bridge"]
+
   # Publishes an initial model and serves the training guest. It also runs `roost` commands with
   # operator permissions: `docker compose run --rm operator roost round start`.
   operator:
@@ -228,6 +258,7 @@ services:
     environment:
       ROOST_SETTINGS: /roost/operator/roost.env
       ROOST_STATE: /roost
+      ROOST_SUPERVISOR: compose
       ROOST_DESK_IMAGES: /roost/images
       ROOST_DESK_PROPLETS: proplet-1,proplet-2,proplet-3
     volumes:
@@ -284,6 +315,7 @@ volumes:
   coordinator:
   sum-server:
   dashboard:
+  ios-bridge:
   operator:
   images:
   test-data:

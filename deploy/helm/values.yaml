@@ -66,7 +66,11 @@ ingress:
   # The plain HTTP port on which the pods serve the Ingress.
   port: 8880
 
-# Exposes the enrollment server to devices that do not use the Ingress.
+# The phone bridge, which runs in the first pod and gets the Service NAME-phones. Needs broker.enrollment.
+phones:
+  enabled: false
+
+# Exposes the enrollment server and the phone bridge to devices that do not use the Ingress.
 service:
   type: ClusterIP
   # ClientIP or None. Default: None for a LoadBalancer, as AWS requires, and otherwise ClientIP.

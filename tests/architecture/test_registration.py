@@ -111,7 +111,7 @@ def missing_everywhere(service: ServiceDefinition) -> Iterator[str]:
     member = service.package.removeprefix("roost-")
     if member not in toml("pyproject.toml")["tool"]["uv"]["workspace"]["members"]:
         yield f'pyproject.toml, members: add "{member}"'
-    if service.started is StartPolicy.ALWAYS:
+    if service.started is not StartPolicy.PER_DEVICE:
         yield from missing_in_compose(service, compose.read())
         yield from missing_units(service)
 

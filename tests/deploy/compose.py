@@ -12,12 +12,13 @@ from ruamel.yaml import YAML
 
 ROOT = Path(__file__).parents[2]
 COMPOSE = ROOT / "compose.yaml"
+DEMO = ROOT / "deploy" / "demo"
 _VARIABLE = re.compile(r"\$(?:(\$)|\{(\w+)(?::-([^}]*))?\})")
 
 
-def read(environment: Mapping[str, str] | None = None) -> dict[str, Any]:
+def read(environment: Mapping[str, str] | None = None, file: Path = COMPOSE) -> dict[str, Any]:
     """Return the whole file, with an operator's environment put in."""
-    text = YAML(typ="safe").load(COMPOSE.read_text(encoding="utf-8"))
+    text = YAML(typ="safe").load(file.read_text(encoding="utf-8").replace("!reset ", ""))
     found: dict[str, Any] = _interpolated(text, environment or {})
     return found
 

@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from roost.site.mosquitto_secure_config import render_secure_config
 from roost.site.paths import SitePaths
 from roost.site.service_registry import SERVICES as TABLE
+from roost.site.settings import SiteSettings
 
 from specs.generate.settings import settings_class
 
@@ -21,7 +23,7 @@ SERVICES: dict[str, Any] = compose.read()["services"]
 STAGES = dockerfile.read()
 SETTINGS = {each.name: settings_class(each.name) for each in TABLE}
 #: Read by deploy/'s scripts, the `roost` command and `roost.supervisor.readiness`.
-SCRIPTS = {"ROOST_SETTINGS", "ROOST_STATE", "ROOST_WORKLOADS", "ROOST_HOST",
+SCRIPTS = {"ROOST_SETTINGS", "ROOST_STATE", "ROOST_WORKLOADS", "ROOST_HOST", "ROOST_SUPERVISOR",
            "ROOST_DESK_IMAGES", "ROOST_DESK_PROPLETS", "ROOST_MDNS", "ROOST_AFTER"}  # fmt: skip
 every_service = pytest.mark.parametrize("name", SERVICES)
 
@@ -73,11 +75,12 @@ def test_long_running_containers_have_health_checks_and_minimal_dependencies(nam
 
     podman starts none again that depends on one which has ended; Docker's `up --wait` fails if
     nobody depends on that one, so the operator does. Both refuse `start_interval`, but Docker 25.
+    The optional phone bridge must not read its certificate while `set-up` replaces it.
     """
     service = SERVICES[name]
     assert ("healthcheck" in service) == (service["restart"] != "no")
     adopts = {"set-up": {"condition": "service_completed_successfully"}}
-    assert service.get("depends_on", {}) == (adopts if name == "operator" else {})
+    assert service.get("depends_on", {}) == (adopts if name in ("operator", "ios-bridge") else {})
     assert "start_interval" not in service.get("healthcheck", {})
 
 
@@ -147,11 +150,38 @@ def test_each_broker_secret_is_stored_in_its_intended_volume() -> None:
 
 def test_published_ports_bind_to_loopback_by_default() -> None:
     expected = {"broker": ["8883:8883", "8884:8884"], "join-server": ["8885:8885"],
-                "dashboard": ["8080:8081"]}  # fmt: skip
+                "dashboard": ["8080:8081"], "ios-bridge": ["8470:8470", "8471:8471"]}  # fmt: skip
     for environment, address in (({}, "127.0.0.1"), ({"ROOST_ADDRESS": "0.0.0.0"}, "0.0.0.0")):
         services = compose.read(environment)["services"]
         ports = {name: each["ports"] for name, each in services.items() if "ports" in each}
         assert ports == {name: [f"{address}:{p}" for p in each] for name, each in expected.items()}
+
+
+def test_only_the_phone_bridge_waits_for_a_profile() -> None:
+    """An existing deployment publishes no new port."""
+    profiles = {name: each["profiles"] for name, each in SERVICES.items() if "profiles" in each}
+    assert profiles == {"ios-bridge": ["phones"]}
+
+
+def test_demo_is_a_separate_project_with_anonymous_access_only_on_loopback() -> None:
+    project = compose.read(file=compose.DEMO / "compose.yaml")
+    assert project["name"] != compose.read()["name"]
+    assert project["include"] == [{"path": ["../../compose.yaml", "overrides.yaml"]}]
+    assert not any(compose.read()["volumes"].values())  # A volume with a name would be shared.
+    services = compose.read({"ROOST_ADDRESS": "0.0.0.0"}, compose.DEMO / "overrides.yaml")[
+        "services"
+    ]
+    ports = {name: each["ports"] for name, each in services.items() if "ports" in each}
+    assert ports == {"broker": ["127.0.0.1:1883:1883"]}
+    assert services["ios-bridge"]["profiles"] == []
+
+
+def test_demo_rewrites_exactly_the_anonymous_listener() -> None:
+    script = compose.read(file=compose.DEMO / "overrides.yaml")["services"]["broker"]["command"][-1]
+    site = SiteSettings("0.0.0.0", 8883, 8884, 8885, 1883, ("broker",), "", "/workloads", None)
+    config = render_secure_config(site, SitePaths(Path("/roost/broker")))
+    pattern = script.split("/")[1]
+    assert re.findall(f"{pattern}.*", config, re.MULTILINE) == ["listener 1883 127.0.0.1"]
 
 
 def test_images_install_locked_workspace_packages_without_dev_tools() -> None:

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import os
+import socket
 from pathlib import Path
 
 import pytest
 from roost.cli import app
+from roost.ios_bridge.adapters.key_certification import KeyCertifier
+from roost.ios_bridge.core.effects import Vouch
+from roost.ios_bridge.settings import BridgeSettings
+from roost.proplet.adapters.secure_sum.key_store import SumKeys
+from roost.site import certificates
+from roost.site.phone_invitations import record_invited_phone
 
 from .compose import ROOT
 
@@ -19,9 +27,10 @@ def state(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def hand_out(state: Path, proplets: int) -> int:
+def hand_out(state: Path, proplets: int, *options: str) -> int:
     """Run the command."""
-    return app.main(["broker", "credentials", "--proplets", str(proplets), "--state", str(state)])
+    command = ["broker", "credentials", "--proplets", str(proplets), "--state", str(state)]
+    return app.main([*command, *options])
 
 
 def settings(file: Path) -> dict[str, str]:
@@ -67,6 +76,73 @@ def test_rerun_keeps_passwords_and_adds_new_proplets(state: Path) -> None:
     assert hand_out(state, 2) == 0
     assert (state / "proplets/proplet-1/roost.env").read_text() == first
     assert (state / "proplets/proplet-2/roost.env").exists()
+
+
+def bridge_settings(state: Path) -> BridgeSettings:
+    """Load the phone bridge's settings from its file."""
+    variables = settings(state / "ios-bridge/roost.env")
+    return BridgeSettings.model_validate(
+        {name.removeprefix("ROOST_").lower(): value for name, value in variables.items()}
+    )
+
+
+def test_phone_bridge_gets_its_users_and_https_files_only_on_request(state: Path) -> None:
+    """BROKER-162."""
+    assert hand_out(state, 0) == 0
+    assert not (state / "ios-bridge").exists()
+    assert hand_out(state, 0, "--phones", "--host", "localhost") == 0
+    bridge, folder = bridge_settings(state), state / "ios-bridge"
+    assert (bridge.username, bridge.phone_username) == ("ios-bridge", "phones")
+    assert bridge.broker == "mqtts://localhost:8884"  # Phones share a user, which 8883 forbids.
+    assert (bridge.phone_host, bridge.phone_url) == ("0.0.0.0", "https://broker:8470")
+    files = (*bridge.certificate, bridge.phone_ca_file, bridge.registrar_file, bridge.ca_file)
+    assert {file.parent for file in files} == {folder}
+    certificate, key = (file.read_bytes() for file in bridge.certificate)
+    assert certificates.is_issued_by(certificate, bridge.phone_ca_file.read_bytes())
+    assert certificates.matches_key(certificate, key)
+    ca_key = (state / "broker/authority/ca-key.pem").read_bytes()
+    assert not any(ca_key in file.read_bytes() for file in folder.iterdir())
+
+
+def test_rerun_keeps_the_port_and_file_owner_of_a_running_bridge(
+    state: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder = state / "ios-bridge"
+    folder.mkdir()
+    if os.geteuid() == 0:
+        os.chown(folder, 61184, 61184)  # a dynamic user of systemd
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        monkeypatch.setenv("ROOST_PHONE_PORT", port := str(listener.getsockname()[1]))
+        assert hand_out(state, 0, "--phones") == 0
+    record_invited_phone(state / "broker", "a" * 64, "anna")
+    assert bridge_settings(state).phone_url == f"https://broker:{port}"
+    assert {file.stat().st_uid for file in folder.iterdir()} == {folder.stat().st_uid}
+
+
+def test_bridge_certifies_the_phones_invited_on_the_server_from_its_own_folder(state: Path) -> None:
+    """BROKER-162."""
+    record_invited_phone(state / "broker", "a" * 64, "earlier")
+    assert hand_out(state, 0, "--phones") == 0
+    record_invited_phone(state / "broker", "b" * 64, "later")
+    (state / "broker").rename(state / "unreadable")
+    certifier = KeyCertifier(lambda: 0.0, bridge_settings(state).registrar_file)
+
+    def is_certified(device: str, token_sha256: str) -> bool:
+        public = SumKeys(state / device).public
+        (event,) = certifier.certify(Vouch(device=device, keys=public, token_sha256=token_sha256))
+        return event.card is not None
+
+    assert is_certified("earlier", "a" * 64)
+    assert is_certified("later", "b" * 64)
+    assert not is_certified("remote", "c" * 64)
+
+
+def test_phones_without_the_ca_key_is_an_error_that_names_it(
+    state: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    (state / "broker/authority/ca-key.pem").unlink()
+    assert hand_out(state, 0, "--phones") == 2
+    assert "ca-key.pem is missing" in capfd.readouterr().err
 
 
 def test_name_of_an_enrolled_device_is_rejected(

@@ -1,6 +1,7 @@
 """The Helm chart renders, and rejects values that cannot work."""
 
 import json
+import subprocess
 
 import pytest
 from ruamel.yaml import YAML
@@ -64,6 +65,37 @@ def test_the_ingress_leads_to_the_public_port(tmp_path):
     assert "--public-listen=http://0.0.0.0:8880" in server["args"]
 
 
+def test_phones_get_no_port_by_default(tmp_path):
+    assert "phone" not in json.dumps(render(tmp_path)["StatefulSet", "lab-roost"])
+    assert ("Service", "lab-roost-phones") not in render(tmp_path)
+
+
+@pytest.mark.parametrize("ingress", ["", "fleet.example"])
+def test_phones_are_routed_to_the_only_pod_that_runs_the_bridge(tmp_path, ingress):
+    objects = render(tmp_path, f"--set=phones.enabled=true,ingress.host={ingress}")
+    service = objects["Service", "lab-roost-phones"]["spec"]
+    (server,) = objects["StatefulSet", "lab-roost"]["spec"]["template"]["spec"]["containers"]
+    ports = {port["name"]: port["containerPort"] for port in server["ports"]}
+    targets = [ports[port["targetPort"]] for port in service["ports"]]
+    assert targets == ([8880] if ingress else [8470, 8471])
+    if ingress:
+        route = objects["Ingress", "lab-roost"]["spec"]["rules"][0]["http"]["paths"][0]
+        assert (route["path"], route["backend"]["service"]["name"]) == (
+            "/phone",
+            "lab-roost-phones",
+        )
+    (tmp_path / "roost").symlink_to("/bin/echo")
+
+    def arguments(pod):
+        env = {"PATH": f"{tmp_path}:/bin", "POD_NAME": pod}
+        command = [*server["command"], *server["args"]]
+        return subprocess.check_output(command, env=env, text=True).split()
+
+    selected = service["selector"]["statefulset.kubernetes.io/pod-name"]
+    assert arguments(selected) == ["up", *server["args"], "--phones"]
+    assert arguments("lab-roost-1") == ["up", *server["args"]]
+
+
 def test_standbys_add_replicas_and_a_disruption_budget(tmp_path):
     for standbys in (0, 2):
         objects = render(tmp_path, f"--set=standbys={standbys}")
@@ -83,6 +115,7 @@ def test_standbys_add_replicas_and_a_disruption_budget(tmp_path):
         ("broker.url=mqtts://roost.example", "does not match"),
         ("broker.url=mqtt://roost.example:1883", "enrollment needs mqtts://"),
         ("ingress.host=a.example,broker.enrollment=false", "needs broker.enrollment"),
+        ("phones.enabled=true,broker.enrollment=false", "phones.enabled needs"),
         ("broker.username=me", "set broker.enrollment=false"),
         ("dashboard.corsOrigins={*}", "corsOrigins"),
     ],

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from roost.site.service_registry import always_started_services
+from roost.site.service_registry import singleton_services
 
 from .compose import ROOT
 
@@ -69,6 +69,6 @@ def read_file(file: Path, instance: str = "") -> Unit:
 
 def all_units(proplets: Sequence[str]) -> list[Unit]:
     """All services, the broker first, and these proplets."""
-    names = ("roost-broker", *(f"roost-{each.name}" for each in always_started_services()))
+    names = ("roost-broker", *(f"roost-{each.name}" for each in singleton_services()))
     units = [*map(read, names), *(read("roost-proplet@", each) for each in proplets)]
     return [*units, read("roost-operator")]

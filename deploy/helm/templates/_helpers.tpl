@@ -36,6 +36,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if and .Values.ingress.host (not .Values.broker.enrollment) }}
 {{- fail "ingress.host needs broker.enrollment: the public URL forwards only to brokers that Roost configures" }}
 {{- end }}
+{{- if and .Values.phones.enabled (not .Values.broker.enrollment) }}
+{{- fail "phones.enabled needs broker.enrollment: the bridge's users and certificate come from a broker that Roost configures" }}
+{{- end }}
 {{- if ne (empty .Values.s3.accessKeyId) (empty .Values.s3.secretAccessKey) }}
 {{- fail "set both s3.accessKeyId and s3.secretAccessKey, or neither" }}
 {{- end }}

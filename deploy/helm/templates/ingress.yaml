@@ -18,6 +18,12 @@ spec:
     - host: {{ .Values.ingress.host | quote }}
       http:
         paths:
+          {{- if .Values.phones.enabled }}
+          - path: /phone
+            pathType: Prefix
+            backend:
+              service: {name: {{ include "roost.name" . }}-phones, port: {name: public}}
+          {{- end }}
           - path: /
             pathType: Prefix
             backend:

@@ -41,3 +41,27 @@ spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "roost.selector" . | nindent 4 }}
+{{- if .Values.phones.enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "roost.name" . }}-phones
+  labels: {{- include "roost.labels" . | nindent 4 }}
+  {{- if not .Values.ingress.host }}
+  annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
+  {{- end }}
+spec:
+  selector:
+    {{- include "roost.selector" . | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ include "roost.name" . }}-0
+  {{- if .Values.ingress.host }}
+  ports:
+    - {name: public, port: {{ .Values.ingress.port }}, targetPort: public}
+  {{- else }}
+  type: {{ .Values.service.type }}
+  ports:
+    - {name: phones, port: 8470, targetPort: phones}
+    - {name: phones-trust, port: 8471, targetPort: phones-trust}
+  {{- end }}
+{{- end }}

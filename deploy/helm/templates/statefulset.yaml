@@ -55,7 +55,12 @@ spec:
         - name: server
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if .Values.phones.enabled }}
+          # A standby's bridge does not listen, and a Service cannot find the leader, so one pod runs it.
+          command: [sh, -c, 'case $POD_NAME in *-0) set -- "$@" --phones ;; esac; exec roost up "$@"', sh]
+          {{- else }}
           command: [roost, up]
+          {{- end }}
           args:
             - {{ print "--broker=" .Values.broker.url | quote }}
             {{- if .Values.broker.enrollment }}
@@ -81,6 +86,10 @@ spec:
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            {{- if .Values.phones.enabled }}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- end }}
             - {name: HOME, value: /tmp}
             - {name: ROOST_STATE, value: /state/roost}
             - {name: ROOST_WORKLOADS, value: /workloads}
@@ -107,6 +116,10 @@ spec:
             {{- end }}
             {{- if .Values.ingress.host }}
             - {name: public, containerPort: {{ .Values.ingress.port }}}
+            {{- end }}
+            {{- if and .Values.phones.enabled (not .Values.ingress.host) }}
+            - {name: phones, containerPort: 8470}
+            - {name: phones-trust, containerPort: 8471}
             {{- end }}
             # `roost up` numbers the services' ports in this order. The fifth is the phone bridge's.
             {{- range $service, $offset := dict "manager" 0 "coordinator" 1 "model-server" 2 "dashboard" 3 "sum-server" 5 }}

@@ -172,15 +172,21 @@ def _find_port_conflicts(broker: BrokerFolder) -> Iterator[str]:
     show_default="the first --host of `roost broker setup`",
     help="Hostname or address that they use to reach the broker's machine.",
 )
+@click.option(
+    "--phones", is_flag=True, help="Include the phone bridge, with a new HTTPS certificate."
+)
 @with_local_options
-def credentials(call: CommandContext, folder: Path | None, proplets: int, host: str | None) -> None:
+def credentials(
+    call: CommandContext, folder: Path | None, proplets: int, host: str | None, *, phones: bool
+) -> None:
     """Write credentials for remote services and proplets.
 
     Use it for those that run on other hosts or in containers. Each gets roost.env and ca.pem in its
     own subfolder of the state folder.
     """
     names = [f"proplet-{n}" for n in range(1, proplets + 1)]
-    written = write_client_credentials(_broker_folder(call, folder), call.state, names, host)
+    broker = _broker_folder(call, folder)
+    written = write_client_credentials(broker, call.state, names, host, phones=phones)
     for name, file in written.items():
         call.out.result({"user": name, "settings": str(file)}, f"{name}: {file}")
 

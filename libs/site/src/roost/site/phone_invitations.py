@@ -20,8 +20,9 @@ from roost.ios_bridge.invitation import (
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhoneActivity, PhonesState
 from roost.protocol.phone.topics import CARD, INVITE, PHONES
 from roost.protocol.round.topics import COORDINATOR_STATE
+from roost.site.acl import BRIDGE
 from roost.site.paths import SitePaths
-from roost.site.secret_files import write_private
+from roost.site.secret_files import write_for_service, write_private
 from roost.site.shared.membership import Membership
 
 if TYPE_CHECKING:
@@ -113,7 +114,8 @@ def wait_for_bridge(connection: BrokerConnection, within_s: float) -> BridgeCard
         connection.unsubscribe(CARD.template)
     raise RoostError(
         "no phone bridge is running; start one with `roost phone bridge`, or start all services "
-        "with `roost up --phones`"
+        "with `roost up --phones`. Under Compose, enable the profile `phones`; under systemd, "
+        "roost-ios-bridge.service"
     )
 
 
@@ -199,6 +201,9 @@ def record_invited_phone(site: Path, token_sha256: str, device: str) -> None:
     marker = local_invite_marker(SitePaths(site).registrar, token_sha256)
     if (member := Membership.read(site)) is None:
         write_private(marker, device)
+        registrar_copy = site.parent / BRIDGE / SitePaths(site).registrar.name
+        if registrar_copy.exists():  # The bridge cannot read the broker directory.
+            write_for_service(local_invite_marker(registrar_copy, token_sha256), device)
         return
     from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - only for a shared site
     from roost.site.shared.status import wait_for_machines  # noqa: PLC0415 - a driver
@@ -206,6 +211,17 @@ def record_invited_phone(site: Path, token_sha256: str, device: str) -> None:
     with BrokerFolder(site).locked():
         write_private(marker, device)
     wait_for_machines(member)
+
+
+def copy_registrar(paths: SitePaths, bridge_folder: Path) -> Path:
+    """Copy the registrar and the records of invited phones to a bridge's folder; return the copy.
+
+    `record_invited_phone` adds later records.
+    """
+    records = paths.invites.glob(local_invite_marker(paths.registrar, "*").name)
+    for file in (paths.registrar, *records):
+        write_for_service(bridge_folder / file.name, file.read_bytes())
+    return bridge_folder / paths.registrar.name
 
 
 def get_phones_state(connection: BrokerConnection) -> PhonesState:

@@ -44,6 +44,17 @@ def write_private_files(files: Mapping[Path, bytes], *, owner: str | None = None
     change_owner(files, owner)
 
 
+def write_for_service(file: Path, content: bytes | str) -> None:
+    """Replace a file in a service's folder, making it readable only by the folder's owner.
+
+    systemd gives the folder to the service's user at the first start, but not files added later.
+    """
+    write_private(file, content)
+    if sys.platform != "win32" and is_root():
+        folder = file.parent.stat()
+        os.chown(file, folder.st_uid, folder.st_gid, follow_symlinks=False)
+
+
 def change_owner(files: Iterable[Path], owner: str | None) -> None:
     """Change the owner of the files that exist. Do nothing if `owner` is None."""
     if owner is not None:

@@ -24,7 +24,7 @@ class StartPolicy(Enum):
     PER_DEVICE = auto()
     """Once for each device."""
     ON_REQUEST = auto()
-    """Only if an option of `roost up` enables it."""
+    """Only if an option of `roost up` enables it. Its container and unit are optional too."""
 
 
 @dataclass(frozen=True)

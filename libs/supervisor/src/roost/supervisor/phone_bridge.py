@@ -1,4 +1,4 @@
-"""The address, ports and certificate of a local Roost's phone bridge."""
+"""The address, ports and certificate of the phone bridge."""
 
 import os
 from collections.abc import Mapping
@@ -32,6 +32,8 @@ def bridge_settings(
     now: datetime,
     last: Mapping[str, int] = MappingProxyType({}),
     public: PublicPort | None = None,
+    *,
+    starts_here: bool = True,
 ) -> dict[str, str]:
     """Return the phone bridge's settings. Environment variables take precedence.
 
@@ -41,6 +43,8 @@ def bridge_settings(
         now: The current time, for the certificate's validity period.
         last: The previous ports by setting, which paired phones still use.
         public: The site's public URL, through which new phones pair, or None.
+        starts_here: Whether the caller starts the bridge. If not, the ports are not checked,
+            because the bridge may already be running, or run in a container.
 
     Raises:
         NoBroker: If a port is in use.
@@ -58,7 +62,10 @@ def bridge_settings(
     ports = {name: port for name, port in _PORTS.items() if name != _TRUST_PORT or _CA_FILE in tls}
     settings = {"ROOST_PHONE_HOST": os.environ.get("ROOST_PHONE_HOST", listen), **tls}
     for name, first in ports.items():
-        settings[name] = str(_choose_port(name, first, last.get(name), set(settings.values())))
+        if starts_here:
+            settings[name] = str(_choose_port(name, first, last.get(name), set(settings.values())))
+        else:
+            settings[name] = os.environ.get(name, str(first))
     settings |= {name: os.environ[name] for name in tls if name in os.environ}
     scheme = "https" if "ROOST_PHONE_CERT_FILE" in {**os.environ, **settings} else "http"
     address = public.url + PHONE_PATH if public else bridge_url(scheme, settings, hosts)
