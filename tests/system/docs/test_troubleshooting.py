@@ -123,6 +123,20 @@ def _(case: Case) -> str:
     return run_round(case.place, case.roost, "--broker", f"mqtt://127.0.0.1:{free_port()}")
 
 
+@says("is not running, and its port … is held by")
+def _(case: Case) -> str:
+    state = ("--state", case.tmp / "stopped")
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        ports = (
+            "--listen",
+            f"127.0.0.1:{free_port(others=2)}",
+            "--loopback",
+            other.getsockname()[1],
+        )
+        case.roost("broker", "setup", *ports, *state)
+        return case.roost("proplet", "list", *state).err
+
+
 @says("no service answered about round")
 def _(case: Case) -> str:
     with case.place.paused("roost.coordinator"):

@@ -24,7 +24,7 @@ from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
 from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE
-from roost.site.device import allowed_programs, local_proplets
+from roost.site.device import allowed_programs, local_proplets, unit_access
 from roost.site.device.project_approvals import find_devices
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
 
@@ -121,7 +121,6 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
 @click.option(
     "--folder",
     type=click.Path(path_type=Path),
-    default=".",
     show_default="this folder",
     help="Working directory of the command.",
 )
@@ -134,7 +133,7 @@ def allow(
     call: CommandContext,
     name: str,
     command: tuple[str, ...],
-    folder: Path,
+    folder: Path | None,
     proplet: str | None,
     file: Path | None,
     *,
@@ -148,12 +147,15 @@ def allow(
     within a second.
     """
     require_id("program", name)
-    entry = _build_entry(command, folder, **options)
     selected = _select_programs_file(call, proplet, file)
+    files = selected or allowed_programs.shared_program_files(call.state)
+    is_confined = unit_access.is_read_by_units(call.state, files)
+    if folder is None:
+        folder = unit_access.choose_default_folder(call.state, command) if is_confined else Path()
+    entry = _build_entry(command, folder, **options)
     allowed_programs.require_consent_if_unsandboxed(
         call.out, is_given=no_sandbox or platform_guards.is_linux()
     )
-    files = selected or allowed_programs.shared_program_files(call.state)
     if proplet is not None:
         _warn_if_unknown_proplet(call, proplet)
     isolated = allowed_programs.isolate_writes_per_device(entry)
@@ -179,6 +181,10 @@ def allow(
             "in a file instead; `roost kafka` has --config FILE"
         )
     if warning := allowed_programs.outdated_library_warning(entry):
+        call.out.note(warning)
+    for warning in (
+        unit_access.describe_inaccessible_paths(call.state, entry) if is_confined else ()
+    ):
         call.out.note(warning)
     if isolated != entry and call.state.programs in files:
         call.out.note(

@@ -10,6 +10,7 @@ from roost.model_server.core.limits import RETAIN_ALL_MAX_BYTES, RetentionLimits
 from roost.protocol.round.messages import ModelIndex
 from roost.site.backup import model_integrity, rotation
 from roost.site.state_dir import StateDir, lock_holder_pid
+from roost.site.supervision import RoostUp, find_supervisor
 from roost.wire.blob import INLINE_LIMIT
 
 
@@ -22,9 +23,11 @@ def check_model_files(state: StateDir) -> Iterator[Finding]:
         lock_holder_pid(state.service(model_integrity.SERVICE)),
         shlex.quote(str(lost.folder)),
     )
-    restart = (
-        f"Start it (`roost up{state.option}`)" if pid is None else f"Restart it (`kill {pid}`)"
-    )
+    supervisor = find_supervisor(state)
+    command = supervisor.restart_command(model_integrity.SERVICE)
+    if pid is not None and isinstance(supervisor, RoostUp):
+        command = f"kill {pid}"
+    restart = f"{'Start' if pid is None else 'Restart'} it (`{command}`)"
     yield fault_finding(
         "model server",
         f"has lost files in {lost.folder}",

@@ -1,8 +1,8 @@
 """Checks for the Roost that commands connect to: its broker and services."""
 
-import shlex
+import os
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 
 from roost.client.errors import NoBroker, RoostError, UsageError
@@ -41,8 +41,17 @@ from roost.site.broker.external_broker_checks import ping_services
 from roost.site.broker.feature_probe import FEATURES, find_missing_features
 from roost.site.broker_folder import BrokerFolder
 from roost.site.context import SiteContext
+from roost.site.local_broker_url import ForeignBrokerError
 from roost.site.ports import PortOwner, find_port_owner
 from roost.site.state_dir import SERVICES, StateDir, lock_holder_pid
+from roost.site.supervision import (
+    Compose,
+    RoostUp,
+    Supervisor,
+    Systemd,
+    find_supervisor,
+    find_systemd_site,
+)
 from roost.site.workload_folders import missing_round_binding_warning
 from roost.wire.service_messages import LogLevelNow
 
@@ -54,8 +63,13 @@ _CONNECTS_WITHIN = timedelta(minutes=5)
 
 def check_services(call: SiteContext) -> Iterator[Finding]:
     """Connect to the broker, then check it, the services behind it and the whole site."""
-    pid = call.state.running_pid()
+    pid, supervisor = call.state.running_pid(), find_supervisor(call.state)
+    if (other := _find_intended_site(call)) is not None:
+        yield other
+        return
     status = f"is running with pid {pid}" if pid is not None else "is not running"
+    if not isinstance(supervisor, RoostUp):
+        status = f"is supervised by {supervisor.name}"
     yield passed_finding(
         "instance", success_messages.INSTANCE, folder=call.state.root, about=status
     )
@@ -66,7 +80,17 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
     elsewhere = standby.services_active_elsewhere(call.state) if stopped else set()
     not_running = [name for name in stopped if name not in elsewhere]
     yield from (explain_service_not_running(call.state, name) for name in not_running)
-    url = ""
+    if isinstance(supervisor, Systemd):
+        not_running = supervisor.stopped_services()
+        yield from (_stopped_unit(supervisor, name) for name in not_running)
+    yield from _check_through_broker(call, supervisor, not_running)
+
+
+def _check_through_broker(
+    call: SiteContext, supervisor: Supervisor, not_running: Collection[str]
+) -> Iterator[Finding]:
+    """Check the broker and the site behind it, except the services that are known to be stopped."""
+    pid, url = call.state.running_pid(), ""
     try:
         url = call.broker_url
         yield from _port_holder_finding(url)
@@ -89,7 +113,8 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
             exposure = probe_device_permissions(connection, snapshot) if is_probed else []
             stuck_rounds = check_stuck_rounds(connection, snapshot, index, time.time())
     except RoostError as error:
-        yield explain_unreachable_broker(call.state, url, error)
+        if "broker" not in not_running or isinstance(error, ForeignBrokerError):
+            yield explain_unreachable_broker(call.state, url, error)
         return
     if pid is None and not any(published.values()) and _was_own_broker(call.state, url):
         yield _foreign_broker(url)
@@ -100,7 +125,7 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
     for name, payload in published.items():
         if name not in not_running:  # Those were reported above.
             yield check_unresponsive_service(call.state, name, running) or _service_status(
-                name, running, has_published=payload is not None
+                supervisor, name, running, has_published=payload is not None
             )
     yield from check_denied_topics(replies or ())
     yield from exposure
@@ -125,6 +150,43 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
     yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time())
 
 
+def _find_intended_site(call: SiteContext) -> Finding | None:
+    """Report a command that names no site, on a machine whose site systemd runs elsewhere."""
+    site = find_systemd_site()
+    if site is None or call.broker or os.environ.get("ROOST_BROKER") or call.state.root.exists():
+        return None
+    return fault_finding(
+        "this shell",
+        f"uses the state folder {call.state.root}, but systemd runs the site in {site.root}",
+        f"Run `export ROOST_STATE={site.root}` as root, and repeat this command",
+    )
+
+
+def _stopped_unit(systemd: Systemd, name: str) -> Finding:
+    """Report a service whose unit is enabled, but not running."""
+    lines = systemd.read_log(name)
+    entries = log_parser.parse_log(lines)
+    was_stopped = bool(entries) and entries[-1].event == log_parser.STOPPED
+    why = None if was_stopped else log_parser.last_logged_reason(lines)
+    return fault_finding(
+        name,
+        "is not running",
+        ". ".join(
+            filter(
+                None, (service_logs.suggest_remedy(why or "", ""), _restart_advice(systemd, name))
+            )
+        ),
+        since=entries[-1].at if entries else None,
+        why=why,
+    )
+
+
+def _restart_advice(supervisor: Compose | Systemd, name: str) -> str:
+    return (
+        f"Run `{supervisor.restart_command(name)}`; `{supervisor.log_command(name)}` shows its log"
+    )
+
+
 def _missing_instance_file(state: StateDir, pid: int) -> Finding:
     return fault_finding(
         "instance",
@@ -146,7 +208,13 @@ def explain_unreachable_broker(state: StateDir, url: str, error: RoostError) -> 
     has_valid_url = url and not isinstance(error, UsageError)
     if has_valid_url and (suspended := _suspended_broker(url)) is not None:
         return suspended
-    if pid is not None or not isinstance(error, NoBroker) or is_reachable(url):
+    supervisor = find_supervisor(state)
+    is_down = has_valid_url and isinstance(error, NoBroker) and not is_reachable(url)
+    if is_down and not isinstance(supervisor, RoostUp):
+        advice = _restart_advice(supervisor, "broker")
+        return fault_finding("broker", "is down", advice, why=f"nothing answers at {url}")
+    is_foreign = isinstance(error, ForeignBrokerError)
+    if is_foreign or pid is not None or not isinstance(error, NoBroker) or is_reachable(url):
         config = state.broker / "mosquitto.conf"
         hint = f". Was {config} edited? Restart `roost up` to rewrite it"
         return Finding("broker", PROBLEM, str(error) + (hint if is_local else ""))
@@ -178,7 +246,7 @@ def explain_service_not_running(state: StateDir, name: str) -> Finding:
         log_parser.parse_log(lines),
         log_parser.exit_reason(lines) if has_run else log_parser.last_logged_reason(lines),
     )
-    hint = f"For the reason, run `tail {shlex.quote(str(log))}`"
+    hint = f"For the reason, run `{RoostUp(state).log_command(name)}`"
     return fault_finding(
         name,
         "is not running",
@@ -290,8 +358,12 @@ def check_unresponsive_service(
     pid = lock_holder_pid(state.service(name))
     if pid is None or running is None or name in running:
         return None
-    log = state.logs / f"{name}.log"
-    entries = log_parser.parse_log(log_parser.read_log_lines(log))
+    supervisor, log = find_supervisor(state), state.logs / f"{name}.log"
+    entries = log_parser.parse_log(
+        supervisor.read_log(name)
+        if isinstance(supervisor, Systemd)
+        else log_parser.read_log_lines(log)
+    )
     what = name.replace("-", " ")
     if (suspended := check_process_suspended(what, pid, entries)) is not None:
         return suspended
@@ -305,6 +377,8 @@ def check_unresponsive_service(
             why=outage[-1].why,
             level=WARNING,
         )
+    if not isinstance(supervisor, RoostUp):
+        return fault_finding(what, "is not responding", _restart_advice(supervisor, name))
     return fault_finding(
         what,
         "is not responding",
@@ -313,14 +387,20 @@ def check_unresponsive_service(
     )
 
 
-def _service_status(service: str, running: set[str] | None, *, has_published: bool) -> Finding:
+def _service_status(
+    supervisor: Supervisor, service: str, running: set[str] | None, *, has_published: bool
+) -> Finding:
     """Report whether a service is running. Its retained state alone does not prove that."""
     name = service.replace("-", " ")
+    advice = None if isinstance(supervisor, RoostUp) else _restart_advice(supervisor, service)
     if not has_published:
-        return Finding(name, PROBLEM, "has never published its state to this broker")
+        cause = "has never published its state to this broker"
+        return fault_finding(name, cause, advice) if advice else Finding(name, PROBLEM, cause)
     if running is None:
         message = "has published its state, but only an operator may check whether it is running"
         return Finding(name, WARNING, message)
+    if service not in running and advice:
+        return fault_finding(name, "is not responding", advice)
     if service not in running:
         return Finding(name, PROBLEM, "is not responding; start it (`roost up`), or read its log")
     return passed_finding(name, success_messages.SERVICE)

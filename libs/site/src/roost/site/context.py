@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -9,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from roost.client.mqtt.broker_discovery import resolve_broker_url
+from roost.site.local_broker_url import find_local_broker_url
 from roost.site.reporting import Reporter, TransferDisplay
 from roost.site.state_dir import StateDir
 
@@ -53,9 +55,14 @@ class SiteContext:
     def broker_url(self) -> str:
         """The URL of the broker to connect to.
 
-        In order of precedence: `--broker`, ROOST_BROKER, the state folder's instance, the default.
+        In order of precedence: `--broker`, ROOST_BROKER, the state folder's broker, the default.
+
+        Raises:
+            NoBroker: If the state folder's broker is known to be unavailable.
         """
-        return resolve_broker_url(self.broker, self.state.root)
+        if self.broker or os.environ.get("ROOST_BROKER"):
+            return resolve_broker_url(self.broker, self.state.root)
+        return find_local_broker_url(self.state)
 
     @contextmanager
     def connect(self) -> Iterator[BrokerConnection]:

@@ -188,7 +188,8 @@ def _user() -> str:
 
 def render_systemd_unit(device: DeviceFolder, python: str, user: str) -> str:
     """Render a systemd unit that runs the proplet with write access only to its directory."""
-    folder, settings = (str(path).replace("%", "%%") for path in (device.root, device.settings))
+    folder = str(device.root).replace("%", "%%")
+    script = f'set -a && . ./{device.settings.name} && exec "$$0" -m roost.proplet'
     return f"""\
 [Unit]
 Description=Roost proplet
@@ -197,8 +198,9 @@ After=network-online.target
 
 [Service]
 User={user}
-EnvironmentFile={settings}
-ExecStart="{escape_unit_path(python)}" -m roost.proplet
+# Under SELinux, systemd may neither read nor execute files in a home directory, but a shell may.
+ExecStart=/usr/bin/env sh -c '{script}' "{escape_unit_path(python).replace("$", "$$")}"
+SyslogIdentifier=roost-proplet
 WorkingDirectory={folder}
 Restart=always
 RestartSec=5

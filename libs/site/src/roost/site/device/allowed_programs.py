@@ -35,6 +35,7 @@ from roost.site.device.private_files import write_private
 from roost.site.device.toml_editing import Table, edit_toml, set_table
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
+from roost.site.supervision import Systemd, find_supervisor
 from roost.wire.message import summarize_validation_error
 
 _PROBE_S = 60.0
@@ -78,7 +79,7 @@ def shared_program_files(state: StateDir) -> dict[Path, str]:
     """Return the machine-wide allowed-programs files, each labelled with its proplets.
 
     These are the files of `roost up`, of an enrolled device, and of a device that is configured in
-    the environment or the working directory.
+    the environment or the working directory. Under systemd, each proplet reads only its own file.
     """
     enrolled = (
         {state.device_dir / "data" / PROGRAMS_FILE_NAME: "board"} if state.is_enrolled else {}
@@ -89,6 +90,8 @@ def shared_program_files(state: StateDir) -> dict[Path, str]:
         if file not in managed and file.resolve() not in map(Path.resolve, enrolled):
             enrolled[file] = device.name
     shared = {state.programs: "all"} if state.proplet_names() or not enrolled else {}
+    if isinstance(find_supervisor(state), Systemd) and state.proplet_names():
+        shared = {state.programs_of(name): name for name in state.proplet_names()}
     return {**shared, **enrolled}
 
 
