@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.parts import CI_PARTS, RELEASE_PARTS, TESTS, quick_files
+from tests.support.site_sharing import GROUPS
 from tests.support.skips import COULD_NOT_RUN
 from tests.support.timings import recorded_seconds
 
@@ -136,3 +137,35 @@ def test_longest_files_run_first_and_the_slowest_are_printed(tmp_path):
     output = run_pytest(tmp_path, "", *options, *files).stdout
     assert re.findall(r"^(\S+)::test_a PASSED", output, re.MULTILINE) == files[::-1]
     assert set(re.findall(r"^ +\d+ +\d+  (\S+)$", output, re.MULTILINE)) == set(files)
+
+
+SHARING = """
+import contextlib, os, pytest
+from tests.support.site_sharing import get_or_start_site
+
+def log(event):
+    with open("events", "a") as file:
+        print(event, file=file)
+
+@contextlib.contextmanager
+def site():
+    log("start")
+    yield os.getpid()
+    log("stop")
+
+def test_a(pytestconfig):
+    assert get_or_start_site(pytestconfig, site) == os.getpid()
+    log(os.path.relpath(__file__))
+"""
+
+
+def test_a_group_of_files_shares_one_site_in_the_listed_order(tmp_path):
+    assert [file for group in GROUPS for file in group if not (ROOT / file).is_file()] == []
+    for file in GROUPS[0]:
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).write_text(SHARING)
+    (tmp_path / "pytest.ini").touch()
+    plugins = ("-p", "tests.support.site_sharing", "-p", "tests.support.timings", "-p", "xdist")
+    result = run_pytest(tmp_path, "", *plugins, "-n2", "--dist=loadfile")
+    assert result.returncode == 0, result.stdout
+    assert (tmp_path / "events").read_text().split() == ["start", *GROUPS[0], "stop"]

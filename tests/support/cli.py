@@ -23,6 +23,7 @@ from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 
 from tests.support.ports import free_port, wait_open
+from tests.support.site_sharing import get_or_start_site
 
 BROKERS = ("mosquitto", "embedded")
 
@@ -156,11 +157,14 @@ class RunningRoost:
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningRoost]:
-    """Two proplets with digits, a model, one broker, a dashboard; one for each file of tests.
+def running(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory) -> RunningRoost:
+    """Return the site of this file, or of its group in tests/support/site_sharing.py."""
+    return get_or_start_site(pytestconfig, lambda: _digits_site(tmp_path_factory))
 
-    A file would find what others left there, and which ones ran before it depends on the machine.
-    """
+
+@contextmanager
+def _digits_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningRoost]:
+    """Run two proplets with digits, a model, a broker and a dashboard."""
     state = StateDir.at(tmp_path_factory.mktemp("up") / "state")
     partition_digits(state, list(PROPLETS), 0)
     broker = "mosquitto" if find_mosquitto() else "embedded"

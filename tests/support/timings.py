@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.site_sharing import group_of
+
 RECORDED = Path(__file__).parents[1] / "slowest.txt"
 #: This file's faults are dated at collection, and the doctor's processes look back only an hour.
 _ALWAYS_FIRST = {"tests/doctor/test_diagnoses.py": math.inf}
@@ -67,7 +69,12 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     seconds = recorded_seconds() | _ALWAYS_FIRST
-    items.sort(key=lambda item: -seconds.get(_file_of(item.nodeid), 0.0))
+
+    def position(item: pytest.Item) -> tuple[float, int]:
+        group = group_of(item.nodeid)
+        return -sum(seconds.get(file, 0.0) for file in group), group.index(_file_of(item.nodeid))
+
+    items.sort(key=position)
 
 
 @pytest.hookimpl(wrapper=True)
