@@ -21,8 +21,8 @@ NEEDS = {
     "flax_digits": ("flax", "optax"),
     "scikit_digits": ("sklearn",),
 }
-#: Other recipes cover PyTorch, Keras and JAX in CI.
-THOROUGH = ("lightning_digits", "keras_digits on jax")
+#: Other tests cover PyTorch and JAX in CI.
+THOROUGH = ("lightning_digits", "lora", "keras_digits on jax", "flax_digits")
 CASES = [
     pytest.param(name, marks=pytest.mark.thorough if name in THOROUGH else ()) for name in NEEDS
 ]

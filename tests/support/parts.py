@@ -4,6 +4,7 @@ Every test belongs to exactly one of `CI_PARTS` and `RELEASE_PARTS`. The part `q
 it is the selection of `make test`, from the files that tests/quick.txt lists.
 """
 
+from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
 from pathlib import Path
@@ -18,7 +19,10 @@ CI_PARTS = ("unit", "properties", "libraries", "integration", "system", "docs")
 #: Prefixes of the paths whose fast tests form `libraries`. They test neither a core nor a protocol,
 #: so they run without coverage measurement, which would take half as long again.
 _LIBRARY_PATHS = (
-    "client_wasm/graph/", "client_wasm/stats/", "datasets/", "stats/", "tables/", "train/",
+    "architecture/", "benchmarks/", "cli/", "client/", "client_wasm/", "datasets/", "deploy/",
+    "doctor/", "examples/", "hierarchy/", "images/", "planted/", "projects/", "scripts/",
+    "simulation/", "site/", "specs/", "stats/", "streaming/", "sums/", "supervisor/", "swift/",
+    "system/docs/", "tables/", "train/", "updater/", "web/",
 )  # fmt: skip
 
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
@@ -28,6 +32,7 @@ _RELEASE_PATHS = {
     "proxies": ("system/proxies/",),
     "cluster": ("system/cluster/",),
     "faults": ("system/faults/", "system/hostile/", "system/simulation/"),
+    "systemd": ("system/systemd/",),
     "deploy": ("deploy/",),
     "examples": ("examples/", "streaming/", "system/docs/"),
     "planted": ("planted/",),
@@ -48,6 +53,14 @@ def part_of(path: str, marks: AbstractSet[str]) -> str:
     if path.startswith(("examples/", "system/docs/", "system/install/")):
         return "docs"
     return "system" if path.startswith("system/") else "integration"
+
+
+def sample_for_ci(cases: Sequence[object], every: int) -> list[object]:
+    """Return the cases of a large matrix. CI runs one in `every`, and the others are `thorough`."""
+    return [
+        pytest.param(case, marks=pytest.mark.thorough if index % every else ())
+        for index, case in enumerate(cases)
+    ]
 
 
 @cache

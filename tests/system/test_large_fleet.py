@@ -24,7 +24,7 @@ from tests.support.cli import CommandResult
 from tests.support.large_site import Site
 from tests.support.secured_broker import DEADLINE_S, make_site, running_broker
 
-pytestmark = [pytest.mark.system, pytest.mark.slow]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
 roost = cli.roost
 NAMES = [f"pi-{number}" for number in range(1300)]

@@ -38,6 +38,7 @@ pytestmark = [
     pytest.mark.system,
     pytest.mark.extra,
     pytest.mark.slow,
+    pytest.mark.thorough,
     pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses"),
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: needs mosquitto"),
 ]

@@ -31,6 +31,7 @@ def test_release_dependencies_match_the_board_distribution() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_release_build_is_reproducible(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A device therefore skips files that it already has (RELEASE-003)."""
     monkeypatch.setenv("PATH", str(Path(find_uv()).parent), prepend=":")

@@ -47,6 +47,7 @@ from roost.site.state_dir import StateDir
 from roost.supervisor.startup_hints import format_model_adoption_hints, format_next_steps
 
 from tests.support.cli import BROKERS, CommandResult, start, up
+from tests.support.parts import sample_for_ci
 from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.system]
@@ -71,7 +72,8 @@ class Demo:
         return [event for event in self.events if event.get("event") == kind]
 
 
-@pytest.fixture(scope="module", params=BROKERS)
+# In CI, the job `bare` runs the demo with the embedded broker.
+@pytest.fixture(scope="module", params=sample_for_ci(BROKERS, 2))
 def demo(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Demo:
     """The whole demo, run once with each broker."""
     if request.param == "mosquitto" and find_mosquitto() is None:

@@ -34,7 +34,9 @@ PROPLETS = ["proplet-1", "proplet-2", "proplet-3"]
 OLD_TASKS = {f"old-{number}" for number in range(250)}
 TIMEOUT_S = 60
 both_signals = pytest.mark.parametrize(
-    "stop", [signal.SIGKILL, signal.SIGTERM], ids=["kill", "term"]
+    "stop",
+    [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.thorough)],
+    ids=["kill", "term"],
 )
 
 

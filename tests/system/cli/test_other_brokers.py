@@ -26,6 +26,7 @@ from tests.conftest import Mosquitto
 from tests.support import limited_brokers
 from tests.support.cli import GREETER, Roost, up, wasm
 from tests.support.ejabberd import running_ejabberd
+from tests.support.parts import sample_for_ci
 
 pytestmark = pytest.mark.system
 
@@ -43,7 +44,7 @@ class OtherBroker:
     restart: Callable[[], None]
 
 
-@pytest.fixture(params=["ejabberd", "late retained messages", "128 kB packets"])
+@pytest.fixture(params=sample_for_ci(["ejabberd", "late retained messages", "128 kB packets"], 3))
 def other(
     request: pytest.FixtureRequest,
     make_broker: Callable[..., Mosquitto],

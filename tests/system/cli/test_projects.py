@@ -157,6 +157,7 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
     assert psutil.wait_procs(warm, DEADLINE_S)[1] == []
 
 
+@pytest.mark.thorough
 def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> None:
     """PROJ-013, PROJ-015, PROG-015."""
     client, west = connect(state=site / "state"), ("--dir", site / "west")

@@ -108,6 +108,7 @@ def assert_equals_local_run(host, file):
     assert load_file(file)["w"].tobytes() == load_file("local.safetensors")["w"].tobytes()
 
 
+@pytest.mark.thorough
 def test_tensors_equal_a_local_run_although_a_node_is_killed_during_a_task(cluster):
     Path("train.py").write_text(SCRIPT)
     kill = partial(cluster["other"].send_signal, signal.SIGKILL)

@@ -14,6 +14,7 @@ from roost.train.datasets.partitioning import person_partition
 from safetensors.numpy import load_file
 
 from tests.support.cli import start, up
+from tests.support.parts import sample_for_ci
 from tests.support.ports import free_port
 
 pytestmark = pytest.mark.system
@@ -106,7 +107,7 @@ def run_in_new_process(*args):
     return output
 
 
-@pytest.mark.parametrize("command", COMMANDS, ids=REFERENCES)
+@pytest.mark.parametrize("command", sample_for_ci(COMMANDS, 3), ids=REFERENCES)
 def test_example_equals_an_independent_loop(command, train):
     """EXP-020, EXP-021, EXP-022."""
     _, script, _, _, *options = command.split()

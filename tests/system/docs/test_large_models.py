@@ -64,6 +64,7 @@ def test_simulation_ends_with_a_loadable_directory() -> None:
     assert_trained()
 
 
+@pytest.mark.thorough
 def test_pushed_checkpoint_is_trained_and_pulled() -> None:
     """The tokenizer that was pushed with version 0 comes back with the last version."""
     with up(

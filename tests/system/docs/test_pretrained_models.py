@@ -59,6 +59,7 @@ def assert_serves(user):
     assert json.loads(lines[0])["prediction"]["class"] == lines[-1] == "card"
 
 
+@pytest.mark.thorough
 def test_a_tiny_text_model_learns_with_its_default_settings(user):
     """DATASET-070."""
     save_text_model(user.home / "sentence-transformers/all-MiniLM-L6-v2")

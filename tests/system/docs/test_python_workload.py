@@ -27,6 +27,7 @@ def tutorial(learner: User) -> Iterator[Tutorial]:
 @pytest.mark.skipif(
     find_spec("componentize_py") is None, reason="SKIPPED LOUDLY: componentize-py is missing"
 )
+@pytest.mark.thorough
 def test_python_workload_runs_within_default_limits_and_reports_tracebacks(
     tutorial: Tutorial,
 ) -> None:

@@ -22,6 +22,7 @@ NET, SCRIPT, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 SHELL = {block["name"]: block["code"] for block in BLOCK.finditer(PAGE)}
 
 
+@pytest.mark.thorough
 def test_a_cnn_trains_on_guests_and_a_script_and_loads_back(tmp_path):
     """GUEST-080, GUEST-084, GUEST-086, GUEST-087."""
     pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")

@@ -12,7 +12,7 @@ from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial
 from tests.system.faults.processes import ticks
 
-pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow]
+pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 SCHEDULE = "--at 02:00 --rounds 365 --detach"
 
 
@@ -89,7 +89,7 @@ def payloads(log):
     return b"\n".join(map(bytes.fromhex, log.read_text().split("\n")[:-1]))
 
 
-@pytest.mark.parametrize("is_scheduled", [False, pytest.param(True, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("is_scheduled", [False, True])
 def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
     """TASK-313, EXP-070. Without the schedule, each night is a separate experiment."""
     with ExitStack() as stack:

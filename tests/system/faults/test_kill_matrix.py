@@ -15,6 +15,8 @@ from roost.protocol.round.messages import RoundComplete, RoundStatus
 from roost.site.mosquitto import find_mosquitto
 from roost.wire.blob import BLOB_MANIFEST
 
+from tests.support.parts import sample_for_ci
+
 from .cases import GUEST_RUNNING, OF_BROKER, OF_OTHERS, OF_SERVICES, UPDATE_ACCEPTED, Case
 from .failpoint import SELF, KillRequest
 from .fleet import SIZES, Fleet
@@ -142,13 +144,13 @@ def check_in_flight(evidence: dict[str, Any], undone: list[str]) -> None:
         assert any(in_flight.values()), evidence
 
 
-@pytest.mark.parametrize("case", OF_SERVICES, ids=lambda case: case.name)
+@pytest.mark.parametrize("case", sample_for_ci(OF_SERVICES, 4), ids=lambda case: case.name)
 def test_round_completes_after_a_service_is_killed(scenes: FleetPool, case: Case) -> None:
     """TASK-080, TASK-036, MODEL-031, MODEL-033."""
     scenes[LIVES].play(case)
 
 
-@pytest.mark.parametrize("case", OF_OTHERS, ids=lambda case: case.name)
+@pytest.mark.parametrize("case", sample_for_ci(OF_OTHERS, 4), ids=lambda case: case.name)
 def test_round_completes_after_a_peer_is_killed_mid_exchange(scenes: FleetPool, case: Case) -> None:
     scenes[LIVES].play(case)
 
@@ -169,7 +171,7 @@ def test_round_completes_after_all_processes_and_the_broker_are_killed(
 
 
 @pytest.mark.parametrize("broker", BROKEN)
-@pytest.mark.parametrize("case", OF_BROKER, ids=lambda case: case.name)
+@pytest.mark.parametrize("case", sample_for_ci(OF_BROKER, 4), ids=lambda case: case.name)
 def test_round_completes_after_the_broker_is_killed(
     scenes: FleetPool, broker: str, case: Case
 ) -> None:

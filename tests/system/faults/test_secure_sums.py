@@ -13,6 +13,8 @@ from roost.protocol.task.request import CancelTask
 from roost.protocol.task.sums import SumStatus
 from roost.site.mosquitto import find_mosquitto
 
+from tests.support.parts import sample_for_ci
+
 from .cases import Case
 from .secure_sums import (
     ASKED_TO_OPEN,
@@ -50,7 +52,9 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SummingFleet]:
         found.abandon()
 
 
-@pytest.mark.parametrize("case", [*OF_SUMS, *OF_BROKER], ids=lambda case: case.name)
+@pytest.mark.parametrize(
+    "case", sample_for_ci([*OF_SUMS, *OF_BROKER], 4), ids=lambda case: case.name
+)
 def test_sum_counts_every_device_once_after_a_kill(fleet: SummingFleet, case: Case) -> None:
     """SUM-015, SUM-050."""
     order = replace(case.order, name=case.order.name.replace("{round}", case.name))

@@ -20,6 +20,7 @@ from roost.site.mosquitto import find_mosquitto
 from roost.wire.blob import BLOB_CHUNK
 
 from benchmarks.large.shaped_link import ShapedLink
+from tests.support.parts import sample_for_ci
 
 from .cases import Case
 from .failpoint import SELF, WINDOW_BYTES, KillRequest
@@ -155,7 +156,7 @@ def retaining(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rounds]:
         yield rounds
 
 
-@pytest.mark.parametrize("case", [*DURING_TRANSFER, *AROUND_SUBMISSION])
+@pytest.mark.parametrize("case", sample_for_ci([*DURING_TRANSFER, *AROUND_SUBMISSION], 5))
 def test_a_transfer_resumes_after_a_kill(on_demand: Rounds, case: Case) -> None:
     """No reader receives much more than one copy of any blob (BLOB-020, TASK-241, TASK-243)."""
     on_demand.begin(case.name, case)
@@ -178,7 +179,7 @@ def test_an_uncommitted_download_is_repeated_at_most_once(on_demand: Rounds, cas
     assert max(received.values()) <= 2 * MODEL_BYTES + MAX_REPEATED_BYTES, received
 
 
-@pytest.mark.parametrize("case", WHILE_CLEARING)
+@pytest.mark.parametrize("case", sample_for_ci(WHILE_CLEARING, 4))
 def test_no_chunk_remains_after_a_kill_while_clearing(retaining: Rounds, case: Case) -> None:
     """The next round clears a version's chunks and those of its updates (MODEL-061, ROUND-073)."""
     fleet, first = retaining.fleet, f"{case.name}-1"

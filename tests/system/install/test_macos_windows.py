@@ -60,6 +60,7 @@ def test_newest_allowed_releases_have_wheels(platform: str, python: str) -> None
     assert resolve("--only-binary", ":all:") == resolve()
 
 
+@pytest.mark.thorough
 def test_table_and_script_tests_pass_on_emulated_windows(tmp_path: Path) -> None:
     files = ("tables/test_files.py", "tables/test_formats.py", "train/test_models.py",
              "train/test_missing_integration.py")  # fmt: skip

@@ -25,6 +25,7 @@ pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: no mosquitto here"),
     pytest.mark.system,
     pytest.mark.slow,
+    pytest.mark.thorough,
 ]
 
 
@@ -81,14 +82,12 @@ def test_a_release_that_breaks_a_service_is_rolled_back(site):
     assert releases(*site.at)["attic"] == before
 
 
-@pytest.mark.thorough
 def test_a_release_that_cannot_start_programs_is_rolled_back(site):
     """RELEASE-010: no program runs at the time, as with schedules."""
     code, output = site.update("self.programs.threads", "self.programs.gone")
     assert (code, "cannot start the program nap" in output) == (1, True), output
 
 
-@pytest.mark.thorough
 def test_a_restore_does_not_change_the_release(site):
     """RELEASE-012. Both releases pass the check of the running service."""
     site.start_service()

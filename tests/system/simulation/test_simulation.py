@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from roost.protocol.round.messages import RoundStatus
 
+from tests.support.parts import sample_for_ci
+
 from .bugs import BUGS, planted
 from .faults import KINDS
 from .replay import REPLAY, failure_trace, run
@@ -78,7 +80,7 @@ def test_200_seeds_pass_and_each_fault_occurs_in_a_fifth_of_runs() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize("name", sample_for_ci(list(BUGS), 5))
 def test_planted_bug_is_detected_within_200_seeds(name: str) -> None:
     """A seed that is known to detect the bug is tried first."""
     bug = BUGS[name]
