@@ -120,17 +120,22 @@ def test_sum_fails_after_retries_if_too_few_committee_members_respond() -> None:
 
 
 @pytest.mark.parametrize(
-    ("is_phone", "returns_at", "total", "ends_by"),
-    [(True, 300, [3, 6], 360), (True, 900, None, 600), (False, 300, None, 60)],
+    ("is_phone", "deadline_s", "returns_at", "total", "ends_by"),
+    [
+        (True, 600.0, 300, [3, 6], 360),
+        (True, 45.0, 60, [3, 6], 90),
+        (True, 600.0, 900, None, 660),
+        (False, 600.0, 300, None, 60),
+    ],
 )
-def test_committee_phone_has_until_the_deadline(
-    is_phone: bool, returns_at: int, total: list[int] | None, ends_by: int
+def test_committee_phone_has_until_a_minute_after_the_deadline(
+    is_phone: bool, deadline_s: float, returns_at: int, total: list[int] | None, ends_by: int
 ) -> None:
     """SUM-046."""
     core = CoreHarness(3, away={2})
     keys = cached_keys(2)[1].model_copy(update={"leaves": is_phone})
     core.handle(KeysPublished(0.0, device_name(2), keys))
-    core.request_sum(within_s=600.0)
+    core.request_sum(within_s=deadline_s)
     for number in range(3):
         core.submit(number)
     while core.last.state not in (SumStatus.ADDED, SumStatus.FAILED):

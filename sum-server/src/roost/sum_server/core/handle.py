@@ -75,7 +75,11 @@ from roost.sums.plan import PublishedSumPlan
 from roost.wire.ids import DERIVED_SEPARATOR
 
 UNMASK_TIMEOUT_S: Final = 60.0
-"""How long committee members have to respond once the device list is final."""
+"""How long committee members have to respond once the device list is final.
+
+With a phone on the committee, it counts from the sum's deadline. Requesters wait that long anyway,
+because a sum may close at its deadline.
+"""
 REQUIRED_KEYS_TIMEOUT_S: Final = 35.0
 """The wait for keys that a sum cannot do without. It covers a device's reconnection backoff."""
 KEYS_TIMEOUT_S: Final = 2.0
@@ -332,7 +336,7 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
         state,
         phase=Phase.AGREEING,
         present=tuple(present),
-        until=max(at + UNMASK_TIMEOUT_S, state.until if _awaits_phone(plan, present) else at),
+        until=(max(at, state.until) if _awaits_phone(plan, present) else at) + UNMASK_TIMEOUT_S,
         asked=0,
         apart="; ".join(filter(None, (exclusion, apart))) or None,
         unextended=shortest if len(shortest) < len(present) else (),
@@ -590,7 +594,7 @@ def _on_timer(changes: PendingChanges, event: TimerFired) -> None:
         silent = format_device_names(unresponsive_committee_members(state))
         plan = get_sum_plan(state).content
         has_phone = _awaits_phone(get_sum_plan(state), state.present)
-        limit = "by the deadline" if has_phone else f"within {UNMASK_TIMEOUT_S:g} s"
+        limit = f"within {UNMASK_TIMEOUT_S:g} s{' after the deadline' if has_phone else ''}"
         text = (
             f"cannot unmask the sum: {silent} did not respond {limit}, and "
             f"{plan.need} of {len(plan.members)} committee members are required"
