@@ -244,6 +244,11 @@ def test_csv_table_trains_by_column_name_and_the_model_predicts(
     browser.click("csv-use")
     browser.when(shown, "data-text", "is read as data, but may mark a missing value")
     browser.when(shown, "data-text", "is -9999 kg in row 7")
+    # PHONE-098.
+    phone.put_file("csv-file", "renamed.csv", FRUIT.replace("colour", "shade"))
+    browser.click("csv-use")
+    browser.when(shown, "status", "Cannot take part")
+    assert "colour" in browser.text("status-detail")
 
 
 def test_revoked_phone_shows_removed_and_cannot_start(phone: Phone) -> None:

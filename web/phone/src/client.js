@@ -2,6 +2,7 @@
 
 import { Datasets } from "./data/datasets.js";
 import { predictInput, prepareSamples } from "./data/samples.js";
+import { findTableMismatch } from "./data/schema_check.js";
 import { Engine } from "./guest/engine.js";
 import { Predictor } from "./guest/predictor.js";
 import { MediaLibrary } from "./media/library.js";
@@ -257,11 +258,17 @@ export class Client {
     this.pause();
   }
 
+  /** Why the selected table cannot train the phone's model, or null. */
+  get tableMismatch() {
+    const { choice, csv } = this.datasets;
+    return choice === "csv" && csv !== null ? findTableMismatch(csv.samples, this.model.network?.schema ?? null, this.invitation) : null;
+  }
+
   /** The detailed state, from which the status and the page's text are derived. @returns {AppStatus} */
   get state() {
     const { session, isRemoved, left, enrollment: { credentials, pending } } = this;
     const verdict = session?.isAwake ? session.verdict : evaluateReadiness(mergeReading({}, this.sensors.read(new Date()), 0), 0, false);
-    const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded: this.trainingEnd.hasEnded };
+    const state = { ...initialStatus(), isPaired: credentials !== null, isInvited: pending !== null, isRemoved, left, verdict, hasEnded: this.trainingEnd.hasEnded, tableMismatch: this.tableMismatch };
     if (session === null) return state;
     const { isAwake, link, progress, handset: { job, pause, model } } = session;
     const { isFetching, bytesLeft } = session.deps.runner;

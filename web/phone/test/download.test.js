@@ -60,11 +60,27 @@ function serve(t, content, { intervalMs = 0, step = 1, cutAt = Infinity, ranges 
 const load = async (store = storeOf(), file = FILE) => Buffer.concat(await new Files(store).load(file, SOURCE));
 
 test("a slow download continues while data arrives", async (t) => {
-  serve(t, CONTENT, { intervalMs: 200_000 });
+  serve(t, CONTENT, { intervalMs: 29_000 });
   assert.deepEqual(await load(), CONTENT);
 });
 
-test("a stalled download times out", (t) => serve(t, CONTENT, { intervalMs: 300_000 }) && assert.rejects(load(), BridgeUnavailableError));
+test("a stalled download times out", (t) => serve(t, CONTENT, { intervalMs: 30_000 }) && assert.rejects(load(), BridgeUnavailableError));
+
+test("a stalled transfer restarts after 30 s and an upload's own time, and then gets twice as long (PHONE-040)", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  let signal;
+  t.mock.method(globalThis, "fetch", (_, options) => new Promise((_, reject) => (signal = options.signal).addEventListener("abort", reject)));
+  const download = () => SOURCE.bridge.download(describe(Buffer.of(9)), 0);
+  const upload = (bytes) => () => SOURCE.bridge.upload(["slow", bytes], "update", new Uint8Array(bytes));
+  for (const [start, waitS] of [[download, 30], [download, 60], [upload(1e6), 40], [upload(1e6), 80], [upload(40e6), 300], [upload(40e6), 600]]) {
+    const transfer = start();
+    t.mock.timers.tick(1000 * waitS - 1);
+    assert.ok(!signal.aborted);
+    t.mock.timers.tick(1);
+    assert.ok(signal.aborted);
+    await assert.rejects(transfer, BridgeUnavailableError);
+  }
+});
 
 for (const scheme of ["HTTPS", "HTTP"]) {
   for (const [content, error] of [[[...CONTENT]], [[1, 2, 3, 4], BridgeUnavailableError], [[1, 2, 3, 4, 6], RequestRejectedError], [[1, 2, 3, 4, 5, 6], RequestRejectedError]]) {

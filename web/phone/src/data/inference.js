@@ -15,7 +15,7 @@ const SIZES = { F16: 2, F32: 4, F64: 8 };
  * @typedef {{ limits?: number[], codes?: Map<string, string>, missing?: string[] }} Definition an input's known range, and its codes in the model's dictionary
  * @typedef {Definition & { name: string, kind: string, unit?: string, words?: string[], mean?: number, scale?: number }} Input
  * @typedef {{ name: string, unit?: string, classes?: string[], mean?: number, scale?: number }} Target
- * @typedef {{ v: number, inputs: Input[], output: Target }} Schema
+ * @typedef {{ v: number, inputs: Input[], output: Target, source?: string }} Schema `source` is set if the schema was declared, not surveyed
  * @typedef {{ weight: Float64Array, bias: Float64Array }} Layer
  * @typedef {{ schema: Schema | null, layers: Layer[] }} Network
  * @typedef {{ text: string, confidence: number | null, notes?: string[] }} Prediction a prediction, its confidence from 0 to 1, and warnings about its input

@@ -10,6 +10,8 @@ import { rangeWarnings } from "./model_dictionary.js";
 /** @type {Record<string, string>} */
 const TYPE_FAMILIES = { number: "numbers", "yes/no": "numbers", date: "dates", time: "times", words: "categories" };
 const MAX_NAMES = 10;
+/** A model with a declared schema skips the rows of an unknown class that has fewer than this, as in the guest. */
+const MIN_CATEGORY_ROWS = 5;
 
 /** @param {string[]} words @param {string[]} categories */
 function findUnknown(words, categories) {
@@ -21,13 +23,26 @@ function findUnknown(words, categories) {
 const checkUnit = ({ name, unit }, actual) =>
   unit && unit !== actual.unit ? [`column ‘${name}’ ${actual.unit ? `is in ${actual.unit}` : "has no unit below its name"}, but the model takes it in ${unit}`] : [];
 
+/** @param {Input} input @param {Column} column */
+function checkType({ name, kind }, column) {
+  const [actual, expected] = [TYPE_FAMILIES[column.kind], TYPE_FAMILIES[kind]];
+  return actual === expected ? [] : [`column ‘${name}’ has ${actual}, where the model takes ${expected}`];
+}
+
+/** @param {string[]} names of the model's inputs @param {Column[]} columns @param {string[]} empty the columns without any value */
+function checkNames(names, columns, empty) {
+  const present = new Set([...columns.map(({ name }) => name), ...empty]);
+  const absent = names.filter((name) => !present.has(name)).map((name) => `‘${name}’`);
+  return absent.length === 0 ? [] : [`the table has no column ${absent.slice(0, MAX_NAMES).join(", ")}, which the model needs`];
+}
+
 /** @param {Input} input @param {Column} column @param {number[]} values @param {(value: number) => number} round */
 function checkInput(input, column, values, round) {
   const { name, kind, codes, missing = [] } = input;
   const legend = [...(codes ?? [])].slice(0, MAX_NAMES).map(([code, category]) => (code === category ? code : `${code} = ${category}`));
   const fix = legend.length > 0 ? `; check that the file uses the model's codes (${legend.join(", ")}), and choose it again` : "";
-  const [actual, expected] = [TYPE_FAMILIES[column.kind], TYPE_FAMILIES[kind]];
-  if (actual !== expected) return [`column ‘${name}’ has ${actual}, where the model takes ${expected}${fix}`];
+  const [wrongType] = checkType(input, column);
+  if (wrongType) return [wrongType + fix];
   if (kind === "words") {
     const word = findUnknown(column.words ?? [], input.words ?? []);
     return word === undefined ? [] : [`the model does not know ‘${word}’ in column ‘${name}’; it matches no category${fix}`];
@@ -48,12 +63,36 @@ function checkTarget(target, output) {
   return unknown === undefined ? checkUnit(target, output) : [`the model does not know the class ‘${unknown}’; use one of ${target.classes?.slice(0, MAX_NAMES).join(", ")}`];
 }
 
+/**
+ * Return, as a clause, why experiments leave a table out, or null if nothing is known to prevent training (PHONE-098).
+ * @param {Samples} samples
+ * @param {Schema | null} schema of the model on this phone
+ * @param {{ columns: string[], target?: string } | null} invitation names the model's columns until the model arrives
+ */
+export function findTableMismatch({ y, columns, output, empty = [] }, schema, invitation) {
+  if (columns === undefined || output === undefined) return null;
+  if (schema === null) {
+    if (invitation?.target === undefined) return null;
+    if (invitation.target !== output.name) return `the table predicts ‘${output.name}’, but the model predicts ‘${invitation.target}’`;
+    return checkNames(invitation.columns, columns, empty)[0] ?? null;
+  }
+  const byName = new Map(columns.map((column) => [column.name, column]));
+  const differences = schema.inputs.flatMap((input) => {
+    const column = byName.get(input.name);
+    return column === undefined ? [] : [...checkType(input, column), ...checkUnit(input, column)];
+  });
+  const isFrequent = (/** @type {number} */ at) => y.filter((value) => value === (output.numbers?.[at] ?? at)).length >= MIN_CATEGORY_ROWS;
+  const findClass = categoryLookup(schema.output.classes ?? []);
+  const classes = output.classes?.filter((name, at) => findClass(name) === undefined && (!schema.source || isFrequent(at)));
+  return [...checkTarget(schema.output, { ...output, classes }), ...checkNames(schema.inputs.map(({ name }) => name), columns, empty), ...differences][0] ?? null;
+}
+
 /** Return a warning for each difference between a table and a model. @param {Samples} samples @param {Schema | null} schema */
 export function checkTable({ x, y, features, columns, output, empty = [] }, schema) {
   if (schema === null || columns === undefined || output === undefined) return [];
   const positions = new Map(columns.map(({ name }, at) => [name, at]));
-  const absent = schema.inputs.filter(({ name }) => !positions.has(name) && !empty.includes(name)).map(({ name }) => `‘${name}’`);
-  if (absent.length > 0) return [`Warning: the table has no column ${absent.slice(0, MAX_NAMES).join(", ")}, which the model on this device needs.`];
+  const [absent] = checkNames(schema.inputs.map(({ name }) => name), columns, empty);
+  if (absent) return [`Warning: ${absent}.`];
   const warnings = schema.inputs.flatMap((input) => {
     const at = positions.get(input.name);
     return at === undefined ? [] : checkInput(input, columns[at], y.map((_, row) => x[row * features + at]), x instanceof Float32Array ? Math.fround : Number);

@@ -7,7 +7,26 @@ import { request, watchTransfer } from "./request.js";
 
 /** The size of one request. WebKit buffers a response in memory if it arrives faster than it is read. */
 const RANGE_BYTES = 8 * 2 ** 20;
+/** A request for the feed gets the time of a transfer that was aborted this often, because the bridge may be fetching the model. */
+const FEED_BACKOFF = 3;
 const UNKNOWN_DIGEST = "0".repeat(64);
+
+/** The transfer that was last aborted as stalled, and how often. Each retry of a download has a new Bridge. */
+let stalled = { key: "", count: 0 };
+
+/**
+ * Run a transfer, with more time if its last tries stalled.
+ * @template T
+ * @param {string} key identifies the transfer
+ * @param {(signal: AbortSignal, onProgress: () => void) => Promise<T>} transfer
+ */
+function watchWithBackoff(key, transfer, uploadBytes = 0) {
+  const count = stalled.key === key ? stalled.count : 0;
+  return watchTransfer((signal, onProgress) => {
+    signal.addEventListener("abort", () => (stalled = { key, count: count + 1 }));
+    return transfer(signal, onProgress);
+  }, count, uploadBytes);
+}
 
 /** A bridge client authenticated as one phone. */
 export class Bridge {
@@ -16,8 +35,6 @@ export class Bridge {
     const bytes = new TextEncoder().encode(`${credentials.device}:${credentials.secret}`);
     this.url = credentials.url;
     this.headers = { authorization: `Basic ${btoa(String.fromCharCode(...bytes))}` };
-    /** The upload that was last aborted as stalled, and how often. A browser does not report an upload's progress. */
-    this.stalled = { path: "", count: 0 };
   }
 
   /** Check whether this phone is still enrolled. Throw BridgeUnavailableError if there is no response. */
@@ -41,7 +58,7 @@ export class Bridge {
    * @returns {Promise<FeedEntry>}
    */
   feed() {
-    return watchTransfer(async (signal) => (await request(`${this.url}/feed`, { method: "POST", headers: this.headers, signal })).json(), 2); // the bridge may be fetching the model
+    return watchTransfer(async (signal) => (await request(`${this.url}/feed`, { method: "POST", headers: this.headers, signal })).json(), FEED_BACKOFF);
   }
 
   /**
@@ -51,7 +68,7 @@ export class Bridge {
    * @param {(bytes: Bytes) => Promise<void>} consume
    */
   download(file, offset, consume) {
-    return watchTransfer((signal, onProgress) => this.readRanges(file, offset, consume, signal, onProgress));
+    return watchWithBackoff(`${file.sha256} ${offset}`, (signal, onProgress) => this.readRanges(file, offset, consume, signal, onProgress));
   }
 
   /** @param {PhoneFile} file @param {number} offset @param {(bytes: Bytes) => Promise<void>} consume @param {AbortSignal} signal @param {() => void} onProgress */
@@ -92,10 +109,6 @@ export class Bridge {
    */
   async upload([taskId, attempt], name, bytes) {
     const path = `/updates/${encodeURIComponent(taskId)}/${attempt}/${encodeURIComponent(name)}`;
-    const count = this.stalled.path === path ? this.stalled.count : 0;
-    await watchTransfer((signal) => {
-      signal.addEventListener("abort", () => (this.stalled = { path, count: count + 1 }));
-      return request(this.url + path, { method: "PUT", headers: this.headers, body: bytes, signal });
-    }, count);
+    await watchWithBackoff(path, (signal) => request(this.url + path, { method: "PUT", headers: this.headers, body: bytes, signal }), bytes.length);
   }
 }

@@ -6,7 +6,11 @@ import { BridgeUnavailableError, RequestRejectedError, OutputTooLargeError } fro
 
 const TIMEOUT_MS = 30_000;
 const MAX_RETRY_AFTER_S = 120;
-const STALL_MS = 300_000;
+const STALL_MS = 30_000;
+const MAX_FIRST_STALL_MS = 300_000;
+/** The slowest link on which an upload needs no second try. A browser does not report an upload's progress. */
+const UPLOAD_BYTES_PER_MS = 100;
+const MAX_DOUBLINGS = 4;
 const RECONNECTED_STALL_MS = 3000;
 
 /** The last transfer that got a `Retry-After`, and the time until which it is not repeated. */
@@ -38,13 +42,16 @@ export function restartStalledTransfers() {
  * Run a transfer, and abort it if it stalls.
  * @template T
  * @param {(signal: AbortSignal, onProgress: () => void) => Promise<T>} transfer
- * @param {number} earlierAborts each one quadruples the wait after a reconnection, so that a slow transfer can finish
+ * @param {number} earlierAborts each one doubles the wait, and quadruples that after a reconnection, so that a slow transfer can finish
+ * @param {number} uploadBytes the size of the request's body
  */
-export async function watchTransfer(transfer, earlierAborts = 0) {
-  const { signal, restart, stop } = startTimeout(STALL_MS);
+export async function watchTransfer(transfer, earlierAborts = 0, uploadBytes = 0) {
+  const firstMs = Math.min(MAX_FIRST_STALL_MS, STALL_MS + uploadBytes / UPLOAD_BYTES_PER_MS);
+  const stallMs = firstMs * 2 ** Math.min(earlierAborts, MAX_DOUBLINGS);
+  const { signal, restart, stop } = startTimeout(stallMs);
   const shorten = () => {
     reconnectListeners.delete(shorten);
-    restart(Math.min(STALL_MS, RECONNECTED_STALL_MS * 4 ** earlierAborts));
+    restart(Math.min(stallMs, RECONNECTED_STALL_MS * 4 ** earlierAborts));
   };
   const onProgress = () => {
     reconnectListeners.add(shorten);

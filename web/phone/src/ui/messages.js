@@ -22,6 +22,7 @@ import { formatSize } from "./number_format.js";
  * @property {boolean} isFetching
  * @property {number} [bytesLeft] the size of the task's remaining downloads
  * @property {boolean} [lacksData]
+ * @property {string | null} [tableMismatch] why experiments leave the selected table out, as a clause
  * @property {boolean} [hasEnded] whether training has ended; only set while the phone is idle
  * @property {string | null} pause the pause reason in the current order
  * @property {Verdict} verdict the readiness to display, from the bridge or the local policy
@@ -131,6 +132,11 @@ export function progressText(progress) {
   return parts.join(" · ");
 }
 
+const IDLE_PHASES = ["ready", "waiting", "standby"];
+
+/** Check whether the phone would wait in vain, because of its table (PHONE-098). @param {Phase} phase @param {AppStatus} state */
+export const isLeftOut = (phase, { tableMismatch, hasEnded }) => Boolean(tableMismatch) && !hasEnded && IDLE_PHASES.includes(phase);
+
 /**
  * Return the headline and detail text for a phase.
  * @param {Phase} phase
@@ -139,7 +145,8 @@ export function progressText(progress) {
  * @returns {[headline: string, detail: string]}
  */
 export function statusOf(phase, state, device) {
-  if (state.hasEnded && ["ready", "waiting", "standby"].includes(phase)) {
+  if (isLeftOut(phase, state)) return ["Cannot take part", `This ${device} is left out because ${state.tableMismatch}. Correct the file, and choose it again below.`];
+  if (state.hasEnded && IDLE_PHASES.includes(phase)) {
     const next = { ready: "tap Start", standby: "keep it open and connect the charger" }[/** @type {string} */ (phase)] ?? "keep it open";
     return ["Training has ended", `Thank you. You can close this page. To take part in later training, ${next}.`];
   }
@@ -265,34 +272,4 @@ export function readersText(isSecure) {
   return isSecure
     ? "The person who invited you can read what is sent, except values masked for secure aggregation, although that person can still isolate your values by adding devices or by repeating a sum without you."
     : "The person who invited you, and anyone on this network, can read what is sent: secure aggregation, which masks your values, requires HTTPS.";
-}
-
-/**
- * Explain how long stored data lasts. Safari deletes a site's data after seven days of Safari use without interaction
- * with the site, even if it granted persistence. Home Screen apps are exempt.
- * @param {"agreed" | "refused" | "absent"} persistence the result of the persistence request
- * @param {{ isInstalled: boolean, isPaired: boolean, device: string }} now
- */
-export function storageText(persistence, { isInstalled, isPaired, device }) {
-  if (!isPaired) return "";
-  const isAgreed = persistence === "agreed";
-  if (isInstalled || device === "phone") {
-    const until = isAgreed ? "until you leave" : `as long as the ${device} has free space`;
-    return `Your data and enrollment are stored here ${until}.`;
-  }
-  const eviction = isAgreed ? "It will not delete them" : "It may also delete them";
-  return `Safari deletes your data and enrollment after 7 days of Safari use without a tap on this page. ${eviction} when the ${device} is low on storage.`;
-}
-
-/**
- * Explain how to add the page to the Home Screen, where an already used invitation does not work.
- * @param {{ isInstalled: boolean, isPaired: boolean, isOldIos: boolean }} now
- */
-export function homeText({ isInstalled, isPaired, isOldIos }) {
-  if (isInstalled) return "";
-  const screen = isOldIos ? " Keeping the screen on there requires iOS 18.4 or newer." : "";
-  const steps = isPaired
-    ? "To switch, export your data, open the link of another invitation, tap Share › Add to Home Screen, tap Start there, and import your data."
-    : "Tap Share › Add to Home Screen now, then tap Start there.";
-  return `For long-term use, open Roost from the Home Screen, where its data does not expire. ${steps}${screen}`;
 }

@@ -5,7 +5,8 @@ import { test } from "node:test";
 
 import { costText, entryText, modelText } from "./history_text.js";
 import { importSummary } from "./data_text.js";
-import { homeText, storageText, initialStatus, phaseOf, powerText, progressText, readersText, screenText, progressFraction, statusOf } from "./messages.js";
+import { initialStatus, phaseOf, powerText, progressText, readersText, screenText, progressFraction, statusOf } from "./messages.js";
+import { homeText, storageText } from "./storage_text.js";
 
 const verdict = (readiness, why) => ({ readiness, why, low: false });
 const GO = verdict("eligible", "charging");

@@ -2,7 +2,8 @@
 
 import { byId, make, setText, showText } from "./dom.js";
 import { costText, entryText, privacyText } from "./history_text.js";
-import { homeText, storageText, phaseOf, powerText, readersText, screenText, progressFraction, statusOf } from "./messages.js";
+import { isLeftOut, phaseOf, powerText, readersText, screenText, progressFraction, statusOf } from "./messages.js";
+import { homeText, storageText } from "./storage_text.js";
 
 /** @import { HistoryEntry, Reading } from "../types.js" */
 /** @import { Phase, AppStatus } from "./messages.js" */
@@ -60,6 +61,7 @@ export class View {
     setText(byId("device"), state.deviceName);
     setText(byId("status"), headline);
     setText(byId("status-detail"), detail);
+    byId("status-detail").classList.toggle("problem", isLeftOut(phase, state));
     showText(byId("problem"), state.problem);
     // Announce once per phase; otherwise a screen reader would read every progress update.
     setText(byId("spoken"), phase === "working" ? headline : `${headline}. ${detail}`);
@@ -83,8 +85,8 @@ export class View {
     ring.classList.toggle("known", isKnown);
     ring.classList.toggle("busy", BUSY_PHASES.has(phase) || (phase === "working" && !isKnown));
     ring.classList.toggle("done", isDone);
-    ring.classList.toggle("awake", phase === "waiting" && !isDone);
-    ring.classList.toggle("dim", ["paused", "away", "resting", "standby", "failed"].includes(phase));
+    ring.classList.toggle("awake", phase === "waiting" && !isDone && !isLeftOut(phase, state));
+    ring.classList.toggle("dim", isLeftOut(phase, state) || ["paused", "away", "resting", "standby", "failed"].includes(phase));
     ring.ariaHidden = String(phase !== "working" && !BUSY_PHASES.has(phase));
     const percent = fraction === null ? null : Math.round(fraction * 100);
     const bar = /** @type {SVGElement} */ (ring.querySelector(".bar"));
