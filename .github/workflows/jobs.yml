@@ -44,6 +44,8 @@ jobs:
           fetch-depth: 0 # the upgrade tests run released commits
           persist-credentials: false
       - run: git config --system --add safe.directory '*'
+      # HOME is on another mount than the checkout, so uv would copy PyTorch's 5 GB instead of linking them.
+      - run: echo "UV_CACHE_DIR=$RUNNER_TEMP/uv" >> "$GITHUB_ENV"
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
