@@ -23,7 +23,8 @@ let package = Package(
         .target(name: "CRoost", path: "\(sources)/CRoost"),
         .target(name: "CRoostTraining", dependencies: ["CRoost"], path: "\(sources)/CRoostTraining"),
         .testTarget(
-            name: "RoostTests", dependencies: ["Roost", "RoostTraining"], path: "ios-bridge/swift/Tests/RoostTests"),
+            name: "RoostTests", dependencies: ["Roost", "RoostTraining", "RoostApp"],
+            path: "ios-bridge/swift/Tests/RoostTests"),
     ]
 )
 

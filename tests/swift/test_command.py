@@ -18,7 +18,7 @@ from tests.support.cli import GREETER, up, wasm
 from tests.support.ports import free_port
 from tests.system.browser.webdriver import missing_requirement, running
 
-from .world import WITH_SWIFT, App, Roost
+from .world import WITH_SWIFT, App, Command, Roost
 
 pytestmark = WITH_SWIFT
 LINUX = ("proplet-1", "proplet-2")
@@ -128,6 +128,22 @@ def test_update_is_byte_identical_to_the_wasm_guest(roost: Roost, tmp_path: Path
             assert ours == theirs, cases[number]
 
 
+def test_table_that_lacks_a_column_of_the_invitation_is_reported(
+    roost: Roost, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    """PHONE-098."""
+    tables = {roost.state.mount(LINUX[1], "fruit"): "colour", tmp_path / "fruit": "shade"}
+    for folder, column in tables.items():
+        (tmp_path / "fruit.csv").write_text(TABLE.replace("colour", column))
+        import_table(tmp_path / "fruit.csv", folder, "kind")
+    roost.run("model", "init", "--data", "fruit", "--name", "fruit", "--participants", LINUX[1])
+    link = roost.run("phone", "invite", "misfit", "--model", "fruit", "--dataset", "fruit")["link"]
+    command = Command("--state", tmp_path / "phone", "--mount", f"fruit={tmp_path / 'fruit'}", link)
+    request.addfinalizer(command.kill)
+    assert "cannot take part: its table has no column colour" in command.expect("warning")
+    command.expect("waiting")
+
+
 def test_dp_noise_differs_between_rounds_with_the_same_seed(roost: Roost, app: App) -> None:
     """The noise comes from the system's random generator."""
     base = "fl/models/global_model_v0"
@@ -216,6 +232,7 @@ def test_image_that_is_not_built_in_is_refused(roost: Roost, app: App, tmp_path:
     said = roost.operator.wait(f"ios/{app.device}/up/report")
     assert (said["status"], said["reason"]) == ("failed", "image_refused")
     assert re.search(r"no code for .*\([0-9a-f]{64}\).*the training guest", said["message"])
+    assert said["message"] in app.command.expect("failed")  # PHONE-098
 
 
 def test_newer_connection_replaces_the_older_and_revocation_deletes_data(

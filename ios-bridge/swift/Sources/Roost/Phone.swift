@@ -304,7 +304,7 @@ extension Phone {
             guard task.sum == nil, milliseconds - lastProgressReport >= 1000 else { return publish() }
             lastProgressReport = milliseconds
         case .completed(let outcome) where outcome.reason != nil || task.allOutputs.isEmpty:
-            record(task, byteCount: 0, failure: outcome.reason)
+            record(task, byteCount: 0, outcome: outcome)
         default:
             break
         }
@@ -316,9 +316,9 @@ extension Phone {
         uploadTask = Task {
             let (result, byteCount) = await runner.upload(task)
             if case .refused(let failure) = result {
-                record(task, byteCount: byteCount, failure: failure.reason)
+                record(task, byteCount: byteCount, outcome: Outcome(failure))
             } else if case .uploaded = result {
-                record(task, byteCount: byteCount, failure: nil)
+                record(task, byteCount: byteCount, outcome: Outcome())
             }
             guard !Task.isCancelled else { return publish() }
             uploadTask = nil
@@ -340,11 +340,12 @@ extension Phone {
         }
     }
 
-    private func record(_ task: PhoneTask, byteCount: Int, failure: Failure.Reason?) {
+    private func record(_ task: PhoneTask, byteCount: Int, outcome: Outcome) {
         guard enrollment != nil else { return }
         let record = Record(
             taskID: task.attempt.taskID, attempt: task.attempt.number, date: Date(), byteCount: byteCount,
-            isMasked: task.sum != nil, failure: failure?.rawValue)
+            isMasked: task.sum != nil, failure: outcome.reason?.rawValue,
+            explanation: outcome.explanation.map { String($0.prefix(500)) })
         history = [record] + history.filter { $0.id != record.id }.prefix(99)
         try? store.save(history)
     }

@@ -52,6 +52,8 @@ extension Phone {
         public let isMasked: Bool
         /// The failure's reason code, or `nil` on success.
         public let failure: String?
+        /// Why the task failed, in English; `nil` on success, and in entries from Roost 0.4.0 or earlier.
+        public let explanation: String?
 
         public var id: String { "\(taskID)#\(attempt)" }
     }

@@ -24,6 +24,7 @@ extension Phone.Status {
         case .connecting: return ("Connecting", "Looking for Roost on your network.")
         case .unreachable: return ("Cannot reach Roost", "Retrying. Finished results will be sent later.")
         case .waiting:
+            if let last = history.first, last.failure != nil { return ("The last task failed", last.summary) }
             return ("Waiting for a round", "No tasks right now. iOS may also run tasks while charging.")
         case .resting("not_charging"):
             return ("Waiting for power", "Training starts when your iPhone is charging or above 50%.")
@@ -37,14 +38,16 @@ extension Phone.Status {
         case .working: return ("Training", progress?["epoch"]?.number.map { String(format: "Epoch %.0f", $0) } ?? "")
         case .sending: return ("Sending the update", isConnected ? "" : "It is saved until Roost is reachable.")
         case .sent: return ("Sent", "Thank you.")
-        case .failed(let reason): return ("Task failed", failureDescription(for: reason))
+        case .failed(let reason):
+            let record = history.first { $0.taskID == taskID && $0.failure == reason }
+            return ("Task failed", record?.summary ?? failureDescription(for: reason))
         }
     }
 }
 
 extension Phone.Record {
     public var summary: String {
-        if let failure { return failureDescription(for: failure) }
+        if let failure { return failureDescription(for: failure) + (explanation.map { ": \($0)" } ?? "") }
         let size = ByteCountFormatter.string(fromByteCount: Int64(byteCount), countStyle: .file)
         return isMasked ? "Sent \(size) masked for secure aggregation" : "Sent \(size)"
     }

@@ -74,7 +74,12 @@ private enum Command {
         ) {
             await sensors.reading
         }
-        if let invitation = options.invitation { try await phone.pair(with: invitation) }
+        if let invitation = options.invitation {
+            if let problem = try? await Dataset.findTableMismatch(in: options.mounts, for: invitation) {
+                printLine("warning: \(problem)")
+            }
+            try await phone.pair(with: invitation)
+        }
         guard await phone.status.device != nil else {
             throw UsageError(
                 errorDescription: "This phone is not paired. Pass the link from `roost phone invite NAME`.")
@@ -139,7 +144,8 @@ private enum Command {
     static func describe(_ status: Phone.Status) -> String {
         switch status.phase {
         case .resting(let reason): "resting \(reason)"
-        case .failed(let reason): "failed \(status.taskID ?? "") \(reason)"
+        case .failed(let reason):
+            "failed \(status.taskID ?? "") \(reason)" + (status.history.first?.explanation.map { ": \($0)" } ?? "")
         case .fetching, .working, .sending, .sent: "\(status.phase) \(status.taskID ?? "")"
         default: "\(status.phase)"
         }

@@ -42,6 +42,18 @@ final class DownloadTests: XCTestCase {
         XCTAssertNil(FileManager.default.size(ofRegularFile: store.partialFile(file.digest)))
     }
 
+    /// The recording is a download that Roost 0.4.0 began and that a network error ended after 100 bytes.
+    func testRecordedPartialFileIsResumed() async throws {
+        let folder = try makeFolder().appendingPathComponent("copy")
+        let recorded = repository.appendingPathComponent("tests/upgrade/swift/state-2")
+        try FileManager.default.copyItem(at: recorded, to: folder)
+        let store = try Store(directory: folder)
+        store.removeFiles(except: [try file.digest])
+        let bytes = try await makeBridge().fetch(file, reusing: store)
+        XCTAssertEqual(bytes, content)
+        XCTAssertEqual(offsets.value, [100, 1 << 20 + 100])
+    }
+
     func testDamagedPartialFileIsDownloadedAgain() async throws {
         let (store, bridge) = (try Store(directory: makeFolder()), makeBridge())
         try Data(count: 100).writeDurably(to: store.partialFile(file.digest))

@@ -110,6 +110,8 @@ struct Outcome: Codable, Sendable {
     var exitCode: Int?
     var errorTail: String?
     var usage: JSON?
+    /// The explanation of a secure sum's failure. It is only for the phone's user, so it has no coding key (SUM-044).
+    var withheldExplanation: String?
 
     enum CodingKeys: String, CodingKey {
         case reason, message, usage
@@ -119,6 +121,20 @@ struct Outcome: Codable, Sendable {
 }
 
 extension Outcome {
+    /// Why the attempt failed, for the phone's user; `nil` on success.
+    var explanation: String? {
+        guard let reason else { return nil }
+        let lastErrorLine = reason == .exitCode ? errorTail?.split(separator: "\n").last.map(String.init) : nil
+        return withheldExplanation ?? lastErrorLine ?? message
+    }
+
+    /// The outcome without the details that a secure sum's task must not report (SUM-044).
+    var withoutDetails: Outcome {
+        guard let reason else { return Outcome(exitCode: 0) }
+        let notice = "details withheld, because the task's results may leave this phone only in a secure sum"
+        return Outcome(reason: reason, message: notice, withheldExplanation: explanation)
+    }
+
     init(_ error: any Error) {
         let failure = error as? Failure ?? Failure(.internal, "\(error)")
         // The bridge rejects longer messages, and would then never learn that the attempt finished.

@@ -89,8 +89,7 @@ struct TaskRunner: Sendable {
         }
         if let sum = task.sum {
             // Only the masked output may leave the phone (SUM-044).
-            let withheld = "details withheld, because the task's results may leave this phone only in a secure sum"
-            outcome = outcome.reason.map { Outcome(reason: $0, message: withheld) } ?? Outcome(exitCode: 0)
+            outcome = outcome.withoutDetails
             if let numbers = outputs[sum.file] {
                 outputs[sum.file] = try await sums.mask(
                     numbers, for: sum, planText: Data(contentsOf: store.file(sum.plan.digest)))
