@@ -49,8 +49,6 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - if: matrix.job == 'containers'
-        run: apt-get install -y -qq podman
       - if: matrix.job == 'arm'
         run: |
           mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
