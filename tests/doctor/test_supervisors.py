@@ -152,12 +152,19 @@ def test_the_doctor_names_the_state_folder_of_systemds_site(state: StateDir) -> 
     assert f"`export ROOST_STATE={state.root}`" in findings["this shell"]
 
 
-def test_the_doctor_gives_composes_commands(
-    state: StateDir, broker: BrokerLaunchPlan, monkeypatch: pytest.MonkeyPatch
+def test_the_doctor_gives_composes_commands_for_the_broker(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
     stopped = diagnose(state, f"mqtt://{LOOPBACK}:{free_port()}")
     assert "`docker compose restart broker`" in stopped["broker"]
+
+
+@pytest.mark.thorough
+def test_the_doctor_gives_composes_commands_for_services(
+    state: StateDir, broker: BrokerLaunchPlan, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
     findings = diagnose(state, broker.url)
     assert "`docker compose logs model-server`" in findings["model server"]
     assert "roost up" not in " ".join(findings.values())
@@ -176,15 +183,17 @@ def test_a_program_that_is_allowed_in_a_hidden_folder_runs_in_another(
     (allowed,) = result.json
     assert allowed["folder"] == "/usr"
     assert allowed["files"] == [str(state.programs_of("proplet-1"))]
-    assert "cannot read" not in result.err
+    assert "warning" not in result.err
+    assert f"cannot read {home}, so the program runs in /usr" in result.err
     assert f"roost-proplet@.service cannot read {home}." in roost(*allow, "sh", "report.sh").err
 
 
-def test_a_devices_unit_makes_systemd_open_no_file_in_a_home_directory(tmp_path: Path) -> None:
-    """SELinux forbids that, so a shell reads the settings and starts the interpreter."""
+def test_a_devices_unit_starts_if_systemd_may_not_open_its_files(tmp_path: Path) -> None:
+    """SELinux forbids that in a home directory."""
     device, python = DeviceFolder(tmp_path), "/home/my user/.venv/bin/python"
     device.unit.write_text(text := render_systemd_unit(device, python, "user"))
     unit = units.read_file(device.unit)
-    assert (unit.command[0], unit.command[-1]) == ("/usr/bin/env", python)
-    assert unit.one("EnvironmentFile") is None
+    assert unit.command[:2] == ["/usr/bin/env", python]
+    assert unit.all("EnvironmentFile") == [f"-{device.settings}"]
+    assert tmp_path / unit.environment["ROOST_SETTINGS_FILE"] == device.settings
     assert enrolled_device._EXEC_START.findall(text) == [python]

@@ -19,6 +19,7 @@ from typing import Final
 from roost.updater import NO_SITE_KEYS, SETTINGS_FILE_NAME
 from roost.updater.record import PendingReleaseSwitch, UpdateRecord
 from roost.updater.release_store import INSTALLED, ReleaseStore
+from roost.updater.settings_file import load_unread_settings
 
 LAUNCHED: Final = "ROOST_LAUNCHED"
 """The environment variable that holds the selected release."""
@@ -39,6 +40,7 @@ def find_release_store(state: Path) -> ReleaseStore | None:
 
 def launch(environ: MutableMapping[str, str] = os.environ) -> None:
     """Exec the selected release, or return if this process should keep running."""
+    load_unread_settings(environ)
     state = environ.get("ROOST_STATE_DIR")
     updates = find_release_store(Path(state)) if state else None
     if sys.platform != "linux" or updates is None or LAUNCHED in environ:

@@ -151,7 +151,7 @@ def allow(
     files = selected or allowed_programs.shared_program_files(call.state)
     is_confined = unit_access.is_read_by_units(call.state, files)
     if folder is None:
-        folder = unit_access.choose_default_folder(call.state, command) if is_confined else Path()
+        folder = unit_access.choose_default_folder(call, command) if is_confined else Path()
     entry = _build_entry(command, folder, **options)
     allowed_programs.require_consent_if_unsandboxed(
         call.out, is_given=no_sandbox or platform_guards.is_linux()

@@ -39,10 +39,7 @@ from roost.updater.launch import find_release_store
 _JOURNAL_LINES = 1000
 _JOURNAL_TIMEOUT_S = 10.0
 _MB = 1024 * 1024
-# The interpreter is the last word after a shell, and the first word in units of earlier releases.
-_EXEC_START = re.compile(
-    r"""^ExecStart=(?:/usr/bin/env sh -c '.*' )?"?((?<=")/[^"]+|/[^"\s]+)""", re.MULTILINE
-)
+_EXEC_START = re.compile(r'^ExecStart=(?:/usr/bin/env )?"?((?<=")/[^"]+|/[^"\s]+)', re.MULTILINE)
 _CLIENT_ID = re.compile(r" client_id=([\w-]+)")
 _LOOKBACK = timedelta(hours=1)
 _RESTART_SLACK = timedelta(seconds=30)

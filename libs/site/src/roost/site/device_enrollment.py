@@ -45,6 +45,7 @@ from roost.site.systemd_unit import UNIT, escape_unit_path
 from roost.site.users import new_password
 from roost.sums.key_certificates import TrustAnchors, find_certificate_error, parse_ca_keys
 from roost.updater import SETTINGS_FILE_NAME
+from roost.updater.settings_file import SETTINGS_FILE_VARIABLE
 
 _TIMEOUT_S = 15.0
 _MAX_RESPONSE_BYTES = 65_536
@@ -188,8 +189,7 @@ def _user() -> str:
 
 def render_systemd_unit(device: DeviceFolder, python: str, user: str) -> str:
     """Render a systemd unit that runs the proplet with write access only to its directory."""
-    folder = str(device.root).replace("%", "%%")
-    script = f'set -a && . ./{device.settings.name} && exec "$$0" -m roost.proplet'
+    folder, settings = (str(path).replace("%", "%%") for path in (device.root, device.settings))
     return f"""\
 [Unit]
 Description=Roost proplet
@@ -198,8 +198,11 @@ After=network-online.target
 
 [Service]
 User={user}
-# Under SELinux, systemd may neither read nor execute files in a home directory, but a shell may.
-ExecStart=/usr/bin/env sh -c '{script}' "{escape_unit_path(python).replace("$", "$$")}"
+# Under SELinux, systemd may neither read nor execute files in a home directory. So `env` starts
+# Python, and the proplet reads its settings itself if systemd could not.
+EnvironmentFile=-{settings}
+Environment={SETTINGS_FILE_VARIABLE}={device.settings.name}
+ExecStart=/usr/bin/env "{escape_unit_path(python).replace("$", "$$")}" -m roost.proplet
 SyslogIdentifier=roost-proplet
 WorkingDirectory={folder}
 Restart=always

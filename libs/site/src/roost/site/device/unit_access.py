@@ -7,10 +7,11 @@ from typing import Final
 
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.site import systemd_unit
+from roost.site.context import SiteContext
 from roost.site.state_dir import StateDir
 from roost.site.supervision import Systemd, find_supervisor
 
-NEUTRAL_FOLDER: Final = Path("/usr")
+_NEUTRAL_FOLDER: Final = Path("/usr")
 """The working directory of a program that needs none. Every sandbox shows it already."""
 # The unit's ProtectHome and PrivateTmp hide these.
 _HIDDEN: Final = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")  # noqa: S108
@@ -22,12 +23,18 @@ def is_read_by_units(state: StateDir, files: Collection[Path]) -> bool:
     return is_local and isinstance(find_supervisor(state), Systemd)
 
 
-def choose_default_folder(state: StateDir, command: Sequence[str]) -> Path:
+def choose_default_folder(call: SiteContext, command: Sequence[str]) -> Path:
     """Return the current folder, unless the unit cannot enter it and the command names no file."""
     current = Path.cwd()
     names = {entry.name for entry in current.iterdir()} | {".", ".."}
     uses_folder = any(word.partition("/")[0] in names for word in command)
-    return current if uses_folder or _is_readable(state, current) else NEUTRAL_FOLDER
+    if uses_folder or _is_readable(call.state, current):
+        return current
+    call.out.note(
+        f"roost-proplet@.service cannot read {current}, so the program runs in {_NEUTRAL_FOLDER}; "
+        "choose another folder with --folder"
+    )
+    return _NEUTRAL_FOLDER
 
 
 def describe_inaccessible_paths(state: StateDir, entry: ProgramEntry) -> Iterator[str]:
