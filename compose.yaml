@@ -228,7 +228,7 @@ services:
       context: .
       args: {PACKAGE: roost-ios-bridge}
     command: [python, -m, roost.ios_bridge]
-    depends_on:  # It reads its certificate only once, and each run of `set-up` issues a new one.
+    depends_on:  # It must not start while `set-up` replaces its certificate and URL.
       set-up: {condition: service_completed_successfully}
     healthcheck: *healthz
     environment:

@@ -13,6 +13,8 @@ from roost.ios_bridge.core.effects import Vouch
 from roost.ios_bridge.settings import BridgeSettings
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.site import certificates
+from roost.site.certificate_renewal import certificate_expiries
+from roost.site.paths import SitePaths
 from roost.site.phone_invitations import record_invited_phone
 
 from .compose import ROOT
@@ -135,6 +137,26 @@ def test_bridge_certifies_the_phones_invited_on_the_server_from_its_own_folder(s
     assert is_certified("earlier", "a" * 64)
     assert is_certified("later", "b" * 64)
     assert not is_certified("remote", "c" * 64)
+
+
+def test_phone_certificate_expiry_is_reported_with_its_remedy(state: Path) -> None:
+    """BROKER-163."""
+    paths = SitePaths(state / "broker")
+    assert "phone certificate" not in {expiry.what for expiry in certificate_expiries(paths)}
+    assert hand_out(state, 0, "--phones") == 0
+    expiry = certificate_expiries(paths)[-1]
+    assert expiry.at == certificates.valid_until(bridge_settings(state).certificate[0].read_bytes())
+    assert "roost broker credentials --phones" in expiry.fix
+
+
+def test_phone_that_trusts_the_previous_ca_can_verify_the_bridge(state: Path) -> None:
+    """BROKER-163."""
+    previous_ca = (state / "broker/ca.pem").read_bytes()
+    assert app.main(["broker", "renew", "--authority", "--state", str(state)]) == 0
+    assert hand_out(state, 0, "--phones") == 0
+    leaf, link = certificates.split_bundle(bridge_settings(state).certificate[0].read_bytes())
+    assert certificates.is_issued_by(leaf, link)
+    assert certificates.is_issued_by(link, previous_ca)
 
 
 def test_phones_without_the_ca_key_is_an_error_that_names_it(

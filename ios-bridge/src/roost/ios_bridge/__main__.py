@@ -45,6 +45,7 @@ NAME: Final = "ios-bridge"
 _MB: Final = 1024 * 1024
 _WORKERS: Final = 16
 TICK_S: Final = 5.0
+_CERTIFICATE_CHECK_S: Final = 60.0
 
 
 def offline_status(card: BridgeCard) -> Publish:
@@ -67,6 +68,7 @@ def build(settings: BridgeSettings, boot_id: str, context: ServiceContext) -> Se
         invitation_details=True,
     )
     web = create_web_app(settings, context, boot_id, trust)
+    server = WebServer(web.application(), listener, settings.certificate)
     return ServiceComponents(
         core=BridgeCore(card, settings.output_max_mb),
         decode=decode,
@@ -75,7 +77,8 @@ def build(settings: BridgeSettings, boot_id: str, context: ServiceContext) -> Se
         performers=build_effect_handlers(settings, context, web),
         workers=_WORKERS,
         background=(
-            WebServer(web.application(), listener, settings.certificate),
+            server,
+            PeriodicTask(_CERTIFICATE_CHECK_S, "certificate", server.reload_certificate),
             *servers,
             MdnsAdvertiser(settings, url, listener.getsockname()[:2]),
             PeriodicTask(TICK_S, "ticker", lambda: context.post(Tick(context.clock()))),

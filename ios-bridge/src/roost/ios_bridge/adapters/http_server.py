@@ -2,12 +2,14 @@
 
 import asyncio
 import socket
+import ssl
 from pathlib import Path
 from typing import Final
 
 import uvicorn
 from roost.chassis.errors import ChassisError
 from roost.chassis.http_server import ServerThread, listen
+from roost.chassis.logs import get_logger
 from roost.ios_bridge.adapters.private_network import PrivateNetworkMiddleware, is_public
 from roost.ios_bridge.core.packet_filter import MAX_PACKET
 from roost.ios_bridge.settings import BridgeSettings
@@ -110,6 +112,22 @@ class WebServer(ServerThread):
             ws_max_size=_MAX_FRAME_BYTES,
         )
         super().__init__(uvicorn.Server(config), listening, _CLOSE_S + _SHUTDOWN_MARGIN_S)
+        self._config, self._tls = config, tls
+        self._loaded_pem: bytes | None = None
+
+    def reload_certificate(self) -> None:
+        """Serve a renewed certificate to new connections, once its key is in place too."""
+        context = getattr(self._config, "ssl", None)  # uvicorn sets it when it starts.
+        if self._tls is None or context is None:
+            return
+        try:
+            if (pem := self._tls[0].read_bytes()) != self._loaded_pem:
+                # A failed attempt would leave the serving context without a usable key.
+                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(*self._tls, password="")
+                context.load_cert_chain(*self._tls)
+                self._loaded_pem = pem
+        except OSError as error:
+            get_logger().warning("certificate.unusable", file=str(self._tls[0]), why=str(error))
 
     @property
     def port(self) -> int:

@@ -24,6 +24,10 @@ _RENEW_EXTERNAL = (
     "renew it with its issuer, then install it with `roost broker setup --cert FILE --key FILE "
     "--ca FILE`"
 )
+_RENEW_FOR_PHONES = (
+    "repeat `roost broker credentials --phones` with your --host (`docker compose up set-up` for "
+    "containers)"
+)
 
 
 @dataclass(frozen=True)
@@ -31,7 +35,7 @@ class CertificateExpiry:
     """The expiry of a certificate.
 
     Attributes:
-        what: `server certificate` or `authority`.
+        what: `server certificate`, `authority` or `phone certificate`.
         at: The expiry time.
         fix: Instructions for renewing it.
     """
@@ -91,16 +95,18 @@ def renew_server_certificate(paths: SitePaths, site: SiteSettings, now: datetime
     """
     _require_own_ca(site)
     certificate, key = certificates.issue_certificate(_load_ca(paths), site.names, now)
-    links = (
-        certificates.split_bundle(paths.cross_certificates.read_bytes())
-        if paths.cross_certificates.exists()
-        else []
-    )
-    chain = [link for link in links if certificates.valid_until(link) > now]
-    full_chain = b"".join([certificate, *chain])
+    full_chain = certificate + chain_to_earlier_cas(paths, now)
     write_private_files(
         {paths.certificate: full_chain, paths.certificate_key: key}, owner=site.run_as
     )
+
+
+def chain_to_earlier_cas(paths: SitePaths, now: datetime) -> bytes:
+    """Return the unexpired certificates with which earlier CAs have signed their successors."""
+    if not paths.cross_certificates.exists():
+        return b""
+    links = certificates.split_bundle(paths.cross_certificates.read_bytes())
+    return b"".join(link for link in links if certificates.valid_until(link) > now)
 
 
 def rotate_ca(paths: SitePaths, site: SiteSettings, now: datetime) -> None:
@@ -124,7 +130,7 @@ def rotate_ca(paths: SitePaths, site: SiteSettings, now: datetime) -> None:
 
 
 def certificate_expiries(paths: SitePaths) -> list[CertificateExpiry]:
-    """Return the expiry of the server and CA certificates, skipping missing files."""
+    """Return the expiry of the server, CA and phone certificates, skipping missing files."""
     entries = [
         (paths.certificate, "server certificate", "`roost broker renew` renews it"),
         (paths.ca_file, "authority", "`roost broker renew --authority` renews it"),
@@ -132,7 +138,7 @@ def certificate_expiries(paths: SitePaths) -> list[CertificateExpiry]:
     is_external = (
         paths.site.exists() and SiteSettings.parse(paths.site.read_text()).given_certificate
     )
-    return [
+    expiries = [
         CertificateExpiry(
             kind,
             certificates.valid_until(file.read_bytes()),
@@ -141,6 +147,19 @@ def certificate_expiries(paths: SitePaths) -> list[CertificateExpiry]:
         for file, kind, fix in entries
         if file.exists()
     ]
+    return [*expiries, *filter(None, [_bridge_certificate_expiry(paths)])]
+
+
+def _bridge_certificate_expiry(paths: SitePaths) -> CertificateExpiry | None:
+    """Return the expiry of the certificate that `roost broker credentials --phones` wrote.
+
+    Returns None if there is no such file, or it cannot be read.
+    """
+    try:
+        at = certificates.valid_until((paths.bridge_folder / "phones.pem").read_bytes())
+    except (OSError, ValueError):
+        return None
+    return CertificateExpiry("phone certificate", at, _RENEW_FOR_PHONES)
 
 
 def _is_server_certificate_valid(paths: SitePaths, site: SiteSettings, now: datetime) -> bool:

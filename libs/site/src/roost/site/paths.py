@@ -134,6 +134,11 @@ class SitePaths:
         """The registrar that signs devices' key certificates. Mosquitto cannot read it."""
         return self.site_root / "invites" / "registrar"
 
+    @property
+    def bridge_folder(self) -> Path:
+        """The phone bridge's state directory, if it is in the same state folder."""
+        return self.root.parent / "ios-bridge"
+
     def passwords(self, listener: str) -> Path:
         """Return the password file of the `everyone`, `devices` or `people` listener."""
         return self.root / f"{listener}.passwd"

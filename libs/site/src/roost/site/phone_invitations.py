@@ -20,7 +20,6 @@ from roost.ios_bridge.invitation import (
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhoneActivity, PhonesState
 from roost.protocol.phone.topics import CARD, INVITE, PHONES
 from roost.protocol.round.topics import COORDINATOR_STATE
-from roost.site.acl import BRIDGE
 from roost.site.paths import SitePaths
 from roost.site.secret_files import write_for_service, write_private
 from roost.site.shared.membership import Membership
@@ -198,10 +197,11 @@ def record_invited_phone(site: Path, token_sha256: str, device: str) -> None:
     Raises:
         RoostError: If the database of such a site is unreachable.
     """
-    marker = local_invite_marker(SitePaths(site).registrar, token_sha256)
+    paths = SitePaths(site)
+    marker = local_invite_marker(paths.registrar, token_sha256)
     if (member := Membership.read(site)) is None:
         write_private(marker, device)
-        registrar_copy = site.parent / BRIDGE / SitePaths(site).registrar.name
+        registrar_copy = paths.bridge_folder / paths.registrar.name
         if registrar_copy.exists():  # The bridge cannot read the broker directory.
             write_for_service(local_invite_marker(registrar_copy, token_sha256), device)
         return

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from roost.chassis.settings import format_url_host
 from roost.client.errors import NoBroker
 from roost.site.broker_folder import BrokerFolder
+from roost.site.certificate_renewal import chain_to_earlier_cas
 from roost.site.certificates import CertificateAuthority, issue_certificate
 from roost.site.gateway.config import PHONE_PATH
 from roost.site.ports import find_port_owner, free_port
@@ -97,7 +98,7 @@ def _tls_settings(folder: BrokerFolder, now: datetime) -> dict[str, str]:
     else:
         authority = CertificateAuthority(paths.ca_file.read_bytes(), paths.ca_key.read_bytes())
         pem, key_pem = issue_certificate(authority, site.hosts, now, begin=now - timedelta(days=1))
-        write_private_files({certificate: pem, key: key_pem})
+        write_private_files({certificate: pem + chain_to_earlier_cas(paths, now), key: key_pem})
         signer = {"ROOST_REGISTRAR_FILE": str(paths.registrar)} if paths.registrar.exists() else {}
         trust = {_CA_FILE: str(paths.ca_file), **signer}
     return {"ROOST_PHONE_CERT_FILE": str(certificate), "ROOST_PHONE_KEY_FILE": str(key), **trust}
