@@ -9,7 +9,7 @@ the target. Apart from the pip and uv caches, nothing is written outside this fo
     join             enroll this device with an invitation from `roost proplet invite`
     test             test every component and an end-to-end run (three minutes, including setup)
     test-all         run every test
-    test-containers  test compose.yaml with podman: a round, a killed container, a full restart
+    test-containers  test compose.yaml under Docker, after `.ci/release-check containers`
     test-javascript  build and run the tutorial's JavaScript workload (downloads jco with npm)
     test-failover    lose servers and brokers in mid-round (needs root and `make servers`)
     test-helm        install the Helm chart in a local API server (needs root and `make servers`)
@@ -301,9 +301,9 @@ def explore(args: "list[str]") -> None:
 
 
 def test_containers(args: "list[str]") -> None:
-    """Build the images and run compose.yaml, with podman."""
+    """Build the images, and run compose.yaml and the demonstration under Docker."""
     sync(*DEVELOPER)
-    run(BIN / "pytest", ROOT / "tests" / "deploy" / "podman.py", "--timeout=3600", *args)
+    run(BIN / "pytest", ROOT / "tests" / "deploy" / "docker_run.py", "--timeout=3600", *args)
 
 
 def test_javascript(args: "list[str]") -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -34,12 +33,6 @@ class Stage:
         """What `ENV` and the defaults of `ARG` set."""
         pairs = [text for each, text in self.steps if each in ("ENV", "ARG")]
         return dict(re.findall(r"(\w+)=(\S+)", " ".join(pairs)))
-
-    def exec_form(self, instruction: str) -> list[str]:
-        """Return the JSON arguments of the last `ENTRYPOINT` or `CMD`, or [] if there is none."""
-        found = self.all(instruction)
-        words: list[str] = json.loads(found[-1]) if found else []
-        return words
 
 
 def read() -> dict[str, Stage]:

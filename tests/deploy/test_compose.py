@@ -176,6 +176,16 @@ def test_demo_is_a_separate_project_with_anonymous_access_only_on_loopback() -> 
     assert services["ios-bridge"]["profiles"] == []
 
 
+def test_demo_has_the_guest_that_the_readme_names() -> None:
+    (path,) = re.findall(r'"file:(/\S+)"', (compose.ROOT / "README.md").read_text("utf-8"))
+    services = compose.read(file=compose.DEMO / "overrides.yaml")["services"]
+    for name in ("proplet-1", "proplet-2", "proplet-3", "ios-bridge"):
+        ((source, target, _),) = compose.mounts(services[name])
+        assert (compose.ROOT / source).is_file()
+        assert target == path
+        assert services[name]["environment"] == {"ROOST_FILE_IMAGES": str(Path(path).parent)}
+
+
 def test_demo_rewrites_exactly_the_anonymous_listener() -> None:
     script = compose.read(file=compose.DEMO / "overrides.yaml")["services"]["broker"]["command"][-1]
     site = SiteSettings("0.0.0.0", 8883, 8884, 8885, 1883, ("broker",), "", "/workloads", None)
