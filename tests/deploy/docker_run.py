@@ -250,12 +250,15 @@ class TestDeployment:
 
     def test_doctor_gives_compose_commands(self, site: DockerHost) -> None:
         site.run(f"{OPERATOR} doctor")
+        on_server = site.run(f"{SERVER} doctor")
+        assert "phone certificate" in on_server
+        assert re.findall(r"^warning +(.+?):", on_server, re.MULTILINE) == ["proplets"]  # anna
         site.run("docker compose stop coordinator")
         report = site.attempt(f"{OPERATOR} doctor")
         site.run(UP)
         assert report.returncode == 1
         assert "docker compose logs coordinator" in report.stdout
-        assert "roost up" not in report.stdout
+        assert not re.search("^(problem|warning).*roost up", report.stdout, re.MULTILINE)
 
     def test_down_and_up_lose_nothing(self, site: DockerHost) -> None:
         """The device and the phone reconnect with their credentials."""

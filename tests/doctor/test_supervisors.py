@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from roost.client.errors import NoBroker
 from roost.client.mqtt.broker_discovery import LocalInstance
-from roost.doctor import enrolled_device, service_health
+from roost.doctor import enrolled_device, host_checks, service_health
 from roost.site import local_broker_url, systemd_unit
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.broker_folder import BrokerFolder
@@ -158,6 +158,20 @@ def test_the_doctor_gives_composes_commands_for_the_broker(
     monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
     stopped = diagnose(state, f"mqtt://{LOOPBACK}:{free_port()}")
     assert "`docker compose restart broker`" in stopped["broker"]
+
+
+def test_a_compose_container_needs_neither_mosquitto_nor_a_writable_root(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "access", lambda *_: False)
+
+    def subjects() -> set[str]:
+        limits = host_checks.check_resource_limits(SiteContext(None, state, None))
+        return {finding.what for finding in (*limits, *host_checks.check_mqtt_tools())}
+
+    elsewhere = subjects()
+    monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
+    assert elsewhere - subjects() == {"state folder", "mosquitto", "mosquitto_pub"}
 
 
 @pytest.mark.thorough

@@ -24,6 +24,7 @@ from roost.doctor.finding import (
     modified_at,
     passed_finding,
 )
+from roost.doctor.host_checks import is_in_compose_container
 from roost.site import certificates as certificates_
 from roost.site.broker import parse_broker_url
 from roost.site.broker_folder import BrokerFolder, workload_topics
@@ -157,6 +158,8 @@ def check_invitation_address(call: SiteContext) -> Iterator[Finding]:
     """Check that this machine still has the IP address that invitations point to."""
     folder = BrokerFolder(call.state.broker)
     if not folder.exists or folder.membership or folder.has_cluster:  # A balancer has the address.
+        return
+    if is_in_compose_container():  # Its host has the address.
         return
     site = folder.site()
     try:

@@ -16,6 +16,7 @@ from roost.doctor import success_messages
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passed_finding
 from roost.site.context import SiteContext
 from roost.site.mosquitto import find_mosquitto, mosquitto_version
+from roost.site.supervision import SUPERVISOR_VARIABLE
 
 MIN_PYTHON = (3, 11)
 WHEELS = ("paho-mqtt", "numpy", "safetensors", "pydantic", "wasmtime")
@@ -58,8 +59,15 @@ def check_installation() -> Iterator[Finding]:
         yield Finding("guest", PROBLEM, str(error))
 
 
+def is_in_compose_container() -> bool:
+    """Return whether this is a Compose container: read-only, and apart from broker and host."""
+    return os.environ.get(SUPERVISOR_VARIABLE) == "compose"
+
+
 def check_mqtt_tools() -> Iterator[Finding]:
     """Report which MQTT brokers and clients are installed."""
+    if is_in_compose_container():
+        return
     program = find_mosquitto()
     if program is not None:
         release = mosquitto_version(program)
@@ -111,7 +119,7 @@ def check_resource_limits(call: SiteContext) -> Iterator[Finding]:
         yield Finding("disk", PROBLEM, message)
     else:
         yield passed_finding("disk", success_messages.DISK, free=free, place=folder)
-    if not os.access(folder, os.W_OK):
+    if not os.access(folder, os.W_OK) and not is_in_compose_container():
         yield Finding("state folder", PROBLEM, f"{folder} is not writable; use another --state")
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // _MB
     if memory < _MEMORY_NEEDED_MB:
