@@ -129,7 +129,9 @@ def host(tmp_path: Path) -> Iterator[Host]:
 def test_round_completes_with_the_unit_commands_and_restrictions(host: Host) -> None:
     host.roost("broker", "setup", "--listen", "0.0.0.0", "--host", "roost.example",
                "--host", "localhost", "--workloads", "/var/lib/roost/workloads")  # fmt: skip
-    host.roost("broker", "credentials", "--proplets", str(len(PROPLETS)), "--host", "localhost")
+    host.roost(
+        "broker", "credentials", "--proplets", str(len(PROPLETS)), "--phones", "--host", "localhost"
+    )
     host.roost("data", "digits", "--proplets", str(len(PROPLETS)))
     for unit in units.all_units(PROPLETS):
         host.start(unit)
