@@ -69,6 +69,6 @@ def read_file(file: Path, instance: str = "") -> Unit:
 
 def all_units(proplets: Sequence[str]) -> list[Unit]:
     """All services, the broker first, and these proplets."""
-    names = ("roost-broker", *(f"roost-{each.name}" for each in singleton_services()))
+    names = ("roost-broker", *(f"roost-{service.name}" for service in singleton_services()))
     units = [*map(read, names), *(read("roost-proplet@", each) for each in proplets)]
     return [*units, read("roost-operator")]
