@@ -177,14 +177,15 @@ class MemorySession:
 
     def deliver(self, message: Publish) -> None:
         """Receive a message from the broker, if a filter matches it."""
-        matching = [filter_ for filter_ in self._filters if matches(filter_, message.topic)]
+        filters = self._filters.copy()  # Other threads may subscribe meanwhile.
+        matching = [filter_ for filter_ in filters if matches(filter_, message.topic)]
         if not matching:
             return
         if not self._connected:
-            if any(self._filters[filter_].queued for filter_ in matching):
+            if any(filters[filter_].queued for filter_ in matching):
                 self._queued.append(message)
             return
-        subscription = self._filters[message.topic if message.topic in matching else matching[0]]
+        subscription = filters[message.topic if message.topic in matching else matching[0]]
         retain = subscription.as_published and message.retain
         self._hand_over(_received(message, retain=retain), subscription.handler)
 
