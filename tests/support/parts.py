@@ -19,10 +19,9 @@ CI_PARTS = ("unit", "properties", "libraries", "integration", "system", "docs")
 #: Prefixes of the paths whose fast tests form `libraries`. They test neither a core nor a protocol,
 #: so they run without coverage measurement, which would take half as long again.
 _LIBRARY_PATHS = (
-    "architecture/", "benchmarks/", "cli/", "client/", "client_wasm/", "datasets/", "deploy/",
-    "doctor/", "examples/", "hierarchy/", "images/", "planted/", "projects/", "scripts/",
-    "simulation/", "site/", "specs/", "stats/", "streaming/", "sums/", "supervisor/", "swift/",
-    "system/docs/", "tables/", "train/", "updater/", "web/",
+    "architecture/", "benchmarks/", "client_wasm/", "datasets/", "deploy/", "doctor/", "examples/",
+    "hierarchy/", "images/", "planted/", "scripts/", "simulation/", "site/", "specs/", "stats/",
+    "streaming/", "supervisor/", "swift/", "system/docs/", "tables/", "train/", "updater/", "web/",
 )  # fmt: skip
 
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
