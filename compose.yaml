@@ -36,7 +36,7 @@ x-healthz: &healthz
     - python
     - -ISc
     - "from socket import create_connection as to; s = to(('127.0.0.1', 8080), 4);
-      s.sendall(b'GET /healthz HTTP/1.0\\n\\n'); assert b' 200 ' in s.recv(99)"
+      s.sendall(b'GET /healthz HTTP/1.0\\n\\n'); assert b' 200 ' in s.makefile('rb').read()[:16]"
 
 x-proplet: &proplet
   <<: *container

@@ -275,6 +275,9 @@ class TestDeployment:
         start_phone(site)
         await_online(site, "attic", "attic")
         assert run_round(site, *PROPLETS, "attic", "phone-1")["base_model"] == newest
+        restarts = site.run("docker inspect --format '{{.RestartCount}}' $(docker compose ps -q)")
+        assert set(restarts.split()) == {"0"}
+        assert "Traceback" not in logs(site)
 
     def test_revoked_device_is_disconnected(self, site: DockerHost) -> None:
         """JOIN-006."""
