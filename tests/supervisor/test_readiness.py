@@ -112,10 +112,13 @@ def started_with(url: str, images: Path) -> Iterator[subprocess.Popen[str]]:
 def test_readiness_waits_for_a_broker_that_starts_later(tmp_path):
     broker = Mosquitto(tmp_path)
     with started_with(broker.url, tmp_path) as process:
+        outage = json.loads(process.stderr.readline())
+        assert (outage["event"], outage["why"]) == ("broker.unreachable", "nothing answers")
+        assert outage["broker"] == f"127.0.0.1:{broker.port}"
         events = (json.loads(line)["event"] for line in process.stderr)
-        assert next(events) == "broker.unreachable"
         broker.start()
         try:
+            assert "broker.recovered" in events
             assert "image.offered" in events
         finally:
             broker.kill()

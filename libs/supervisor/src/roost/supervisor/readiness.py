@@ -17,11 +17,18 @@ from roost.chassis.import_gc import gc_paused_for_imports
 
 with gc_paused_for_imports():
     from roost.chassis.logs import configure, get_logger, log_format_from_env
+    from roost.chassis.mqtt.outage_log import OutageLog
     from roost.chassis.ports import AckToken
     from roost.chassis.received_message import ReceivedMessage
+    from roost.chassis.settings import BrokerSettings
     from roost.client.errors import NoBroker, RoostError, UsageError
     from roost.client.mqtt.broker_discovery import is_port_open
-    from roost.client.mqtt.connection import BrokerConnection, decode_received, image_reference
+    from roost.client.mqtt.connection import (
+        BrokerConnection,
+        broker_settings,
+        decode_received,
+        image_reference,
+    )
     from roost.client.state.queries import list_rounds, model_index, online_proplets
     from roost.client.wasm_images import publish_image
     from roost.client_wasm import (
@@ -70,22 +77,31 @@ def main() -> None:
     """Offer local Wasm images to devices until exit, retrying while the broker is unreachable."""
     configure("readiness", "info", log_format_from_env())
     start_broker_watchdog(StateDir(Path(os.environ[IMAGES_VARIABLE]).parent).broker)
+    try:
+        _serve_with_retries(broker_settings(broker=os.environ["ROOST_BROKER"]))
+    except UsageError as error:
+        print(f"error: {error}", file=sys.stderr)
+        sys.exit(error.exit_code)
+
+
+def _serve_with_retries(settings: BrokerSettings) -> None:
+    outages = OutageLog("readiness", f"{settings.host}:{settings.port}", time.monotonic)
     for tries in count(1):
         try:
-            _serve()
+            _serve(settings, outages)
         except NoBroker as error:
-            get_logger().warning("broker.unreachable", why=str(error))
+            # For a closed port, the error advises a person to run `roost up`.
+            is_closed = settings.tunnel is None and not is_port_open(settings.host, settings.port)
+            outages.record_failure(ConnectionError("nothing answers") if is_closed else error)
             time.sleep(backoff(tries, *_RETRY_S))
-        except UsageError as error:
-            print(f"error: {error}", file=sys.stderr)
-            sys.exit(error.exit_code)
 
 
-def _serve() -> None:
+def _serve(settings: BrokerSettings, outages: OutageLog) -> None:
     folder = Path(os.environ[IMAGES_VARIABLE])
     expected = [name for name in os.environ[PROPLETS_VARIABLE].split(",") if name]
     events: queue.SimpleQueue[ReceivedMessage | None] = queue.SimpleQueue()
-    with BrokerConnection.connect(os.environ["ROOST_BROKER"]) as connection:
+    with BrokerConnection.connect_as(settings) as connection:
+        outages.record_success()
         connection.session.on_connected = lambda _generation: events.put(None)
         _offer_all(connection, folder)
         status = _wait_until_ready(connection, expected)
