@@ -1320,8 +1320,9 @@ def test_log_parser_round_trips_quoted_messages_among_other_lines(
     [
         (f"{SINCE:%Y-%m-%dT%H:%M:%S.000000Z} [error    ] service.failed why='no room'", "no room"),
         ("Traceback (most recent call last):\nImportError: no x\n", "ImportError: no x"),
+        ("ROOST_PUBLIC_SEEDS: Input should be a valid boolean", "ROOST_PUBLIC_SEEDS: Input"),
     ],
-    ids=["logged", "traceback"],  # without the time, which each process of a run reads anew
+    ids=["logged", "traceback", "setting"],  # Without the time, which differs between workers.
 )
 def test_failure_reason_is_read_from_the_systemd_journal(
     printed: str, why: str, joined: Joined, roost: Roost, tmp_path: Path

@@ -152,6 +152,22 @@ def test_the_doctor_names_the_state_folder_of_systemds_site(state: StateDir) -> 
     assert f"`export ROOST_STATE={state.root}`" in findings["this shell"]
 
 
+def test_commands_warn_root_of_an_overlooked_site_and_back_up_no_empty_folder(
+    state: StateDir, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("roost.cli.options.is_root", lambda: True)
+    hint = f"`export ROOST_STATE={state.root}`"
+    Path(".roost").mkdir()
+    assert hint not in roost("program", "list").err
+    install_units(state)
+    assert hint in roost("program", "list").err
+    assert hint not in roost("program", "list", "--state", ".roost").err
+    refused = roost("backup", "backup.tar")
+    assert (refused.code, hint in refused.err, Path("backup.tar").exists()) == (2, True, False)
+    Path(".roost/broker").mkdir()
+    assert hint not in roost("program", "list").err
+
+
 def test_the_doctor_gives_composes_commands_for_the_broker(
     state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -57,7 +57,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Debian]:
 @pytest.fixture(scope="module")
 def site(server: Debian) -> Debian:
     """The server, with a device that an ordinary user has enrolled and installed as a service."""
-    server.run(f"{EXPORT}systemd-run --setenv=ROOST_STATE $(which roost) broker join-server")
+    advice = server.run(f"{EXPORT}roost proplet invite --name spare 2>&1")
+    server.run(EXPORT + re.findall(r"`(systemd-run .*)`", advice)[0])
     server.await_output("ss -ltn", ":8885 ")
     invitation = server.run(f"{EXPORT}roost proplet invite --name {DEVICE} --url").strip()
     server.run(f"python3 -m venv .venv && .venv/bin/pip install {CLONE}/deploy/board", USER)

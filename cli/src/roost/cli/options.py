@@ -14,7 +14,9 @@ from roost.cli.output import CommandOutput
 from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
 from roost.site.context import SiteContext
+from roost.site.secret_files import is_root
 from roost.site.state_dir import StateDir
+from roost.site.supervision import find_overlooked_site
 from roost.site.team_context import shared_site_login, team_context
 
 if TYPE_CHECKING:
@@ -146,6 +148,25 @@ def combine_options(*options: Callable[[Any], Any]) -> Callable[[Command], Comma
     return add
 
 
+def describe_overlooked_site(state: StateDir, broker: str | None) -> str | None:
+    """Return a hint for root if a command defaults to an unused folder, not systemd's site."""
+    source = click.get_current_context().get_parameter_source("state")
+    is_default = source is click.core.ParameterSource.DEFAULT
+    if not (is_default and (site := find_overlooked_site(state, broker)) and is_root()):
+        return None
+    return (
+        f"this command uses the state folder {state.root}, but systemd runs the site in "
+        f"{site.root}; to use that site, run `export ROOST_STATE={site.root}`"
+    )
+
+
+def _create_output(state: StateDir, broker: str | None, *, as_json: bool) -> CommandOutput:
+    output = CommandOutput(as_json=as_json)
+    if hint := describe_overlooked_site(state, broker):
+        output.note(f"warning: {hint}")
+    return output
+
+
 def with_local_options(command: Command) -> Callable[..., Any]:
     """Add `--json`, `--state` and `--team` to a command that needs no broker.
 
@@ -157,8 +178,9 @@ def with_local_options(command: Command) -> Callable[..., Any]:
     @_TEAM
     @functools.wraps(command)
     def called(as_json: bool, state: str, team: str | None, **options: Any) -> Any:
+        output = _create_output(StateDir.at(state), None, as_json=as_json)
         with team_context(StateDir.at(state), team) as folder:
-            return command(CommandContext(CommandOutput(as_json=as_json), folder), **options)
+            return command(CommandContext(output, folder), **options)
 
     return called
 
@@ -182,11 +204,9 @@ def with_broker_options(command: Command) -> Callable[..., Any]:
     ) -> Any:
         source = click.get_current_context().get_parameter_source("wait_s")
         is_explicit = source is not click.core.ParameterSource.DEFAULT
+        output = _create_output(StateDir.at(state), broker, as_json=as_json)
         with team_context(StateDir.at(state), team) as folder, shared_site_login(folder, broker):
-            return command(
-                CommandContext(CommandOutput(as_json=as_json), folder, broker, wait_s, is_explicit),
-                **options,
-            )
+            return command(CommandContext(output, folder, broker, wait_s, is_explicit), **options)
 
     return called
 

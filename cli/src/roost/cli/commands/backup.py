@@ -10,7 +10,7 @@ import click
 from roost.chassis.logs import configure, get_logger, log_format_from_env
 from roost.chassis.version import roost_version
 from roost.cli import success_messages
-from roost.cli.options import CommandContext, with_local_options
+from roost.cli.options import CommandContext, describe_overlooked_site, with_local_options
 from roost.client.errors import RoostError, UsageError
 from roost.site.backup import model_integrity, rotation
 from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_archive
@@ -62,8 +62,7 @@ def backup(
     the broker's own store (services republish its content) and, without --with-data, the private
     data of this machine's proplets.
     """
-    if not call.state.root.is_dir():
-        raise UsageError(f"state folder {call.state.root} does not exist; specify one with --state")
+    _require_state(call)
     if file.resolve().is_relative_to(call.state.root.resolve()):
         raise UsageError(
             f"{file} is in the state folder, so the next backup would include it; choose a path "
@@ -95,6 +94,13 @@ def backup(
             time.sleep(_RETRY_S)
         else:
             get_logger().info("backup.made", folder=str(file))
+
+
+def _require_state(call: CommandContext) -> None:
+    if not call.state.root.is_dir():
+        raise UsageError(f"state folder {call.state.root} does not exist; specify one with --state")
+    if describe_overlooked_site(call.state, None):
+        raise UsageError(f"{call.state.root} holds no site; to back it up anyway, pass --state")
 
 
 def _add_to_series(call: CommandContext, folder: Path, keep: int, *, with_data: bool) -> None:

@@ -37,6 +37,7 @@ from roost.client.state.entities import device_budgets
 from roost.client.state.proplet_pages import load_proplet_page
 from roost.protocol.task.presence import ImageSource
 from roost.protocol.task.topics import KEYS, PRESENCE, PROPLET_STATE, TELEMETRY
+from roost.site.supervision import Systemd, find_supervisor
 from roost.site.systemd_unit import UNIT, install_unit_command
 
 _UNSUPPORTED_ARCHS = ("armv6l", "armv7l", "armv8l", "i386", "i686")
@@ -198,10 +199,13 @@ def invite(
         str(invitation) if url_only else instructions,
     )
     if not device_admin.is_join_server_running(broker.site()):
-        call.out.note(
-            "No join server is running yet: start `roost up --listen`, or, for a broker that you "
-            "run yourself, `roost broker join-server`."
+        fix = (
+            "start `roost up --listen`, or, for a broker that you run yourself, "
+            "`roost broker join-server`"
         )
+        if isinstance(supervisor := find_supervisor(call.state), Systemd):
+            fix = f"run `{supervisor.join_server_command()}`"
+        call.out.note(f"No join server is running yet: {fix}.")
     if not (no_qr or url_only or call.out.as_json):
         call.out.line(device_admin.qr_code(str(invitation)))
 

@@ -243,7 +243,9 @@ def check_proplet_running(device: EnrolledDevice, now: datetime) -> Iterator[Fin
         if duplicate is None:  # Otherwise the duplicate caused them, and it is gone.
             yield from _check_link_stability(device, now)
     else:
-        remedy = service_logs.suggest_remedy(last_error or "", "")
+        is_setting = (last_error or "").startswith("ROOST_")
+        otherwise = f"Correct that setting in {device.board.settings}" if is_setting else ""
+        remedy = service_logs.suggest_remedy(last_error or "", otherwise)
         yield fault_finding(
             device.subject,
             "is not running",

@@ -22,7 +22,8 @@ _FIELD = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|['"].*|\S+)"
 _AFTER_TRUNCATED = re.compile(r"(?<=.)(?=\d{4}-\d\d-\d\dT[\d:.]+Z \[\w+ *\] )")
 _BROKER_LINE = re.compile(r"(?P<at>\d{9,}): (?P<text>.*)")
 MOSQUITTO: Final = "mosquitto"
-_ERROR = re.compile(r"[A-Za-z_.]+(Error|Exception)\b")
+# An exception, or a setting that a service rejected before it had a logger.
+_ERROR = re.compile(r"[A-Za-z_.]+(Error|Exception)\b|ROOST_[A-Z0-9_]+(:| is not set)")
 CONNECTED: Final = "broker.connected"
 STARTED: Final = "service.started"
 STOPPED: Final = "service.stopped"

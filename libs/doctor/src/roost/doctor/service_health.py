@@ -1,6 +1,5 @@
 """Checks for the Roost that commands connect to: its broker and services."""
 
-import os
 import time
 from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
@@ -49,8 +48,8 @@ from roost.site.supervision import (
     RoostUp,
     Supervisor,
     Systemd,
+    find_overlooked_site,
     find_supervisor,
-    find_systemd_site,
 )
 from roost.site.workload_folders import missing_round_binding_warning
 from roost.wire.service_messages import LogLevelNow
@@ -152,8 +151,7 @@ def _check_through_broker(
 
 def _find_intended_site(call: SiteContext) -> Finding | None:
     """Report a command that names no site, on a machine whose site systemd runs elsewhere."""
-    site = find_systemd_site()
-    if site is None or call.broker or os.environ.get("ROOST_BROKER") or call.state.root.exists():
+    if (site := find_overlooked_site(call.state, call.broker)) is None:
         return None
     return fault_finding(
         "this shell",

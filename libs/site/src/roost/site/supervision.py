@@ -70,6 +70,11 @@ class Systemd:
         """Return the command that shows a service's log."""
         return f"sudo journalctl -u {self.unit(service)}"
 
+    def join_server_command(self) -> str:
+        """Return the command that runs the enrollment server in the background, until a reboot."""
+        state = shlex.quote(str(self.state.root))
+        return f"systemd-run -u roost-join-server $(which roost) broker join-server --state {state}"
+
     def stopped_services(self) -> list[str]:
         """Return the services and proplets whose units are enabled, but not running."""
         links = sorted(systemd_unit.SYSTEMD_UNIT_DIR.glob("roost.target.wants/roost-*.service"))
@@ -109,6 +114,20 @@ def find_systemd_site() -> StateDir | None:
         return None
     match = _MANAGER_SETTINGS.search(unit)
     return match and StateDir(Path(match[1].replace("%S", "/var/lib")))
+
+
+def find_overlooked_site(state: StateDir, broker: str | None) -> StateDir | None:
+    """Return the site that systemd runs, if a command has neither a site of its own nor a broker.
+
+    Args:
+        state: The command's state folder.
+        broker: The command's `--broker`, or None.
+    """
+    site = None if broker or os.environ.get("ROOST_BROKER") else find_systemd_site()
+    if site is None or site.root.resolve() == state.root.resolve():
+        return None
+    has_site = any(map(os.path.exists, (state.instance_file, state.broker))) or state.is_enrolled
+    return None if has_site else site
 
 
 def _query(*command: str) -> list[str]:

@@ -181,8 +181,9 @@ class ProgramRuntime:
         for path in (entry.folder, entry.command[0]):
             if not os.path.exists(path):  # noqa: PTH110 - the paths are strings
                 raise ImageUnavailableError(
-                    f"program '{name}': {path} no longer exists; restore it, or allow the "
-                    f"program at its new location with `roost program allow {name}`"
+                    f"program '{name}': {path} no longer exists, or is hidden from the proplet; "
+                    f"restore it, or allow the program at its new location with "
+                    f"`roost program allow {name}`"
                 )
         if isinstance(entry, ProjectEntry):
             self._require_review_or_sandbox(name, entry)
