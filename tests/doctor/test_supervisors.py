@@ -176,6 +176,16 @@ def test_the_doctor_gives_composes_commands_for_the_broker(
     assert "`docker compose restart broker`" in stopped["broker"]
 
 
+def test_commands_give_composes_commands_for_a_stopped_broker(
+    state: StateDir, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
+    monkeypatch.setenv("ROOST_BROKER", f"mqtts://{LOOPBACK}:{free_port()}")
+    result = roost("proplet", "list", "--state", state.root)
+    assert (result.code, "`docker compose restart broker`" in result.err) == (3, True)
+    assert "`docker compose restart broker`" in diagnose(state)["broker"]
+
+
 def test_a_compose_container_needs_neither_mosquitto_nor_a_writable_root(
     state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from roost.client.mqtt.broker_discovery import resolve_broker_url
-from roost.site.local_broker_url import find_local_broker_url
+from roost.site.local_broker_url import find_local_broker_url, require_compose_broker
 from roost.site.reporting import Reporter, TransferDisplay
 from roost.site.state_dir import StateDir
 
@@ -74,6 +74,8 @@ class SiteContext:
         from roost.client.mqtt.connection import BrokerConnection, silence_logs  # noqa: PLC0415 - only where one is needed
 
         silence_logs()
+        if not self.broker:
+            require_compose_broker(self.state)
         with BrokerConnection.connect(self.broker_url) as connection:
             connection.on_transfer = TransferDisplay(self.out)
             yield connection

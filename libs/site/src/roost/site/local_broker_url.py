@@ -4,19 +4,24 @@ Debian's mosquitto package starts a broker on the default port, so an open port 
 the site's broker is running (BROKER-170).
 """
 
+import os
 import shlex
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+from urllib.parse import urlsplit
 
 from roost.client.errors import NoBroker, RoostError
 from roost.client.mqtt.broker_discovery import DEFAULT_BROKER
+from roost.client.mqtt.reachability import is_port_open
 from roost.site.paths import SitePaths
 from roost.site.ports import PortOwner, find_port_owner
 from roost.site.state_dir import StateDir
-from roost.site.supervision import Systemd, find_supervisor
+from roost.site.supervision import Compose, Systemd, find_supervisor
 
 if TYPE_CHECKING:
     from roost.site.settings import SiteSettings
+
+_CONNECT_TIMEOUT_S: Final = 3.0
 
 
 class ForeignBrokerError(NoBroker):
@@ -48,12 +53,32 @@ def find_local_broker_url(state: StateDir) -> str:
         if (owner := find_port_owner(site.loopback_port)) is not None:
             raise _foreign_broker_error(state, site.loopback_port, owner)
         if isinstance(supervisor := find_supervisor(state), Systemd):
-            raise NoBroker(
-                f"nothing answers at {site.service_url}: start the broker with "
-                f"`{supervisor.restart_command('broker')}`; if it fails, "
-                f"`{supervisor.log_command('broker')}` shows why"
-            )
+            raise _stopped_broker_error(supervisor, site.service_url)
     return site.service_url
+
+
+def require_compose_broker(state: StateDir) -> None:
+    """In a Compose container, check that the broker in ROOST_BROKER accepts connections.
+
+    Raises:
+        NoBroker: If it does not.
+    """
+    url = os.environ.get("ROOST_BROKER", "")
+    if not url or not isinstance(supervisor := find_supervisor(state), Compose):
+        return
+    with suppress(ValueError):  # The connection reports an invalid URL.
+        address = urlsplit(url)
+        host, port = address.hostname, address.port
+        if host and port and not is_port_open(host, port, _CONNECT_TIMEOUT_S):
+            raise _stopped_broker_error(supervisor, f"{host}:{port}")
+
+
+def _stopped_broker_error(supervisor: Compose | Systemd, address: str) -> NoBroker:
+    return NoBroker(
+        f"nothing answers at {address}: start the broker with "
+        f"`{supervisor.restart_command('broker')}`; if it fails, "
+        f"`{supervisor.log_command('broker')}` shows why"
+    )
 
 
 def _may_be_running(state: StateDir) -> bool:
