@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[1]
+_PARAMETER_SET = type(pytest.param())
 
 #: `unit` runs in parallel and `properties` in one process; together they decide the coverage.
 CI_PARTS = ("unit", "properties", "libraries", "integration", "system", "docs")
@@ -56,9 +57,12 @@ def part_of(path: str, marks: AbstractSet[str]) -> str:
 
 def sample_for_ci(cases: Sequence[object], every: int) -> list[object]:
     """Return the cases of a large matrix. CI runs one in `every`, and the others are `thorough`."""
+    params = [case if isinstance(case, _PARAMETER_SET) else pytest.param(case) for case in cases]
     return [
-        pytest.param(case, marks=pytest.mark.thorough if index % every else ())
-        for index, case in enumerate(cases)
+        pytest.param(*param.values, id=param.id, marks=[*param.marks, pytest.mark.thorough])
+        if index % every
+        else param
+        for index, param in enumerate(params)
     ]
 
 
