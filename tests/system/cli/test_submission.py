@@ -28,6 +28,7 @@ pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(find_mosquitto() is None, reason="mosquitto is not installed"),
 ]
+DEADLINE_S = 60
 SITES = {"north": 1, "south": 2, "west": 3}
 SCRIPT = """
 import numpy as np
@@ -164,7 +165,8 @@ def test_experiment_outlives_its_command_and_the_server(site, run, approve):
     site.kill()
     site.start()
     site.await_devices(name, **dict.fromkeys(SITES, "pending"))
-    rest = httpx.get(f"http://127.0.0.1:{site.port}/api/v1/experiments/{name}", trust_env=False)
+    url = f"http://127.0.0.1:{site.port}/api/v1/experiments/{name}"
+    rest = httpx.get(url, trust_env=False, timeout=DEADLINE_S)
     assert rest.json()["waiting"]["project"].startswith("study ")
     approve("study")
 

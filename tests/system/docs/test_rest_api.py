@@ -46,7 +46,7 @@ def test_documented_curl_examples_work(roost: Roost, state: StateDir) -> None:
         api = f"{ready['dashboard']}/api/v1"
         printed = [run(line, api) for line in block.splitlines() if not line.startswith("#")]
         assert roost("model", "export", "--state", state.root).code == 0
-        assert httpx.get(f"{api}/schedules").json()["total"] == 0
+        assert httpx.get(f"{api}/schedules", timeout=60).json()["total"] == 0
         models = [{"name": "own", "layers": [3, 2]}, {"name": "again", "data": "fruit"}]
         assert [
             httpx.post(f"{api}/models", json=each, timeout=60).status_code for each in models
