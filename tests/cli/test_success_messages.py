@@ -105,7 +105,9 @@ def test_success_messages_are_defined_only_in_their_module(package) -> None:
 @pytest.fixture
 def call(tmp_path: Path) -> CommandContext:
     """A command in an empty state folder."""
-    found: Any = SimpleNamespace(state=StateDir.at(tmp_path / "state"), out=CommandOutput())
+    found: Any = SimpleNamespace(
+        broker=None, state=StateDir.at(tmp_path / "state"), out=CommandOutput()
+    )
     return found
 
 
