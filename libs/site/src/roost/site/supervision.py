@@ -117,7 +117,7 @@ def find_systemd_site() -> StateDir | None:
 
 
 def find_overlooked_site(state: StateDir, broker: str | None) -> StateDir | None:
-    """Return the site that systemd runs, if a command has neither a site of its own nor a broker.
+    """Return the site that systemd runs, if a command names neither a site nor a broker.
 
     Args:
         state: The command's state folder.
