@@ -19,10 +19,11 @@ from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.service_faults import Notify
+from roost.protocol.round.base_version import choose_model
 from roost.protocol.round.dp_planning import TOO_FEW_ROWS
-from roost.protocol.round.messages import ExperimentState
+from roost.protocol.round.messages import ExperimentState, ModelIndex
 from roost.protocol.round.notices import Notice
-from roost.protocol.round.preparation import ProjectDelivery, changed_model_name
+from roost.protocol.round.preparation import BaseRule, ProjectDelivery
 from roost.protocol.round.submission import ExperimentSubmission, without_epsilon
 from roost.protocol.round.topics import INITIAL_MODEL_CREATOR, MODEL
 from roost.protocol.task.presence import PresenceStatus
@@ -136,17 +137,16 @@ def report_late_notices(
 
 def _resolve_model(
     wire: BrokerConnection, fields: RequestFields, delivery: TrainingDelivery | None
-) -> str:
+) -> BaseRule:
     """Point `fields` to the model to train, even a missing one, and return `Preparation.base`."""
-    name, index = fields["model_uri"], model_index(wire)
-    if "/" in name:
-        return "exact"
-    check_model_name(name, fields["task_wasm_image"])
-    models = index.models if index else {}
-    if delivery and (own := changed_model_name(name, delivery.project.digest)) in models:
-        fields["model_uri"] = own
-        return "exact" if fields.get("fresh") else "latest"
-    if name in models:
-        return "fresh" if fields.get("fresh") else "latest"
-    fields |= {"model_uri": MODEL.format(name=name, version=0), "fresh": None}
-    return "new"
+    check_model_name(fields["model_uri"], fields["task_wasm_image"])
+    model, rule = choose_model(
+        model_index(wire) or ModelIndex(),
+        fields["model_uri"],
+        is_fresh=bool(fields.get("fresh")),
+        project_digest=delivery.project.digest if delivery else None,
+    )
+    fields["model_uri"] = model
+    if rule == "new":
+        fields |= {"model_uri": MODEL.format(name=model, version=0), "fresh": None}
+    return rule

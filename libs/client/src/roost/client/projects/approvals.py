@@ -4,18 +4,20 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
-from roost.client.requests.task_placement import format_names
+from roost.protocol.round.approvals import (
+    ABSENT_CODES,
+    ACTIVE_CODES,
+    PENDING,
+    READY,
+    RECEIVING,
+    UNSUPPORTED,
+    Approval,
+    ApprovalQuorum,
+    assess_approval,
+)
 from roost.protocol.task.presence import Presence, PresenceStatus
-from roost.protocol.task.projects import ProjectState
-from roost.protocol.task.runtimes import PROJECTS
 
-_READY: Final = "ready"
-_OFFLINE: Final = "offline"
-_SENDING: Final = "receiving"
-_INSTALLING: Final = "installing"
-_PENDING: Final = "awaiting the owner's approval"
-_BLOCKED: Final = "blocked until the owner fixes programs.toml"
-_OPEN: Final = (_READY, _OFFLINE, _SENDING, _INSTALLING, _PENDING)
+_MAX_NAMES_SHOWN: Final = 10
 
 
 @dataclass
@@ -39,13 +41,13 @@ class ApprovalProgress:
     spare: Collection[str] = ()
     failures: dict[str, str] = field(default_factory=dict)
     delays: dict[str, str | None] = field(default_factory=dict)
-    _earlier: set[tuple[str, str | None]] = field(default_factory=set)
+    _earlier: dict[str, set[str | None]] = field(default_factory=dict)
     _received: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         """Remember earlier deliveries, whose outcome this one replaces."""
         for name, device in self.devices.items():
-            self._earlier |= {(name, status.delivery) for status in device.projects or ()}
+            self._earlier[name] = {status.delivery for status in device.projects or ()}
 
     def update(self, device: Presence) -> None:
         """Record a device's new presence."""
@@ -57,62 +59,51 @@ class ApprovalProgress:
     @property
     def ready(self) -> list[str]:
         """The devices that can run the project now."""
-        return self._with_state(_READY)
+        return [name for name, state in self._states().items() if state == READY]
 
     @property
     def has_enough(self) -> bool:
         """Whether enough devices are ready."""
-        return self._suffice(self.ready)
+        return self.quorum.is_met(self._states())
 
     @property
     def is_possible(self) -> bool:
         """Whether enough devices can still become ready."""
-        return self._suffice(self._with_state(*_OPEN))
+        return self.quorum.is_met(self._states(), ACTIVE_CODES | ABSENT_CODES)
 
     @property
     def is_settled(self) -> bool:
         """Whether no device is about to become ready without its owner's help."""
-        return not self._with_state(_SENDING, _INSTALLING)
+        return not any(state.code in ACTIVE_CODES for state in self._states().values())
 
     @property
     def awaits_owner(self) -> bool:
         """Whether an owner has yet to decide."""
-        return bool(self._with_state(_PENDING))
+        return PENDING in self._states().values()
+
+    @property
+    def quorum(self) -> ApprovalQuorum:
+        """The devices that must be ready."""
+        return ApprovalQuorum(self.devices.keys() - self.spare, self.needed, self.required)
 
     def describe(self) -> str:
         """Count the ready devices, and list the others by state."""
-        states = sorted({self._state(name) for name in self.devices} - {_READY})
-        others = "".join(f"; {format_names(self._with_state(state))}: {state}" for state in states)
-        if delay := next(filter(None, map(self.delays.get, self._with_state(_SENDING))), None):
-            others += f"; a delivery is waiting: {delay}"
-        return f"{len(set(self.ready) - set(self.spare))} of {self.needed} devices ready{others}"
+        states = self._states()
+        delays = (self.delays.get(name) for name, state in states.items() if state == RECEIVING)
+        delay = next(filter(None, delays), None)
+        text = self.quorum.describe(states, _MAX_NAMES_SHOWN)
+        return f"{text}; a delivery is waiting: {delay}" if delay else text
 
-    def _suffice(self, names: list[str]) -> bool:
-        return len(set(names) - set(self.spare)) >= self.needed and set(self.required) <= set(names)
+    def _states(self) -> dict[str, Approval]:
+        return {name: self._state(name, device) for name, device in self.devices.items()}
 
-    def _with_state(self, *states: str) -> list[str]:
-        return [name for name in self.devices if self._state(name) in states]
-
-    def _state(self, name: str) -> str:
-        device = self.devices[name]
-        if PROJECTS not in device.runtimes:
-            return (
-                "cannot receive projects (a phone, or an older Roost: upgrade it with "
-                "`roost proplet update`)"
-            )
-        status = next((item for item in device.projects or () if item.digest == self.digest), None)
-        if name in self.failures:
-            return f"delivery failed: {self.failures[name]}"
-        if device.status is not PresenceStatus.ONLINE:
-            return _OFFLINE
-        if status is None:
-            return "displaced by newer requests" if name in self._received else _SENDING
-        if (name, status.delivery) in self._earlier:
-            return _SENDING
-        states: dict[str, str] = {
-            ProjectState.READY: _READY if self.digest in device.programs else _BLOCKED,
-            ProjectState.INSTALLING: _INSTALLING,
-            ProjectState.FAILED: f"installation failed: {status.message}",
-            ProjectState.REJECTED: "rejected by the owner",
-        }
-        return states.get(status.state, _PENDING)
+    def _state(self, name: str, device: Presence) -> Approval:
+        """Add what only the sender knows about the delivery to the device's own report."""
+        is_offline = device.status is not PresenceStatus.ONLINE
+        state = assess_approval(device, self.digest, self._earlier[name], is_offline=is_offline)
+        if name in self.failures and state != UNSUPPORTED:
+            return Approval("undelivered", f"delivery failed: {self.failures[name]}")
+        is_listed = any(status.digest == self.digest for status in device.projects or ())
+        if state == RECEIVING and name in self._received and not is_listed:
+            return Approval("undelivered", "displaced by newer requests")
+        return state

@@ -15,6 +15,7 @@ from roost.client.scratch import scratch_directory
 from roost.client.state.service_faults import Notify
 from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
+from roost.protocol.round.approvals import SETTLE_S
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.projects import BUNDLE_FILE
 from roost.protocol.task.request import MAX_DEADLINE_S, TaskInput, TaskRequest
@@ -25,8 +26,6 @@ from roost.protocol.task.topics import LAUNCH, PRESENCE, STATE
 from roost.wire.ids import derive_id
 
 _ACCEPT_TIMEOUT_S: Final = 30.0
-_SETTLE_S: Final = 30.0
-"""How long to wait for devices that are still installing, once enough others are ready."""
 _BATCH_S: Final = 0.25
 
 
@@ -140,7 +139,7 @@ def _await_approvals(
                     f"timed out after {project.approval_timeout_s:g} s: {line}. The devices retain "
                     "the project; repeat the request to continue waiting"
                 )
-        elif progress.is_settled or now > short_at + _SETTLE_S:
+        elif progress.is_settled or now > short_at + SETTLE_S:
             return
 
 

@@ -21,6 +21,7 @@ from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.service_faults import Notify
+from roost.protocol.round.approvals import describe_late_devices
 from roost.protocol.round.messages import ExperimentStart, RoundStart
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -99,10 +100,7 @@ def deliver_for_training(
     deliver_project(wire, delivery.project, delivery.progress, note)
     fields, ready = dict(delivery.fields), set(delivery.progress.ready)
     if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(fields):
-        note(
-            f"warning: starting without {format_names(late)}; with --at-least (`at_least`), "
-            "devices join an experiment when they become ready"
-        )
+        note(f"warning: {describe_late_devices(format_names(late))}")
         if names := fields.get("participants"):
             fields["participants"] = [name for name in names if name in ready]
     return fields

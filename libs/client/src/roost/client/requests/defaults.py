@@ -41,6 +41,7 @@ from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
 from roost.client_wasm import guest_digest
 from roost.protocol.round import feature_compatibility
+from roost.protocol.round.base_version import restarts_accounting, select_base_topic
 from roost.protocol.round.device_speeds import find_step_budget_error
 from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
@@ -53,7 +54,8 @@ from roost.protocol.round.messages import (
     RoundStart,
 )
 from roost.protocol.round.non_trainable import declared_frozen
-from roost.protocol.round.topics import MODEL, quantized_topic, unquantized_topic
+from roost.protocol.round.quorum import choose_quorum, exclude_spare_devices
+from roost.protocol.round.topics import quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.message import Message
@@ -207,9 +209,10 @@ def _preview(filled: RequestFields, given: RequestFields, guest: str) -> Trainin
 
 def _is_fresh(given: RequestFields) -> bool:
     """Return whether a request asks to train from version 0 again."""
-    named = MODEL.match(unquantized_topic(str(given.get("model_uri"))))
-    names_first = named is not None and named["version"] == "0"
-    return "measure_on" not in given and (bool(given.get("fresh")) or names_first)
+    model = str(given.get("model_uri"))
+    return "measure_on" not in given and restarts_accounting(
+        model, "fresh" if given.get("fresh") else "exact"
+    )
 
 
 def apply_time_budget(wire: BrokerConnection, filled: RequestFields) -> RequestFields:
@@ -319,15 +322,13 @@ def check_reserve_devices(wire: BrokerConnection, names: object) -> None:
 def select_trainers(online: list[str], order: RequestFields) -> list[str]:
     """Select the online devices for training, excluding reserve devices and the test device.
 
-    Training on the test set would inflate the model's test metrics.
-
     Raises:
         UsageError: If only the test device remains.
     """
     test, reserve = order.get("test_on"), order.get("reserve")
-    online = [device for device in online if not (isinstance(reserve, list) and device in reserve)]
-    others = [device for device in online if device != test]
-    if online and not others and AMONG_FIELD not in order:
+    reserve = reserve if isinstance(reserve, list) else []
+    others = exclude_spare_devices(online, test, reserve)
+    if not others and test in online and test not in reserve and AMONG_FIELD not in order:
         raise UsageError(
             f"only the test device {test} is online: start other proplets, or list it in "
             "--on to train on its data as well"
@@ -345,8 +346,9 @@ def fill_round_defaults(wire: BrokerConnection, given: RequestFields) -> Request
     filled = dict(given)
     model, fresh = filled.get("model_uri", DEFAULT_MODEL_NAME), filled.pop("fresh", False)
     if isinstance(model, str) and "/" not in model:
-        current = _production_version if filled.get("promote") else _newest_version
-        filled["model_uri"] = (_first_version if fresh else current)(wire, model)
+        filled["model_uri"] = _find_base_topic(
+            wire, model, is_fresh=bool(fresh), promote=bool(filled.get("promote"))
+        )
     elif fresh:
         raise UsageError(
             f"to restart from the first version, specify a model name, not the version {model}"
@@ -368,21 +370,26 @@ def fill_round_defaults(wire: BrokerConnection, given: RequestFields) -> Request
                 "proplets with --on"
             )
     if isinstance(filled["participants"], list):
-        share, least = filled.get("participants_per_round"), filled.get("at_least")
-        count = max(len(filled["participants"]), least if isinstance(least, int) else 0)
-        count = max(count, AMONG_FIELD in filled)
-        if isinstance(share, float) and 0 < share < 1:
-            filled["participants_per_round"] = math.ceil(share * count)
-        invited = filled.get("participants_per_round") or count
-        if filled.get("max_staleness") is not None and "k_of_n" not in filled:
-            raise UsageError(
-                "late updates need a quorum, because otherwise a round waits for every device: set "
-                f"the number of updates that closes a round (`-k`, in Python `k`), such as "
-                f"{math.ceil(invited / 2)}"
-            )
-        filled.setdefault("k_of_n", invited)
+        filled = _with_quorum(filled)
         filled = apply_secure_aggregation_policies(list_retained(wire, PRESENCE, Presence), filled)
     return filled
+
+
+def _with_quorum(filled: RequestFields) -> RequestFields:
+    """Fill in the sample size and the quorum of a request that lists its participants."""
+    sample, least = filled.get("participants_per_round"), filled.get("at_least")
+    count = max(len(filled["participants"]), least if isinstance(least, int) else 0)
+    is_number = isinstance(sample, Real) and math.isfinite(sample)
+    quorum = choose_quorum(max(count, AMONG_FIELD in filled), sample if is_number else None, None)
+    if filled.get("max_staleness") is not None and "k_of_n" not in filled:
+        raise UsageError(
+            "late updates need a quorum, because otherwise a round waits for every device: set "
+            f"the number of updates that closes a round (`-k`, in Python `k`), such as "
+            f"{math.ceil(quorum.k_of_n / 2)}"
+        )
+    if isinstance(sample, float) and 0 < sample < 1:
+        filled = {**filled, "participants_per_round": quorum.participants_per_round}
+    return filled if "k_of_n" in filled else {**filled, "k_of_n": quorum.k_of_n}
 
 
 def resolve_program(given: RequestFields) -> RequestFields:
@@ -428,38 +435,29 @@ def check_image_reference(image: object) -> None:
         )
 
 
-def _first_version(wire: BrokerConnection, name: str) -> str:
-    """Return the topic of a model's version 0."""
-    newest, index = _newest_version(wire, name), model_index(wire)
-    first = MODEL.format(name=name, version=0)
-    if index is None or index.find(first) is None:
+def _find_base_topic(wire: BrokerConnection, name: str, *, is_fresh: bool, promote: bool) -> str:
+    """Return the topic of the version of a model that a request trains.
+
+    Raises:
+        UsageError: If the model or that version is not stored.
+    """
+    index = model_index(wire)
+    if index is None or not index.models:
         raise UsageError(
-            f"cannot restart from {first}, which is not stored: choose a version from `roost model "
+            "there is no model yet: create one with `roost model init --arch mlp --layers 64,32,10`"
+        )
+    if (line := index.models.get(name)) is None:
+        raise UsageError(
+            f"there is no model {name!r}; available models: {', '.join(sorted(index.models))}"
+        )
+    topic = select_base_topic(name, line, is_fresh=is_fresh, promote=promote)
+    if is_fresh and index.find(topic) is None:
+        newest = select_base_topic(name, line, is_fresh=False, promote=False)
+        raise UsageError(
+            f"cannot restart from {topic}, which is not stored: choose a version from `roost model "
             f"list`, such as {newest}, or create a model with another name"
         )
-    return first
-
-
-def _production_version(wire: BrokerConnection, name: str) -> str:
-    """Return the topic of a model's version in production, or else of its newest one."""
-    index = model_index(wire)
-    line = index.models.get(name) if index else None
-    return line.production.topic if line and line.production else _newest_version(wire, name)
-
-
-def _newest_version(wire: BrokerConnection, name: str) -> str:
-    """Return the topic of a model's newest version."""
-    index = model_index(wire)
-    models = index.models if index else {}
-    if name in models:
-        return MODEL.format(name=name, version=models[name].latest)
-    if models:
-        raise UsageError(
-            f"there is no model {name!r}; available models: {', '.join(sorted(models))}"
-        )
-    raise UsageError(
-        "there is no model yet: create one with `roost model init --arch mlp --layers 64,32,10`"
-    )
+    return topic
 
 
 def build_request(kind: type[AnyRequest], fields: RequestFields) -> AnyRequest:

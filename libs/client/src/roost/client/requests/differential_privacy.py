@@ -38,7 +38,6 @@ from roost.protocol.round.topics import (
     ROUND_STATE,
     unquantized_topic,
 )
-from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -160,11 +159,6 @@ def calibrate_hyperparams(
             "epsilon covers all rounds of a model. Use a larger one, or "
             f"{_restart_hint(base, order) if base else 'fewer rounds'}"
         ) from None
-    needs_scores = getattr(order, "promote", None) and not getattr(order, "test_on", None)
-    if (
-        needs_scores or getattr(order, "evaluate_every", None)
-    ) and "holdout" not in order.hyperparams:
-        plan.hyperparams.pop("holdout", None)
     if plan.is_too_noisy and not has_listener(tell):
         warnings.warn(
             dp_planning.describe_accuracy_cost(plan, rows, unit.name, is_table=bool(schema)),
@@ -262,11 +256,7 @@ def _count_rows(
         raise RoostError(f"the devices did not report their noisy row counts: {reason}")
     if outcome.privacy is None:
         raise RoostError("the coordinator runs an earlier release without privacy accounting")
-    return (
-        max(1.0, outcome.base_evaluation[NUM_SAMPLES] / outcome.updates),
-        outcome.updates,
-        outcome.privacy.gaussian,
-    )
+    return dp_planning.mean_row_count(outcome), outcome.updates, outcome.privacy.gaussian
 
 
 def _schema(wire: BrokerConnection, base: ModelVersion) -> Schema | None:

@@ -22,6 +22,8 @@ from roost.protocol.round.initial_model import (
     build_creation_request,
     explain_missing_model,
     explain_policy_refusal,
+    find_program,
+    select_creator,
 )
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.model import Model, parse_model
@@ -74,10 +76,7 @@ def find_model_creator(wire: BrokerConnection, given: Mapping[str, Any]) -> tupl
         UsageError: If no online device can run the program.
     """
     image, name = given.get("task_wasm_image"), given.get("model_uri")
-    images = image.split(" ") if isinstance(image, str) else []
-    program = next(
-        (candidate for candidate in images if candidate.startswith(PROGRAM_SCHEME)), None
-    )
+    program = find_program(image) if isinstance(image, str) else None
     if program is None:
         return None
     check_model_name(name, program)
@@ -89,8 +88,7 @@ def find_model_creator(wire: BrokerConnection, given: Mapping[str, Any]) -> tupl
     model_exists = index is not None and name in index.models
     if isinstance(name, str) and "/" not in name and not model_exists:
         guarded = _devices_with_policy(wire, given.get("hyperparams", {}))
-        makers = (proplet for proplet in proplets if proplet in capable)
-        maker = min(makers, key=guarded.__contains__, default=None)
+        maker = select_creator([proplet for proplet in proplets if proplet in capable], guarded)
         if maker is None:
             raise UsageError(
                 f"there is no model {name!r}, and no online participant can run {program} to "

@@ -1,6 +1,5 @@
 """Sampled experiments on more devices than a request can name (RULE-016)."""
 
-import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
@@ -12,6 +11,7 @@ from roost.client.mqtt.fleet_reader import NoDirectoryError
 from roost.client.requests.readiness_rule import has_readiness_rule, save_device_selector
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import MAX_PARTICIPANTS, MAX_RESERVE
+from roost.protocol.round.quorum import count_sample
 from roost.protocol.task.fleet import FleetEntry
 
 _DEVICES_PER_PROFILE: Final = 10
@@ -65,7 +65,7 @@ def _sample_size(given: dict[str, Any], total: int) -> int:
                 f"up to {MAX_PARTICIPANTS:,} devices, but {total:,} match; select fewer by label"
             )
     share = given.get("participants_per_round") or total
-    size = math.ceil(share * total) if isinstance(share, float) else int(share)
+    size = count_sample(share, total)
     if size > MAX_PARTICIPANTS:
         raise UsageError(
             f"a round can have at most {MAX_PARTICIPANTS:,} participants, got {size:,}; sample "

@@ -5,6 +5,7 @@ from typing import Any
 
 from roost.client.errors import UsageError
 from roost.protocol.round.messages import UpdateType
+from roost.protocol.round.quorum import find_required_sum_size
 from roost.protocol.task.presence import Presence
 
 _DEFAULT_DATASET = "train"
@@ -54,9 +55,7 @@ def apply_secure_aggregation_policies(
         return order
     invited = {name for name in order["participants"] if isinstance(name, str)}
     mount = str(hyperparams.get("dataset", _DEFAULT_DATASET))
-    needed = required_secure_sum_devices(
-        (presence for presence in cards if presence.proplet_id in invited), [mount]
-    )
-    if needed is not None and (sum_of is None or (isinstance(sum_of, int) and sum_of < needed)):
-        sum_of = needed
+    if sum_of is None or isinstance(sum_of, int):  # Validation rejects any other value.
+        minimums = (card.sums_of.get(mount, 0) for card in cards if card.proplet_id in invited)
+        sum_of = find_required_sum_size(minimums, sum_of, update_type, allows_stale=False) or sum_of
     return order if sum_of is None else {**order, "update_type": "sum", "sum_of": sum_of}

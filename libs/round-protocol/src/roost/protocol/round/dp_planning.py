@@ -12,6 +12,7 @@ from roost.protocol.round.messages import (
     ExperimentStart,
     MeasureOn,
     OnTimeout,
+    RoundComplete,
     RoundPolicy,
     RoundStart,
     UpdateType,
@@ -27,6 +28,7 @@ from roost.protocol.round.privacy import (
 from roost.protocol.round.quorum import TrainingRequest
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.protocol.round.topics import unquantized_topic
+from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 MIN_EPSILON: Final = 0.1
@@ -108,7 +110,23 @@ def plan_training(
     default_delta = min(target.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
     delta = target.hyperparams.get(DP_SGD, {}).get("delta") or default_delta
     target = replace(target, before=spent, delta=delta)
-    return target, limits.fit_plan_to_budgets(target, rows, counting.mechanisms())
+    plan = limits.fit_plan_to_budgets(target, rows, counting.mechanisms())
+    if _needs_held_out_rows(limits.request) and "holdout" not in target.hyperparams:
+        kept = {name: value for name, value in plan.hyperparams.items() if name != "holdout"}
+        plan = replace(plan, hyperparams=kept)
+    return target, plan
+
+
+def mean_row_count(outcome: RoundComplete) -> float:
+    """Return the rows per device from a completed row count. Noise may have made it negative."""
+    return max(1.0, outcome.base_evaluation[NUM_SAMPLES] / outcome.updates)
+
+
+def _needs_held_out_rows(order: TrainingRequest) -> bool:
+    """Return whether a request asks for held-out scores, however noisy they are."""
+    if not isinstance(order, ExperimentStart):
+        return False
+    return bool(order.evaluate_every or (order.promote and not order.test_on))
 
 
 def _count_rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:

@@ -1,10 +1,11 @@
 """The request that runs a training program to create version 0, and its errors (MODEL-088)."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any
 
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
 
 _TRANSFER_DEADLINE_S = 86_400.0
@@ -14,6 +15,19 @@ _SUBMISSION_HINT = (
     "a Python script submits its model with `import roost.train as fl` and `with fl.round(model, "
     "samples=n):` around its training loop"
 )
+
+
+def find_program(images: str) -> str | None:
+    """Return the first program among a request's images, or None if it has only guests."""
+    return next((image for image in images.split(" ") if image.startswith(PROGRAM_SCHEME)), None)
+
+
+def select_creator(capable: Sequence[str], guarded: Container[str]) -> str | None:
+    """Return the device that creates a model, or None if no device is `capable`.
+
+    The data policy of a `guarded` device may withhold the model, so the others are preferred.
+    """
+    return min(capable, key=guarded.__contains__, default=None)
 
 
 def build_creation_request(

@@ -1,7 +1,7 @@
 """The steps between an experiment's submission and its first round."""
 
 from enum import StrEnum
-from typing import Final, Literal
+from typing import Final, Literal, TypeAlias
 
 from pydantic import Field
 from roost.wire.ids import DerivedId, Id, Sha256
@@ -10,6 +10,8 @@ from roost.wire.message import Count, MessagePart
 MAX_WAITING_DEVICES: Final = 100
 INITIAL_MODEL_TIMEOUT_S: Final = 1800.0
 """How long a program may take to load its data and build its model, which reports no progress."""
+BaseRule: TypeAlias = Literal["exact", "latest", "fresh", "new"]
+"""How the base version follows from a request's model; see `Preparation.base`."""
 
 
 class ProjectDelivery(MessagePart):
@@ -29,11 +31,12 @@ class Preparation(MessagePart):
     """The parts of an experiment's request that the coordinator completes before round 1."""
 
     project: ProjectDelivery | None = None
-    base: Literal["exact", "latest", "fresh", "new"] = Field(
+    base: BaseRule = Field(
         default="exact",
-        description="exact: start from model_uri; latest: from its model's newest version; fresh: "
-        "from version 0, or from a new model if the project's tensors have changed; new: like "
-        "latest, but a participant first creates the model if it does not exist",
+        description="exact: start from model_uri; latest: from its model's newest version, or with "
+        "promote from the version in production; fresh: from version 0, or from a new model if "
+        "the project's tensors have changed; new: like latest, but a participant first creates "
+        "the model if it does not exist",
     )
     defaults: tuple[Literal["k_of_n", "at_least", "timeout_s", "deadline_s"], ...] = Field(
         default=(), description="fields that the user left open, which follow the devices and model"

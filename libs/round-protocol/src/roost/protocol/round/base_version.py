@@ -1,0 +1,53 @@
+"""The choice of the version that a request trains, for clients and the coordinator (EXP-066)."""
+
+from typing import NamedTuple
+
+from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.preparation import BaseRule, changed_model_name
+from roost.protocol.round.topics import MODEL, unquantized_topic
+
+
+class ModelChoice(NamedTuple):
+    """A model's name or a version's topic, and the rule that selects the base version from it."""
+
+    model: str
+    rule: BaseRule
+
+
+def choose_model(
+    index: ModelIndex, model: str, *, is_fresh: bool, project_digest: str | None = None
+) -> ModelChoice:
+    """Return the model that a request trains, which is a project's own if it has one (EXP-063).
+
+    Args:
+        index: The stored models.
+        model: The name or the topic that the user specified.
+        is_fresh: Whether the user asked to restart from version 0.
+        project_digest: The digest of the request's project; None if it has none.
+    """
+    if "/" in model:
+        return ModelChoice(model, "exact")
+    if project_digest and (own := changed_model_name(model, project_digest)) in index.models:
+        return ModelChoice(own, "exact" if is_fresh else "latest")
+    if model not in index.models:
+        return ModelChoice(model, "new")
+    return ModelChoice(model, "fresh" if is_fresh else "latest")
+
+
+def select_base_topic(name: str, line: ModelLine, *, is_fresh: bool, promote: bool) -> str:
+    """Return the topic of version 0, of the version in production, or of the newest version.
+
+    An experiment that promotes continues from production, because newer versions were rejected.
+    """
+    if promote and not is_fresh and line.production is not None:
+        return line.production.topic
+    return MODEL.format(name=name, version=0 if is_fresh else line.latest)
+
+
+def restarts_accounting(model_uri: str, rule: BaseRule) -> bool:
+    """Return whether a private run ignores what earlier runs spent on its base version.
+
+    It does so only if the user asked for version 0, not if that happens to be the newest.
+    """
+    named = MODEL.match(unquantized_topic(model_uri))
+    return rule == "fresh" or (rule == "exact" and named is not None and named["version"] == "0")
