@@ -8,6 +8,7 @@ from typing import Any
 
 from roost.chassis.core import Connected, Disconnected, Key, Published, Started, TimerFired
 from roost.chassis.effects import ClearTimer, Note, Publish, SetTimer
+from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.storage.serialization import Serializer
 from roost.manager.adapters.message_decoding import decode
@@ -19,17 +20,9 @@ from roost.manager.core.effects import ApplyBindings
 from roost.manager.core.events import BindingsRead, RequestReceived
 from roost.manager.core.handle import ManagerCore
 from roost.manager.core.placement import ranking
-from roost.manager.core.placement.task_queues import queue_of
-from roost.manager.core.states import (
-    COMPONENT,
-    ENDED,
-    INSPECTION,
-    LOAD,
-    QUEUE,
-    QUEUED,
-    RANKED,
-    ImageInspection,
-)
+from roost.manager.core.placement.ranking import RANKED
+from roost.manager.core.placement.task_queues import QUEUE, QUEUED, queue_of
+from roost.manager.core.states import COMPONENT, ENDED, INSPECTION, LOAD, ImageInspection
 from roost.manager.core.task.model import Task
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.topics import PROPLET_STATE
@@ -203,7 +196,7 @@ class World:
         ranked = {
             id_: rank
             for rank in ranking.occupied_ranks(self)
-            for id_ in ranking.proplets_with_rank(self, rank)
+            for id_ in ranking.proplets_with_rank(TypedChanges(self), rank)
         }
         assert ranked.keys() == self.all(RANKED).keys()
         for id_, proplet in self.all("proplet").items():

@@ -10,11 +10,12 @@ from collections.abc import Iterable
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.reserve_launch_ids import round_id_of_launch
 
-KIND: Final = "ancestry"
+KIND: Final[Kind["Ancestry"]] = Kind("ancestry")
 MAX_RUNS: Final = 32
 MAX_UNCOUNTED: Final = 512
 _HASH_DIGITS: Final = 8
@@ -66,7 +67,7 @@ class Ancestry:
 
 def ancestry_of(changes: StateChanges, topic: str, version: int) -> Ancestry:
     """Return a version's ancestry. Without a record, its number stands for its rounds."""
-    stored: Ancestry | None = changes.get(KIND, topic)
+    stored = changes.get(KIND, topic)
     return stored or Ancestry(version)
 
 

@@ -14,7 +14,7 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import SetTimer, note
-from roost.coordinator.core import ancestry
+from roost.coordinator.core import ancestry, kinds
 from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
 from roost.coordinator.core.events import (
@@ -60,7 +60,6 @@ from roost.coordinator.core.experiment import (
     storage_faults,
 )
 from roost.coordinator.core.external_state import (
-    BrokerConnectionState,
     PropletInfo,
     RejectedRoundStartRequest,
     RetentionLimits,
@@ -78,7 +77,7 @@ from roost.coordinator.core.participants import (
     target_round_id,
 )
 from roost.coordinator.core.planning.client_sampling import MAINS
-from roost.coordinator.core.planning.device_readiness import UNWRITABLE_UNTIL
+from roost.coordinator.core.planning.device_readiness import POWER, UNWRITABLE_UNTIL
 from roost.coordinator.core.round import (
     admission,
     device_speeds,
@@ -125,6 +124,62 @@ _SUBMISSION_INPUTS: Final = (
     PreparationTaskChanged,
     InitialModelFetched,
 )
+_STORED_KINDS: Final[Mapping[str, type[Any]]] = {
+    kinds.ROUND: Round,
+    INVITED: InvitedParticipants,
+    PARTICIPANT: Participant,
+    TRAINING: TrainingAssignment,
+    SUMMED: SecureSum,
+    download_queue.WAITING: FetchUpdate,
+    kinds.START_PAYLOAD: RoundStartPayload,
+    kinds.SHAPES: BaseModelShapes,
+    kinds.OUTCOME: PublishedRoundOutcome,
+    kinds.USED_ROUND_ID: UsedRoundIdRecord,
+    kinds.EXPERIMENT: Experiment,
+    learning_curves.KIND: LearningCurveChunk,
+    result_table.KIND: result_table.ResultsPart,
+    local_baselines.KIND: local_baselines.RoundWork,
+    kinds.ROLLBACK: Rollback,
+    kinds.COMPLETED_ROLLBACK: CompletedRollback,
+    ownership.KIND: OwnedModel,
+    ancestry.KIND: ancestry.Ancestry,
+    device_speeds.KIND: device_speeds.PublishedDeviceSpeeds,
+    STATUS: CoordinatorStatus,
+    admission.KIND: RoundBindings,
+}
+_ON_DISK_ONLY: Final[frozenset[str]] = frozenset(
+    {
+        kinds.OUTCOME,
+        kinds.USED_ROUND_ID,
+        kinds.COMPLETED_ROLLBACK,
+        learning_curves.KIND,
+        result_table.KIND,
+        local_baselines.KIND,
+    }
+)
+_VOLATILE_KINDS: Final[frozenset[str]] = frozenset(
+    {
+        kinds.CONNECTION,
+        kinds.MODEL_INDEX,
+        kinds.PROPLET,
+        POWER,
+        kinds.FREE_DISK_MB,
+        UNWRITABLE_UNTIL,
+        kinds.TASK_LIMITS,
+        transfers.KIND,
+        kinds.TASK,
+        kinds.ORPHAN_SINCE,
+        kinds.CHECKED_PARTICIPANTS,
+        round_dispatch.LAST_PUBLICATION,
+        kinds.REJECTED_START,
+        kinds.UNBOUND,
+        kinds.PROPLET_COUNT,
+        download_queue.FETCHING,
+        kinds.FINISHED_TASKS,
+        *frozen_downloads.VOLATILE,
+        *submissions.VOLATILE,
+    }
+)
 
 
 class CoordinatorCore:
@@ -136,62 +191,9 @@ class CoordinatorCore:
         effects: The effect types that the adapters perform.
     """
 
-    kinds: Mapping[str, type[Any]] = {
-        "round": Round,
-        INVITED: InvitedParticipants,
-        PARTICIPANT: Participant,
-        TRAINING: TrainingAssignment,
-        SUMMED: SecureSum,
-        "offer": FetchUpdate,
-        "start": RoundStartPayload,
-        "shapes": BaseModelShapes,
-        "outcome": PublishedRoundOutcome,
-        "past": UsedRoundIdRecord,
-        "experiment": Experiment,
-        learning_curves.KIND: LearningCurveChunk,
-        result_table.KIND: result_table.ResultsPart,
-        local_baselines.KIND: local_baselines.RoundWork,
-        "rollback": Rollback,
-        "rolled_back": CompletedRollback,
-        "lineage": OwnedModel,
-        ancestry.KIND: ancestry.Ancestry,
-        device_speeds.KIND: device_speeds.PublishedDeviceSpeeds,
-        STATUS: CoordinatorStatus,
-        admission.KIND: RoundBindings,
-    }
-    cold = frozenset(
-        {
-            "outcome",
-            "past",
-            "rolled_back",
-            learning_curves.KIND,
-            result_table.KIND,
-            local_baselines.KIND,
-        }
-    )
-    volatile = frozenset(
-        {
-            "connection",
-            "index",
-            "proplet",
-            "power",
-            "disk",
-            UNWRITABLE_UNTIL,
-            "limits",
-            transfers.KIND,
-            "task",
-            "stray",
-            "seen",
-            "shown",
-            "refused",
-            "unbound",
-            "proplet_count",
-            "fetching",
-            "read",
-            *frozen_downloads.VOLATILE,
-            *submissions.VOLATILE,
-        }
-    )
+    kinds = _STORED_KINDS
+    cold = _ON_DISK_ONLY
+    volatile = _VOLATILE_KINDS
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def __init__(self, keep: RetentionLimits) -> None:
@@ -220,13 +222,13 @@ def _connected(changes: StateChanges, event: Connected) -> None:
 
 
 def _disconnected(changes: StateChanges, _event: Disconnected) -> None:
-    changes.put("connection", "", None)
-    changes.put("index", "", None)
+    changes.put(kinds.CONNECTION, "", None)
+    changes.put(kinds.MODEL_INDEX, "", None)
 
 
 def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
-    deleted = deletion.find_new_deletions(changes.get("index", ""), event.index)
-    changes.put("index", "", event.index)
+    deleted = deletion.find_new_deletions(changes.get(kinds.MODEL_INDEX, ""), event.index)
+    changes.put(kinds.MODEL_INDEX, "", event.index)
     if deleted:
         ancestry.forget_unlisted(changes, event.index)
         rollbacks.cancel_if_deleted(changes, deleted, event.at)
@@ -239,25 +241,25 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
 
 
 def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None:
-    before: PropletInfo | None = changes.get("proplet", event.proplet_id)
+    before = changes.get(kinds.PROPLET, event.proplet_id)
     is_away, since = event.offline or event.capabilities.asleep, before and before.unavailable_since
     info = PropletInfo(event.offline, event.capabilities, (since or event.at) if is_away else None)
     if before == info:
         return
-    count: int = changes.get("proplet_count", "") or 0
+    count: int = changes.get(kinds.PROPLET_COUNT, "") or 0
     if before is None and count >= changes.retention.proplets:
         # Ignore the newcomer, so that a flood of made-up ids cannot evict known proplets.
         changes.emit(note("proplet.ignored", "warning", "too_many", proplet=event.proplet_id))
         return
-    changes.put("proplet", event.proplet_id, info)
-    changes.put("proplet_count", "", count + (before is None))
+    changes.put(kinds.PROPLET, event.proplet_id, info)
+    changes.put(kinds.PROPLET_COUNT, "", count + (before is None))
     if before is not None:
         if (before.offline, before.unavailable_since) != (info.offline, info.unavailable_since):
             round_dispatch.on_presence_changed(changes, event.proplet_id, event.at)
         return
-    connection: BrokerConnectionState | None = changes.get("connection", "")
+    connection = changes.get(kinds.CONNECTION, "")
     if connection is not None:
-        changes.put("connection", "", replace(connection, last_new_proplet_at=event.at))
+        changes.put(kinds.CONNECTION, "", replace(connection, last_new_proplet_at=event.at))
     round_dispatch.dispatch_to_running_rounds(changes, event, only=RoundStatus.PREPARING)
 
 
@@ -271,42 +273,43 @@ def _proplet_gone(changes: StateChanges, event: PropletPresenceCleared) -> None:
     """Forget a proplet removed by an operator, or mark it offline if it is in a running round."""
     proplet_id = event.proplet_id
     running = round_dispatch.running_rounds(changes)
-    if changes.get("proplet", proplet_id) is None:
+    if changes.get(kinds.PROPLET, proplet_id) is None:
         return
     if any(
-        changes.get(PARTICIPANT, participant_key(round_.round_id, proplet_id)) for round_ in running
+        changes.get(PARTICIPANT, participant_key(round_.round_id, proplet_id)) is not None
+        for round_ in running
     ):
         _proplet_seen(changes, PropletPresenceReceived(event.at, proplet_id, offline=True))
         return
-    changes.put("proplet", proplet_id, None)
+    changes.put(kinds.PROPLET, proplet_id, None)
     changes.put(frozen_downloads.DEVICE_PARTS, proplet_id, None)
-    changes.put("proplet_count", "", changes.get("proplet_count", "") - 1)
+    changes.put(kinds.PROPLET_COUNT, "", changes.require(kinds.PROPLET_COUNT, "") - 1)
 
 
 def _telemetry_received(changes: StateChanges, event: TelemetryReceived) -> None:
     """Record a device's power state (unless it is on mains power), free disk and transfers."""
-    changes.put("power", event.proplet_id, None if event.power == MAINS else event.power)
-    changes.put("disk", event.proplet_id, event.disk_free_mb)
+    changes.put(POWER, event.proplet_id, None if event.power == MAINS else event.power)
+    changes.put(kinds.FREE_DISK_MB, event.proplet_id, event.disk_free_mb)
     storage_faults.record_device_disk(changes, event)
     for progress in event.transfers:
         round_dispatch.on_transfer_progress(changes, event.proplet_id, progress, event.at)
 
 
 def _starts_rejected(changes: StateChanges, event: RoundStartsRejected) -> None:
-    changes.put("unbound", ROUND_START.template, event.unbound or None)
-    changes.put("unbound", CLIENT_HYPERPARAMS, event.lacks_client_hyperparams or None)
-    changes.put("limits", "", event.limits or None)
+    changes.put(kinds.UNBOUND, ROUND_START.template, event.unbound or None)
+    changes.put(kinds.UNBOUND, CLIENT_HYPERPARAMS, event.lacks_client_hyperparams or None)
+    changes.put(kinds.TASK_LIMITS, "", event.limits or None)
     if event.bindings is not None and event.bindings != admission.round_bindings(changes):
         changes.put(admission.KIND, "", event.bindings)
         for round_ in round_dispatch.running_rounds(changes):
             if round_.status is RoundStatus.OPEN:  # The manager may already hold its request.
                 admission.decide(changes, round_.start_sha256, accepted=True)
-    refused: Mapping[str, RejectedRoundStartRequest] = changes.all("refused")
+    refused = changes.all(kinds.REJECTED_START)
     for sha256 in [digest for digest in refused if digest not in event.reasons]:
-        changes.put("refused", sha256, None)
+        changes.put(kinds.REJECTED_START, sha256, None)
     for sha256, reason in event.reasons.items():
         if sha256 not in refused:
-            changes.put("refused", sha256, RejectedRoundStartRequest(reason, event.at))
+            changes.put(kinds.REJECTED_START, sha256, RejectedRoundStartRequest(reason, event.at))
     for round_ in round_dispatch.running_rounds(changes):
         if round_.start_sha256 in event.reasons:
             round_dispatch.dispatch_to_round(changes, round_.round_id, event)
@@ -316,19 +319,19 @@ def _task_changed(changes: StateChanges, event: TaskStateChanged) -> None:
     round_id, task = event.round_id, replace(event.task, at=event.at)
     key = participant_key(round_id, event.participant)
     round_id = target_round_id(changes, round_id, event.participant)
-    round_: Round | None = changes.get("round", round_id)
+    round_ = changes.get(kinds.ROUND, round_id)
     if round_ is not None:
         if _is_tracked(changes, round_, event.participant):
-            changes.put("task", key, task)
+            changes.put(kinds.TASK, key, task)
         round_dispatch.on_script_warnings(RoundContext(changes, round_, event.at), event)
         round_dispatch.dispatch_to_round(changes, round_id, event)
-    elif changes.get("past", round_id) is not None:
+    elif changes.get(kinds.USED_ROUND_ID, round_id) is not None:
         if not task.status.final:
             changes.emit(build_cancel_request(task, "round closed"))
     else:
-        changes.put("task", key, task)
-        if changes.get("stray", round_id) is None:
-            changes.put("stray", round_id, event.at)
+        changes.put(kinds.TASK, key, task)
+        if changes.get(kinds.ORPHAN_SINCE, round_id) is None:
+            changes.put(kinds.ORPHAN_SINCE, round_id, event.at)
             changes.emit(SetTimer(f"stray/{round_id}", event.at + ORPHAN_TIMEOUT_S))
 
 
@@ -342,18 +345,18 @@ def _is_tracked(changes: StateChanges, round_: Round, proplet_id: str) -> bool:
 
 def _cancel_orphan_tasks(changes: StateChanges, round_id: str, at: float) -> None:
     """Cancel and forget the tasks of a round that this coordinator does not know."""
-    is_known = changes.get("round", round_id) is not None
-    connection: BrokerConnectionState | None = changes.get("connection", "")
+    is_known = changes.get(kinds.ROUND, round_id) is not None
+    connection = changes.get(kinds.CONNECTION, "")
     due = (at if connection is None else connection.connected_at) + ORPHAN_TIMEOUT_S
     if due > at and not is_known:
         # The start request may have been lost in a disconnect, so allow time for a resend.
         changes.emit(SetTimer(f"stray/{round_id}", due))
         return
-    changes.put("stray", round_id, None)
+    changes.put(kinds.ORPHAN_SINCE, round_id, None)
     for key, task in _tasks_of(changes, round_id).items():
         if changes.get(PARTICIPANT, key) is not None:
             continue
-        changes.put("task", key, None)
+        changes.put(kinds.TASK, key, None)
         if not (is_known or task.status.final):
             changes.emit(build_cancel_request(task, "unknown round"))
             changes.emit(note("task.cancelled", "warning", "unknown_round", task_id=task.task_id))
@@ -361,7 +364,7 @@ def _cancel_orphan_tasks(changes: StateChanges, round_id: str, at: float) -> Non
 
 def _tasks_of(changes: StateChanges, round_id: str) -> dict[str, TaskInfo]:
     prefix = participant_key(round_id, "")
-    return {key: task for key, task in changes.all("task").items() if key.startswith(prefix)}
+    return {key: task for key, task in changes.all(kinds.TASK).items() if key.startswith(prefix)}
 
 
 def _update(
@@ -370,10 +373,10 @@ def _update(
 ) -> None:
     sender = event.arrival.sender if isinstance(event, UpdateArrived) else event.sender
     round_id = target_round_id(changes, event.round_id, sender)
-    if changes.get("round", round_id) is not None:
+    if changes.get(kinds.ROUND, round_id) is not None:
         round_dispatch.dispatch_to_round(changes, round_id, event)
         return
-    past = changes.get("past", event.round_id)
+    past = changes.get(kinds.USED_ROUND_ID, event.round_id)
     refusal = UNKNOWN_ROUND if past is None else LATE
     detail = f"update for round '{event.round_id}'"
     count_refusal(changes, event.at, refusal, detail + (f", which {past.outcome}" if past else ""))
@@ -383,7 +386,7 @@ def _update(
 
 def _total(changes: StateChanges, event: SecureTotalArrived | SecureTotalManifestArrived) -> None:
     """Pass a secure aggregation total to its round, or discard it if the round no longer waits."""
-    round_: Round | None = changes.get("round", event.round_id)
+    round_ = changes.get(kinds.ROUND, event.round_id)
     if round_ is not None and round_.policy.is_summed and round_.is_collecting_updates:
         round_dispatch.dispatch_to_round(changes, event.round_id, event)
     elif isinstance(event, SecureTotalArrived):
@@ -391,7 +394,7 @@ def _total(changes: StateChanges, event: SecureTotalArrived | SecureTotalManifes
 
 
 def _sum_ended(changes: StateChanges, event: SecureSumFinished) -> None:
-    round_: Round | None = changes.get("round", event.round_id)
+    round_ = changes.get(kinds.ROUND, event.round_id)
     if round_ is not None and round_.policy.is_summed and round_.is_collecting_updates:
         round_dispatch.dispatch_to_round(changes, event.round_id, event)
 
@@ -422,7 +425,7 @@ def _lost_updates_found(changes: StateChanges, event: LostUpdatesFound) -> None:
 
 
 def _base_model_fetched(changes: StateChanges, event: BaseModelRead | BaseModelUnavailable) -> None:
-    if changes.get("rollback", event.for_id) is not None:
+    if changes.get(kinds.ROLLBACK, event.for_id) is not None:
         rollbacks.on_model_fetched(changes, event)
     else:
         round_dispatch.dispatch_to_round(changes, event.for_id, event)
@@ -448,7 +451,7 @@ def _timer_fired(changes: StateChanges, event: TimerFired) -> None:
         round_dispatch.publish_throttled_state(changes, id_, event.at)
     elif kind == "experiment":
         event_handlers.on_timer_fired(changes, id_, event.at)
-    elif changes.get("rollback", id_) is not None:
+    elif changes.get(kinds.ROLLBACK, id_) is not None:
         rollbacks.on_timer_fired(changes, id_, event.at)
     else:
         round_dispatch.dispatch_to_round(changes, id_, event)

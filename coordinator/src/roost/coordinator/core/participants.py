@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import Evaluation
@@ -16,9 +17,9 @@ from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, NOT_FINITE, TOO_EARLY
 
 # These names come from earlier releases, whose stored states must still be found.
-PARTICIPANT: Final = "seat"
-INVITED: Final = "roster"
-TRAINING: Final = "training"
+PARTICIPANT: Final[Kind["Participant"]] = Kind("seat")
+INVITED: Final[Kind["InvitedParticipants"]] = Kind("roster")
+TRAINING: Final[Kind["TrainingAssignment"]] = Kind("training")
 _SEPARATOR: Final = "/"
 
 
@@ -232,7 +233,5 @@ def participant_key(round_id: str, participant: str) -> str:
 
 def target_round_id(changes: StateChanges, round_id: str, proplet_id: str) -> str:
     """Return the id of the round in which an update that was trained for `round_id` counts."""
-    training: TrainingAssignment | None = changes.get(
-        TRAINING, participant_key(round_id, proplet_id)
-    )
+    training = changes.get(TRAINING, participant_key(round_id, proplet_id))
     return training.counts_in if training else round_id

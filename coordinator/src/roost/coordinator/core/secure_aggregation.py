@@ -6,13 +6,14 @@ The result arrives as two messages, in either order: the total, and the sum serv
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.secure_aggregation_extension import SecureTotalExtension
 from roost.protocol.round.secure_aggregation_total import max_samples_per_device
 from roost.protocol.round.update import NUM_SAMPLES
 
-SUMMED: Final = "summed"
+SUMMED: Final[Kind["SecureSum"]] = Kind("summed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +83,7 @@ class SecureSum:
 
 def get_secure_sum(changes: StateChanges, round_id: str) -> SecureSum | None:
     """Return a round's secure sum as received so far, if any."""
-    total: SecureSum | None = changes.get(SUMMED, round_id)
-    return total
+    return changes.get(SUMMED, round_id)
 
 
 def store_total(changes: StateChanges, round_id: str, total: SecureSum) -> bool:

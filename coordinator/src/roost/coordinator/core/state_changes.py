@@ -5,7 +5,7 @@ from roost.chassis.core import StateView
 from roost.coordinator.core.external_state import RetentionLimits
 
 
-class StateChanges(pending_changes.PendingChanges):
+class StateChanges(pending_changes.TypedChanges):
     """The new states and effects that result from one event.
 
     Attributes:

@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from roost.coordinator.core.ancestry import Ancestry
-from roost.coordinator.core.planning.schedule import ScheduleState
 from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.round_plan import Client
 from roost.coordinator.core.scores import Results
@@ -404,6 +403,23 @@ class UsedRoundIdRecord:
 
     start_sha256: str
     outcome: str
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleState:
+    """The scheduling state of an experiment.
+
+    Attributes:
+        served: The wall-clock time up to which all scheduled rounds were run or skipped.
+        next_at: The next scheduled time, formatted for display.
+        hindrance: The reason why a round that is due has not started.
+        left_out: The scheduled time that was skipped since the last round, and the reason.
+    """
+
+    served: float | None = None
+    next_at: str | None = None
+    hindrance: str | None = None
+    left_out: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,8 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer, note
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import CoordinatorStatus
 from roost.coordinator.core.strategy_loader import has_custom_strategy_directory
@@ -14,7 +16,8 @@ from roost.protocol.round.topics import COORDINATOR_STATE, model_name, unquantiz
 from roost.wire.refusal import Refusal
 
 REFUSALS_EVERY_S: Final = 1.0
-STATUS: Final = "ledger"  # The name under which earlier releases stored it.
+STATUS: Final[Kind[CoordinatorStatus]] = Kind("ledger")
+"""It keeps the name under which earlier releases stored it."""
 STATUS_TIMER: Final = "ledger"
 
 
@@ -43,14 +46,14 @@ def publish_refusals(changes: StateChanges, at: float) -> None:
 
 def publish_running_rounds(changes: StateChanges) -> None:
     """Publish the running rounds and experiments if they changed or were never published."""
-    stored: CoordinatorStatus | None = changes.get(STATUS, "")
+    stored = changes.get(STATUS, "")
     status = stored or CoordinatorStatus()
     rounds = (
-        round_.round_id for round_ in changes.all("round").values() if not round_.status.final
+        round_.round_id for round_ in changes.all(kinds.ROUND).values() if not round_.status.final
     )
     experiments = (
         run.experiment_id
-        for run in changes.all("experiment").values()
+        for run in changes.all(kinds.EXPERIMENT).values()
         if not run.status.final or run.results.baselines
     )
     after = replace(status, open_rounds=tuple(rounds), running_experiments=tuple(experiments))
@@ -76,9 +79,10 @@ def publish_unrecorded_privacy_spend(
 
 def _list_active_models(changes: StateChanges, status: CoordinatorStatus) -> tuple[str, ...]:
     """Return the names of the models that are being trained or evaluated."""
-    runs = [changes.get("round", round_id) for round_id in status.open_rounds]
-    runs += [changes.get("experiment", run_id) for run_id in status.running_experiments]
-    topics = (unquantized_topic(run.model_uri) for run in runs if run)
+    rounds = [changes.get(kinds.ROUND, round_id) for round_id in status.open_rounds]
+    experiments = [changes.get(kinds.EXPERIMENT, run_id) for run_id in status.running_experiments]
+    uris = [run.model_uri for run in rounds if run] + [run.model_uri for run in experiments if run]
+    topics = map(unquantized_topic, uris)
     return tuple(sorted({model_name(topic) or topic for topic in topics}))
 
 

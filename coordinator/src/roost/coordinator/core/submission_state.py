@@ -3,12 +3,13 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from roost.chassis.pending_changes import Kind
 from roost.protocol.round.preparation import Preparation, Waiting, WaitReason
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import format_project
 from roost.wire.ids import derive_id
 
-FETCHING = "fetching_initial_model"
+FETCHING: Kind[str] = Kind("fetching_initial_model")
 """The kind of volatile state that marks a running download of an initial model."""
 CREATION_PREFIX = "initial-"
 """The start of the ids under which the coordinator, unlike a client, requests initial models."""

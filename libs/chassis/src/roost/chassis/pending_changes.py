@@ -2,14 +2,22 @@
 
 from collections import defaultdict
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from roost.chassis.core import Decision, StateView
 from roost.chassis.effects import Effect
 from roost.chassis.wall_time import NO_STEPS, STATE_KEY, ClockSteps
 
+_State = TypeVar("_State")
 
-class PendingChanges:
+
+class Kind(str, Generic[_State]):
+    """The stored name of a kind of entity, which also gives the type of its states."""
+
+    __slots__ = ()
+
+
+class TypedChanges:
     """The pending states and effects of one event, layered over the current states.
 
     Reads see earlier writes.
@@ -26,14 +34,26 @@ class PendingChanges:
         """The conversion from event times to the wall-clock times that users see."""
         return self._view.get(*STATE_KEY) or NO_STEPS
 
-    def get(self, kind: str, id_: str) -> Any:
+    def get(self, kind: Kind[_State], id_: str) -> _State | None:
         """Return an entity, including pending changes, or None if it does not exist."""
         changed = self._puts.get(kind)
-        if changed is not None and id_ in changed:
-            return changed[id_]
-        return self._view.get(kind, id_)
+        state: _State | None = (
+            changed[id_] if changed is not None and id_ in changed else self._view.get(kind, id_)
+        )
+        return state
 
-    def all(self, kind: str) -> Mapping[str, Any]:
+    def require(self, kind: Kind[_State], id_: str) -> _State:
+        """Return an entity that must exist, including pending changes.
+
+        Raises:
+            KeyError: If it does not exist, which is a bug in the core.
+        """
+        state = self.get(kind, id_)
+        if state is None:
+            raise KeyError(f"no {kind} with the id {id_!r}")
+        return state
+
+    def all(self, kind: Kind[_State]) -> Mapping[str, _State]:
         """Return all entities of a kind, including pending changes, oldest first."""
         changed = self._puts.get(kind)
         if not changed:
@@ -41,7 +61,7 @@ class PendingChanges:
         merged = {**self._view.all(kind), **changed}
         return {id_: state for id_, state in merged.items() if state is not None}
 
-    def put(self, kind: str, id_: str, state: Any | None) -> None:
+    def put(self, kind: Kind[_State], id_: str, state: _State | None) -> None:
         """Set an entity or, with None, delete it."""
         self._puts[kind][id_] = state
 
@@ -57,3 +77,18 @@ class PendingChanges:
             for id_, state in states.items()
         }
         return Decision(puts, tuple(self._effects))
+
+
+class PendingChanges(TypedChanges):
+    """Pending changes for a core that names its kinds with plain strings."""
+
+    if TYPE_CHECKING:
+
+        def get(self, kind: str, id_: str) -> Any:
+            """Return an entity, including pending changes, or None if it does not exist."""
+
+        def all(self, kind: str) -> Mapping[str, Any]:
+            """Return all entities of a kind, including pending changes, oldest first."""
+
+        def put(self, kind: str, id_: str, state: Any | None) -> None:
+            """Set an entity or, with None, delete it."""

@@ -3,26 +3,24 @@
 from collections import defaultdict
 from collections.abc import Container
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from roost.chassis import pending_changes
 from roost.chassis.core import StateView
 from roost.chassis.effects import ClearTimer, Publish
+from roost.chassis.pending_changes import Kind
 from roost.manager.core.bindings.model import Bindings
 from roost.manager.core.placement import capacity, task_queues
-from roost.manager.core.placement.proplet import BrokerLink, Proplet
+from roost.manager.core.placement.proplet import LINK, PROPLET, BrokerLink, Proplet
 from roost.manager.core.placement.wait_reasons import FleetSnapshot
 from roost.manager.core.states import (
-    BINDINGS,
     COMPONENT,
     DECLARATION,
     ENDED,
     INACTIVE_MEMBER,
     KNOWN_PROPLET,
-    LINK,
     MEMBER_COUNTS,
     PENDING_START,
-    PROPLET,
     REQUEST,
     SINGLETON_ID,
     TASK,
@@ -36,14 +34,16 @@ from roost.manager.core.task.group import MemberEnded
 from roost.manager.core.task.model import Task, TaskEvent, compact_ended_task, request_for_rerun
 from roost.protocol.task.state import TaskStatus
 
+BINDINGS: Final[Kind[Bindings]] = Kind("bindings")
 START_TIMER: Final = "start "
 MAX_TASKS: Final = 100_000
 GROUPS: Final = " groups"
 """The pseudo-proplet under which group tasks are indexed, since they do not run anywhere."""
 _NOT_CONNECTED: Final = BrokerLink(up=False, since=0.0)
+_State = TypeVar("_State")
 
 
-class ManagerChanges(pending_changes.PendingChanges):
+class ManagerChanges(pending_changes.TypedChanges):
     """The new states and effects of one event; also maintains the task indexes and queues.
 
     Attributes:
@@ -80,7 +80,7 @@ class ManagerChanges(pending_changes.PendingChanges):
         self._named: dict[int, tuple[tuple[str, ...], frozenset[str]]] = {}
         self._all_proplets: FleetSnapshot | None = None
 
-    def put(self, kind: str, id_: str, state: Any) -> None:
+    def put(self, kind: Kind[_State], id_: str, state: _State | None) -> None:
         """Store an entity, or delete it if ``state`` is None."""
         super().put(kind, id_, state)
         if kind == COMPONENT:
@@ -95,9 +95,10 @@ class ManagerChanges(pending_changes.PendingChanges):
         elif kind == INACTIVE_MEMBER:
             self.changed_services[id_] = None
 
-    def previous(self, kind: str, id_: str) -> Any:
+    def previous(self, kind: Kind[_State], id_: str) -> _State | None:
         """Return an entity as it was before this event, or None if it did not exist."""
-        return self._view.get(kind, id_)
+        state: _State | None = self._view.get(kind, id_)
+        return state
 
     def named_proplets(self, names: tuple[str, ...]) -> frozenset[str]:
         """Return a request's list of proplets as a set, which is built once per event."""
@@ -129,8 +130,7 @@ class ManagerChanges(pending_changes.PendingChanges):
 
     def proplet(self, proplet_id: str) -> Proplet | None:
         """Return a proplet's state, or None if it is unknown."""
-        proplet: Proplet | None = self.get(PROPLET, proplet_id)
-        return proplet
+        return self.get(PROPLET, proplet_id)
 
     def all_proplets(self, at: float) -> FleetSnapshot:
         """Return a snapshot of all proplets at the event's time."""
@@ -138,15 +138,15 @@ class ManagerChanges(pending_changes.PendingChanges):
             self._all_proplets = FleetSnapshot(self.all(PROPLET).values(), at, self.components)
         return self._all_proplets
 
-    def count(self, kind: str) -> int:
+    def count(self, kind: Kind[_State]) -> int:
         """Return how many entities of a kind there were before this event."""
         return len(self._view.all(kind))
 
-    def written(self, kind: str) -> list[tuple[str, Any]]:
+    def written(self, kind: Kind[_State]) -> list[tuple[str, _State | None]]:
         """Return the ids and new states of the entities of a kind that this event changed."""
         return list(self._puts[kind].items())
 
-    def removed(self, kind: str) -> list[str]:
+    def removed(self, kind: Kind[_State]) -> list[str]:
         """Return the ids of the entities of a kind that this event has deleted so far."""
         return [id_ for id_, state in self._puts.get(kind, {}).items() if state is None]
 
@@ -168,8 +168,7 @@ class ManagerChanges(pending_changes.PendingChanges):
 
     def tasks_at(self, place: str) -> list[Task]:
         """Return the open tasks that are assigned to a proplet or queued for it alone."""
-        ids: tuple[str, ...] = self.get(TASKS_BY_PROPLET, place) or ()
-        return [self.get(TASK, id_) for id_ in ids]
+        return capacity.tasks_at(self, place)
 
     def rebuild_indexes(self) -> None:
         """Rebuild the indexes of open tasks, which are not persisted."""
@@ -217,7 +216,7 @@ class ManagerChanges(pending_changes.PendingChanges):
         self.emit(state_message(task, at, self.clock_steps))
 
     def _notify_group(self, group_id: str, ended: Task, at: float) -> None:
-        group: Task | None = self.get(TASK, group_id)
+        group = self.get(TASK, group_id)
         if self.get(DECLARATION, group_id) is not None:
             self.deactivate_member(group_id, ended)
         elif group is not None:
@@ -230,7 +229,7 @@ class ManagerChanges(pending_changes.PendingChanges):
         is_stopped = ended.status is TaskStatus.CANCELLED
         member = InactiveMember(service_id, ended.request.proplet or "", ended.reason, is_stopped)
         self.put(INACTIVE_MEMBER, ended.id, member)
-        if ended.number > self.get(DECLARATION, service_id).last_attempt:
+        if ended.number > self.require(DECLARATION, service_id).last_attempt:
             self.put(DECLARATION, service_id, Declaration(ended.number))
 
     def _forget_service(self, service_id: str) -> None:
@@ -254,7 +253,7 @@ class ManagerChanges(pending_changes.PendingChanges):
 
         The proplet remembers attempts and ignores a start request for one that it has seen.
         """
-        earlier: Task | None = self.get(ENDED, task.id)
+        earlier = self.get(ENDED, task.id)
         if earlier is None:
             return task
         self.put(ENDED, task.id, None)
@@ -263,7 +262,7 @@ class ManagerChanges(pending_changes.PendingChanges):
 
     def store_task(self, task: Task) -> None:
         """Store a task as open or ended, and update the indexes."""
-        before: Task | None = self.get(TASK, task.id)
+        before = self.get(TASK, task.id)
         self._move(before, task)
         if task.request.is_service:
             self.changed_services[task.id] = None
@@ -296,7 +295,7 @@ class ManagerChanges(pending_changes.PendingChanges):
         if left == entered:
             return
         if left is not None:
-            ids: tuple[str, ...] = self.get(TASKS_BY_PROPLET, left)
+            ids = self.require(TASKS_BY_PROPLET, left)
             index = ids.index(task.id)
             self.put(TASKS_BY_PROPLET, left, (*ids[:index], *ids[index + 1 :]) or None)
         if entered is not None:

@@ -14,7 +14,7 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import Publish, SetTimer, note
-from roost.manager.core.changes import MAX_TASKS, START_TIMER, ManagerChanges
+from roost.manager.core.changes import BINDINGS, MAX_TASKS, START_TIMER, ManagerChanges
 from roost.manager.core.dispatch import (
     dependencies,
     dispatcher,
@@ -60,6 +60,9 @@ from roost.manager.core.handlers import (
     workloads_state,
 )
 from roost.manager.core.migrations import MIGRATIONS
+from roost.manager.core.placement.proplet import LINK, PROPLET
+from roost.manager.core.placement.ranking import RANK, RANKED
+from roost.manager.core.placement.task_queues import QUEUE, QUEUED
 from roost.manager.core.services import membership, status
 from roost.manager.core.states import (
     DEFERRED_START,
@@ -84,7 +87,15 @@ class ManagerCore:
     """The manager's decision logic. It is pure: events carry the time."""
 
     kinds = STORED_KINDS
-    volatile = VOLATILE_KINDS
+    volatile: frozenset[str] = VOLATILE_KINDS | {
+        BINDINGS,
+        PROPLET,
+        LINK,
+        QUEUE,
+        QUEUED,
+        RANK,
+        RANKED,
+    }
     cold = ON_DISK_ONLY
     migrations = MIGRATIONS
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS

@@ -1,16 +1,19 @@
 """The kinds of entities in the manager's state, and which of them are persisted.
 
-Tasks, proplets, schedules and updates are defined in their own modules.
+Tasks, proplets, schedules and updates are defined in their own modules, and so are the kinds of
+the placement indexes.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from roost.chassis.pending_changes import Kind
 from roost.manager.core.rolling_update_planning import RollingUpdate
-from roost.manager.core.schedule_planning import Schedule
+from roost.manager.core.schedule_planning import ClockReading, Schedule
 from roost.manager.core.task.model import Task
 from roost.protocol.task.presence import Presence
+from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.workloads import BindingState, LaunchConsumer, RefusedLaunch, ServiceResult
 from roost.wire.requester import Requester
 
@@ -19,82 +22,72 @@ SINGLETON_ID: Final = "the"
 FINGERPRINT_DIGITS: Final = 16
 """The number of a digest's hex digits that identify a message in an `InputHistory`."""
 
-TASK: Final = "task"
+TASK: Final[Kind[Task]] = Kind("task")
 """The open tasks."""
-ENDED: Final = "ended"
+ENDED: Final[Kind[Task]] = Kind("ended")
 """The tasks that have ended."""
-REQUEST: Final = "request"
+REQUEST: Final[Kind[str]] = Kind("request")
 """The request of an ended task, retained so that it can be rerun."""
-WAITING: Final = "waiting"
+WAITING: Final[Kind["WaitingTask"]] = Kind("waiting")
 """The tasks that wait for others to end."""
-LAUNCH: Final = "launch"
-SCHEDULE: Final = "schedule"
-UPDATE: Final = "update"
-WORKLOADS: Final = "workloads"
-RESOLVING: Final = "resolving"
-OFFERED: Final = "offer"
+LAUNCH: Final[Kind["LaunchRecord"]] = Kind("launch")
+SCHEDULE: Final[Kind[Schedule]] = Kind("schedule")
+UPDATE: Final[Kind[RollingUpdate]] = Kind("update")
+WORKLOADS: Final[Kind["WorkloadsRecord"]] = Kind("workloads")
+RESOLVING: Final[Kind["DigestLookup"]] = Kind("resolving")
+OFFERED: Final[Kind["OfferedImage"]] = Kind("offer")
 """The images that devices can get from the broker."""
-KNOWN_PROPLET: Final = "known"
+KNOWN_PROPLET: Final[Kind["KnownProplet"]] = Kind("known")
 """The record of every enrolled proplet."""
-IDLE_PERIOD: Final = "idle_period"
-START_WINDOW: Final = "start_window"
-DEFERRED_START: Final = "deferred_start"
-HEARD: Final = "heard"
+IDLE_PERIOD: Final[Kind[float]] = Kind("idle_period")
+START_WINDOW: Final[Kind[frozenset[str]]] = Kind("start_window")
+DEFERRED_START: Final[Kind[float]] = Kind("deferred_start")
+HEARD: Final[Kind[float]] = Kind("heard")
 """A time until which the manager is known to have received proplet messages."""
-CONSUMER: Final = "consumer"
+CONSUMER: Final[Kind[LaunchConsumer]] = Kind("consumer")
 """The announcements of the services that confirm launches."""
-HELD_LAUNCH: Final = "held"
+HELD_LAUNCH: Final[Kind["HeldLaunch"]] = Kind("held")
 """The launch messages that await a consumer's decision, by SHA-256."""
-DECLARATION: Final = "declaration"
+DECLARATION: Final[Kind["Declaration"]] = Kind("declaration")
 """The services whose devices the manager reconciles."""
-INACTIVE_MEMBER: Final = "inactive_member"
+INACTIVE_MEMBER: Final[Kind["InactiveMember"]] = Kind("inactive_member")
 """The members of those services whose task has ended, by task id."""
-FOLLOWED: Final = "followed"
+FOLLOWED: Final[Kind["FollowedTopic"]] = Kind("followed")
 """The retained topics that services follow."""
-FOLLOWER: Final = "follower"
+FOLLOWER: Final[Kind["Follower"]] = Kind("follower")
 """The services that follow a topic."""
-INPUT_HISTORY: Final = "input_history"
+INPUT_HISTORY: Final[Kind["InputHistory"]] = Kind("input_history")
 """The messages that each followed topic has had."""
-TASK_BLOB: Final = "task_blob"
+TASK_BLOB: Final[Kind["TaskBlob"]] = Kind("task_blob")
 """The users' blobs of which the manager stores a copy, by SHA-256."""
 
 # Volatile state, rebuilt after each start:
 
-PROPLET: Final = "proplet"
-LINK: Final = "link"
-BINDINGS: Final = "bindings"
-CLOCK: Final = "clock"
-TASKS_BY_PROPLET: Final = "place"
+CLOCK: Final[Kind[ClockReading]] = Kind("clock")
+TASKS_BY_PROPLET: Final[Kind[tuple[str, ...]]] = Kind("place")
 """Ids of the open tasks that are assigned to a proplet or queued for it alone."""
-PENDING_START: Final = "order"
+PENDING_START: Final[Kind["PendingStart"]] = Kind("order")
 """Start requests that have not been accepted yet."""
-PACE: Final = "pace"
+PACE: Final[Kind["AcceptanceProgress"]] = Kind("pace")
 """The progress in processing acceptances."""
-WAIT_REASON: Final = "why"
+WAIT_REASON: Final[Kind[tuple[float, MessageCode, str]]] = Kind("why")
 """Cached reasons that no proplet meets a set of requirements, with their timestamps."""
-DEPENDENTS: Final = "followers"
+DEPENDENTS: Final[Kind[tuple[str, ...]]] = Kind("followers")
 """The ids of the tasks that depend on a task."""
-QUEUE: Final = "queue"
-QUEUED: Final = "queued"
-"""Each task's position in its queue."""
-TICKET: Final = "ticket"
+TICKET: Final[Kind[int]] = Kind("ticket")
 """The number of tasks that have entered a queue."""
-LOAD: Final = "load"
+LOAD: Final[Kind[int]] = Kind("load")
 """The number of run slots in use on each proplet."""
-RANK: Final = "rank"
-"""The lists of equally ranked proplets that have a free slot."""
-RANKED: Final = "ranked"
-"""Each proplet's position in its rank's list."""
-MATCH_CACHE: Final = "fitting"
+MATCH_CACHE: Final[Kind[tuple[str, ...]]] = Kind("fitting")
 """Cached ids of the proplets that meet requirements which many others do not."""
-MEMBER_STATUS: Final = "member_status"
+MEMBER_STATUS: Final[Kind[tuple[str, str]]] = Kind("member_status")
 """The service and status under which each member task is counted."""
-MEMBER_COUNTS: Final = "member_counts"
-SLOW: Final = "slow"
+MEMBER_COUNTS: Final[Kind["MemberCounts"]] = Kind("member_counts")
+SLOW: Final[Kind[int]] = Kind("slow")
 """The number of slow-to-prepare tasks, by proplet and image."""
-INSPECTION: Final = "inspection"
+INSPECTION: Final[Kind["ImageInspection"]] = Kind("inspection")
 """The checks of images' formats, by image reference."""
-COMPONENT: Final = "component"
+COMPONENT: Final[Kind[float]] = Kind("component")
 """The references of the images that are WebAssembly components, with when that was found."""
 
 
@@ -331,6 +324,49 @@ class KnownProplet:
     idle_period_s: float = 0.0
 
 
+@dataclass(frozen=True, slots=True)
+class PendingStart:
+    """A request to start a task that was sent to a proplet and has not been accepted yet.
+
+    Attributes:
+        attempt: The attempt number.
+        sends: How many times this process has sent it.
+        sent_at: When the broker acknowledged the last send; None if it has not yet.
+    """
+
+    attempt: int
+    sends: int
+    sent_at: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptanceProgress:
+    """How far the manager has got in processing proplets' acceptances of start requests.
+
+    Attributes:
+        sent_at: The send time of the request whose acceptance was processed last.
+        heard_at: When that acceptance was processed.
+    """
+
+    sent_at: float
+    heard_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class MemberCounts:
+    """The current counts of one service.
+
+    Attributes:
+        by_status: The number of members, by field name of `Deployment`.
+        is_due: Whether the timer that publishes them is set.
+        retry_at: When the failed members are next retried.
+    """
+
+    by_status: Mapping[str, int] = field(default_factory=dict)
+    is_due: bool = False
+    retry_at: float = 0.0
+
+
 STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     TASK: Task,
     ENDED: Task,
@@ -355,9 +391,9 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     TASK_BLOB: TaskBlob,
 }
 # Launches are stored permanently: 427 bytes each on disk, none in memory.
-ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})
-VOLATILE_KINDS: Final = frozenset(
-    {PROPLET, LINK, BINDINGS, CLOCK, TASKS_BY_PROPLET, PENDING_START, PACE, WAIT_REASON, DEPENDENTS,
-     QUEUE, QUEUED, TICKET, LOAD, SLOW, RANK, RANKED, MATCH_CACHE, INSPECTION, COMPONENT,
+ON_DISK_ONLY: Final[frozenset[str]] = frozenset({LAUNCH, REQUEST})
+VOLATILE_KINDS: Final[frozenset[str]] = frozenset(
+    {CLOCK, TASKS_BY_PROPLET, PENDING_START, PACE, WAIT_REASON, DEPENDENTS,
+     TICKET, LOAD, SLOW, MATCH_CACHE, INSPECTION, COMPONENT,
      START_WINDOW, DEFERRED_START, MEMBER_STATUS, MEMBER_COUNTS}
 )  # fmt: skip

@@ -7,6 +7,8 @@ from typing import Final
 
 from roost.chassis.core import Event
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.experiment import event_handlers
@@ -16,7 +18,6 @@ from roost.coordinator.core.participants import (
     INVITED,
     PARTICIPANT,
     TRAINING,
-    InvitedParticipants,
     participant_key,
     target_round_id,
 )
@@ -44,7 +45,7 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round, UsedRoundIdRecord
 from roost.coordinator.core.status import publish_running_rounds
 from roost.coordinator.core.submission_state import FETCHING
-from roost.protocol.round.messages import ModelIndex, RoundStatus
+from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.transfers import TransferProgress
@@ -53,6 +54,7 @@ PUBLISH_EVERY_S: Final = 0.2
 PUBLISH_S_PER_PARTICIPANT: Final = 0.0002
 """Building a state message reads the participants, so larger rounds publish it less often."""
 PUBLISH_TIMER: Final = "state"
+LAST_PUBLICATION: Final[Kind["LastStatePublication"]] = Kind("shown")
 MAX_UNTHROTTLED_PARTICIPANTS: Final = 20
 _MODELS_KEPT = 3
 
@@ -67,7 +69,7 @@ class LastStatePublication:
 
 def dispatch_to_round(changes: StateChanges, round_id: str, event: Event) -> None:
     """Apply an event to one round, if that round exists."""
-    before: Round | None = changes.get("round", round_id)
+    before = changes.get(kinds.ROUND, round_id)
     if before is not None:
         context = RoundContext(changes, before, event.at)
         commit_round(context, state_machine.step(context, event))
@@ -84,7 +86,7 @@ def dispatch_to_running_rounds(
 
 def running_rounds(changes: StateChanges) -> list[Round]:
     """Return the unfinished rounds, oldest first."""
-    return [round_ for round_ in changes.all("round").values() if not round_.status.final]
+    return [round_ for round_ in changes.all(kinds.ROUND).values() if not round_.status.final]
 
 
 def commit_round(context: RoundContext, transitions: Sequence[Transition] = ()) -> None:
@@ -96,7 +98,7 @@ def commit_round(context: RoundContext, transitions: Sequence[Transition] = ()) 
         for proplet_id in context.invited:  # A task's state may have preceded the round's request.
             record_script_warnings(context, proplet_id, context.task(proplet_id))
         context.update_round(device_failures=final_device_failures(context))
-    context.changes.put("round", context.round.round_id, context.round)
+    context.changes.put(kinds.ROUND, context.round.round_id, context.round)
     _publish_state(context, now=bool(transitions))
     if has_finished:
         _finish(context)
@@ -106,24 +108,24 @@ def _publish_state(context: RoundContext, *, now: bool = False) -> None:
     """Publish a round's live state, throttled for large rounds unless `now` is set."""
     changes, round_id = context.changes, context.round.round_id
     now = now or context.round.invited <= MAX_UNTHROTTLED_PARTICIPANTS
-    shown: LastStatePublication | None = changes.get("shown", round_id)
+    shown = changes.get(LAST_PUBLICATION, round_id)
     timer = f"{PUBLISH_TIMER}/{round_id}"
     interval_s = max(PUBLISH_EVERY_S, context.round.invited * PUBLISH_S_PER_PARTICIPANT)
     if now or shown is None or context.at >= shown.at + interval_s:
-        changes.put("shown", round_id, LastStatePublication(context.at))
+        changes.put(LAST_PUBLICATION, round_id, LastStatePublication(context.at))
         changes.emit(state_message(context, changes.retention.expiry_s))
         if shown is not None and shown.is_stale:
             changes.emit(ClearTimer(timer))
     elif not shown.is_stale:
-        changes.put("shown", round_id, LastStatePublication(shown.at, is_stale=True))
+        changes.put(LAST_PUBLICATION, round_id, LastStatePublication(shown.at, is_stale=True))
         changes.emit(SetTimer(timer, shown.at + interval_s))
 
 
 def publish_throttled_state(changes: StateChanges, round_id: str, at: float) -> None:
     """Publish a round's state after the throttle has delayed it."""
-    round_: Round | None = changes.get("round", round_id)
+    round_ = changes.get(kinds.ROUND, round_id)
     if round_ is not None:
-        changes.put("shown", round_id, LastStatePublication(at))
+        changes.put(LAST_PUBLICATION, round_id, LastStatePublication(at))
         changes.emit(state_message(RoundContext(changes, round_, at), changes.retention.expiry_s))
 
 
@@ -153,7 +155,7 @@ def on_transfer_progress(
 ) -> None:
     """Apply a device's transfer progress to the round that waits for that task's update, if any."""
     launch = progress.task_id.removesuffix(DERIVED_SEPARATOR + proplet_id)
-    round_: Round | None = changes.get("round", target_round_id(changes, launch, proplet_id))
+    round_ = changes.get(kinds.ROUND, target_round_id(changes, launch, proplet_id))
     if round_ is None or round_.status is not RoundStatus.OPEN or not round_.has_large_model:
         return
     context = RoundContext(changes, round_, at)
@@ -172,11 +174,11 @@ def _finish(context: RoundContext) -> None:
     outcome = make_outcome(
         context, device_speeds.update_speeds(context), frozen_downloads.record_downloads(context)
     )
-    changes.put("outcome", round_id, outcome)
+    changes.put(kinds.OUTCOME, round_id, outcome)
     changes.emit(outcome_message(round_id, outcome, changes.retention.expiry_s), log_event(context))
-    changes.put("start", round_id, None)
-    changes.put("shapes", round_id, None)
-    changes.put("seen", round_id, None)
+    changes.put(kinds.START_PAYLOAD, round_id, None)
+    changes.put(kinds.SHAPES, round_id, None)
+    changes.put(kinds.CHECKED_PARTICIPANTS, round_id, None)
     transfers.forget_transfers(context)
     done = [
         proplet_id
@@ -197,7 +199,7 @@ def _finish(context: RoundContext) -> None:
 
 def _ended(changes: StateChanges) -> list[Round]:
     """Return the finished rounds, most recent first."""
-    ended = [round_ for round_ in changes.all("round").values() if round_.status.final]
+    ended = [round_ for round_ in changes.all(kinds.ROUND).values() if round_.status.final]
     ended.reverse()
     return sorted(ended, key=lambda round_: round_.ended_at or 0.0, reverse=True)
 
@@ -220,21 +222,21 @@ def _evict_old_rounds(changes: StateChanges) -> None:
         forget_round(changes, round_id)
         if not round_.is_id_free:
             record = UsedRoundIdRecord(round_.start_sha256, describe_result(round_))
-            changes.put("past", round_id, record)
+            changes.put(kinds.USED_ROUND_ID, round_id, record)
 
 
 def forget_round(changes: StateChanges, round_id: str) -> None:
     """Delete a finished round's state and its retained messages."""
     _evict_participants(changes, round_id)
-    for kind in ("round", "outcome"):
-        changes.put(kind, round_id, None)
+    changes.put(kinds.ROUND, round_id, None)
+    changes.put(kinds.OUTCOME, round_id, None)
     changes.emit(ClearTimer(f"{PUBLISH_TIMER}/{round_id}"))
     for topic in (ROUND_STATE, ROUND_COMPLETE):
         changes.emit(Publish(topic.format(round_id=round_id), retain=True))
 
 
 def _evict_participants(changes: StateChanges, round_id: str) -> None:
-    invited: InvitedParticipants | None = changes.get(INVITED, round_id)
+    invited = changes.get(INVITED, round_id)
     for proplet_id in invited.participants if invited else ():
         changes.put(PARTICIPANT, participant_key(round_id, proplet_id), None)
     changes.put(INVITED, round_id, None)
@@ -261,11 +263,15 @@ def clean_up_files(
     )
     open_ += [round_ for round_ in ended if round_.max_staleness]
     if deleted:
-        ended = deletion.rounds_with_listed_model(ended, changes.get("index", ""))
+        ended = deletion.rounds_with_listed_model(ended, changes.require(kinds.MODEL_INDEX, ""))
     models = [round_.base.digest for round_ in open_ if round_.base]
     models += [training.digest for training in changes.all(TRAINING).values()]
     models += [publication.digest for publication in active_publications(changes)]
-    waiting = (run.submission for run in changes.all("experiment").values() if run.is_preparing)
+    waiting = (
+        run.submission
+        for run in changes.all(kinds.EXPERIMENT).values()
+        if run.submission and run.is_preparing
+    )
     models += [step.creation.digest for step in waiting if step.creation and step.creation.digest]
     published = _newest_that_fit(changes, ended[:_MODELS_KEPT], _model_bytes)
     models += [round_.publication.digest for round_ in published if round_.publication]
@@ -276,7 +282,7 @@ def clean_up_files(
     files = None if unknown else tuple(dict.fromkeys(models))
     spools = _spools_to_retain(changes) if killed else None
     states = _strategy_states_to_retain(changes, ended, files, deleted=deleted)
-    lines = changes.get("index", "").models.values() if states else ()
+    lines = changes.require(kinds.MODEL_INDEX, "").models.values() if states else ()
     latest = tuple(version.digest for line in lines for version in line.versions[-1:])
     changes.emit(Tidy(tuple(dict.fromkeys(rounds)), files, at, spools, states, latest))
 
@@ -305,7 +311,7 @@ def _strategy_states_to_retain(
     None retains all states. It is returned if the models are unknown, or if the latest round
     specified no strategy and no version was deleted.
     """
-    index: ModelIndex | None = changes.get("index", "")
+    index = changes.get(kinds.MODEL_INDEX, "")
     if models is None or index is None or not (deleted or (ended and ended[0].policy.averaging)):
         return None
     listed = (version.digest for line in index.models.values() for version in line.versions)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from roost.chassis.effects import Publish, note
+from roost.coordinator.core import kinds
 from roost.coordinator.core.dispatch import round_dispatch
 from roost.coordinator.core.events import RoundRequested, RoundRequestInvalid
 from roost.coordinator.core.experiment import fedbuff
@@ -11,13 +12,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import describe_result, outcome_message
 from roost.coordinator.core.round.update_validation import count_refusal as count_round_refusal
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import (
-    Policy,
-    PublishedRoundOutcome,
-    Round,
-    RoundStartPayload,
-    UsedRoundIdRecord,
-)
+from roost.coordinator.core.states import Policy, Round, RoundStartPayload
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.strategy_loader import load, strategy_class, strategy_config
 from roost.protocol.round.dp_spelling import reject_misplaced_dp_settings
@@ -84,7 +79,7 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
         ):
             privacy_accounting.reset_spend(changes, base)
         device_speeds.record_assigned_steps(context, start)
-        changes.put("start", start.round_id, RoundStartPayload(event.payload))
+        changes.put(kinds.START_PAYLOAD, start.round_id, RoundStartPayload(event.payload))
         changes.emit(note("round.started", round_id=start.round_id, base=base))
         transitions = state_machine.begin(context)
     round_dispatch.commit_round(context, transitions)
@@ -150,8 +145,8 @@ def _handle_duplicate(changes: StateChanges, round_id: str, sha256: str, at: flo
 
     The first request wins, unless it was rejected before any task was launched.
     """
-    round_: Round | None = changes.get("round", round_id)
-    past: UsedRoundIdRecord | None = changes.get("past", round_id)
+    round_ = changes.get(kinds.ROUND, round_id)
+    past = changes.get(kinds.USED_ROUND_ID, round_id)
     if round_ is not None and round_.is_id_free and round_.start_sha256 != sha256:
         round_dispatch.forget_round(changes, round_id)
         return False
@@ -167,7 +162,7 @@ def _handle_duplicate(changes: StateChanges, round_id: str, sha256: str, at: flo
         _reject_reused_id(changes, round_id, result, at)
         return True
     changes.emit(note("round.start_repeated", round_id=round_id, became=result))
-    outcome: PublishedRoundOutcome | None = changes.get("outcome", round_id)
+    outcome = changes.get(kinds.OUTCOME, round_id)
     if outcome is not None:
         # Republish the outcome for the client that repeated the request.
         changes.emit(outcome_message(round_id, outcome, changes.retention.expiry_s))
@@ -177,7 +172,7 @@ def _handle_duplicate(changes: StateChanges, round_id: str, sha256: str, at: flo
 def _reject_reused_id(changes: StateChanges, round_id: str, result: str, at: float) -> None:
     detail = f"round '{round_id}' already exists with a different request: {result}"
     count_refusal(changes, at, ROUND_REUSED, detail)
-    round_: Round | None = changes.get("round", round_id)
+    round_ = changes.get(kinds.ROUND, round_id)
     if round_ is not None:
         context = RoundContext(changes, round_, at)
         count_round_refusal(context, ROUND_REUSED, f"{ROUND_REUSED.name}: {detail}")

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import numpy as np
 from roost.chassis.effects import Publish
+from roost.coordinator.core import kinds
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.experiment import lifecycle
 from roost.coordinator.core.planning import client_sampling
@@ -73,7 +74,7 @@ def plan_clients(
         planned = _plan(experiment, RoundStart.decode(starts[0]).participants)
     except (StrategyError, RejectedError) as error:
         return lifecycle.fail(experiment, sanitize_text(str(error)))
-    if planned.client_hyperparams and changes.get("unbound", CLIENT_HYPERPARAMS):
+    if planned.client_hyperparams and changes.get(kinds.UNBOUND, CLIENT_HYPERPARAMS) is not None:
         return lifecycle.fail(experiment, _IGNORED_BY_BINDING)
     return planned, lifecycle.publish_round_start(planned, at)
 

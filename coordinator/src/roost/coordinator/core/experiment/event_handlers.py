@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from roost.chassis.effects import SetTimer, note
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.events import (
     ExperimentRequested,
@@ -34,16 +35,11 @@ from roost.coordinator.core.round.reports import (
     starting_model_evaluation,
 )
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import (
-    Experiment,
-    PublishedRoundOutcome,
-    Round,
-    UsedRoundIdRecord,
-)
+from roost.coordinator.core.states import Experiment, Round
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.strategy_loader import strategy_class
 from roost.coordinator.core.submission_state import Submission
-from roost.protocol.round.messages import ExperimentStatus, ModelIndex, RoundStatus, UpdateType
+from roost.protocol.round.messages import ExperimentStatus, RoundStatus, UpdateType
 from roost.protocol.round.refusals import BAD_EXPERIMENT
 from roost.protocol.round.request_validation import find_experiment_error
 from roost.protocol.round.submission import without_epsilon
@@ -56,7 +52,7 @@ from roost.wire.requester import name_of, require_owner
 def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> None:
     """Start an experiment, unless its id is already in use or its request cannot be carried out."""
     order = event.request
-    existing: Experiment | None = changes.get("experiment", order.experiment_id)
+    existing = changes.get(kinds.EXPERIMENT, order.experiment_id)
     if existing is not None and not _may_replace(existing, event):
         _handle_duplicate(changes, existing, event)
         return
@@ -92,7 +88,9 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)
         transition = lifecycle.fail(experiment, problem)
     elif (
-        conflict := lifecycle.find_model_conflict(experiment, changes.all("experiment").values())
+        conflict := lifecycle.find_model_conflict(
+            experiment, changes.all(kinds.EXPERIMENT).values()
+        )
     ) is not None:
         transition = lifecycle.fail(experiment, conflict)
     elif event.preparation is not None:
@@ -151,7 +149,7 @@ def _with_default_timeout(changes: StateChanges, event: ExperimentRequested) -> 
 
 def _publish_id_of(changes: StateChanges, model_uri: str) -> str | None:
     """Return a version's publish id, or None if it is the model's first version or is unlisted."""
-    index: ModelIndex | None = changes.get("index", "")
+    index = changes.get(kinds.MODEL_INDEX, "")
     version = index.find(model_uri) if index else None
     return version.publish_id if version is not None and version.version else None
 
@@ -175,7 +173,7 @@ def _handle_duplicate(changes: StateChanges, known: Experiment, event: Experimen
 
 def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
     """Stop an experiment after its current round."""
-    experiment: Experiment | None = changes.get("experiment", event.experiment_id)
+    experiment = changes.get(kinds.EXPERIMENT, event.experiment_id)
     if experiment is None:
         count_refusal(
             changes,
@@ -195,9 +193,7 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
 
 def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
     """Advance the experiment whose current round just finished, if there is one."""
-    experiment: Experiment | None = changes.get(
-        "experiment", lifecycle.experiment_id_of(round_.round_id)
-    )
+    experiment = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_.round_id))
     if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
         experiment = record_round_notices(experiment, RoundContext(changes, round_, at))
         if experiment.results.running_baselines:
@@ -224,7 +220,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         if round_.policy.dp_sgd is not None and did_all_participants_refuse(context):
             last = lifecycle.NO_TRAINING  # An unrequested evaluation would spend their budgets.
         learning_curves.add_round(changes, experiment, round_.round_id)
-        outcome: PublishedRoundOutcome = changes.get("outcome", round_.round_id)
+        outcome = changes.require(kinds.OUTCOME, round_.round_id)
         traffic, privacy = (
             experiment.traffic + outcome.traffic,
             round_.privacy or experiment.privacy,
@@ -245,14 +241,12 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
 
 def add_late_notices(changes: StateChanges, round_: Round) -> None:
     """Add the notices that a finished round has since received to its experiment, if it has one."""
-    before: Experiment | None = changes.get(
-        "experiment", lifecycle.experiment_id_of(round_.round_id)
-    )
+    before = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_.round_id))
     if before is None or name_of(before.requester) != name_of(round_.requester):
         return
     after = add_notices(before, round_.notices)
     if after.notices != before.notices:
-        changes.put("experiment", after.experiment_id, after)
+        changes.put(kinds.EXPERIMENT, after.experiment_id, after)
         changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
 
 
@@ -261,7 +255,7 @@ def archive_round_metrics(changes: StateChanges, round_id: str) -> None:
 
     They are already in the curve, unless an earlier release of the coordinator ran the round.
     """
-    experiment: Experiment | None = changes.get("experiment", lifecycle.experiment_id_of(round_id))
+    experiment = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_id))
     if experiment is not None:
         learning_curves.add_round(changes, experiment, round_id)
 
@@ -282,11 +276,11 @@ def _with_stragglers(experiment: Experiment, context: RoundContext | None) -> Ex
 
 def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None:
     """Resend the current round's start request if it was lost, or recheck a waiting experiment."""
-    experiment: Experiment | None = changes.get("experiment", experiment_id)
+    experiment = changes.get(kinds.EXPERIMENT, experiment_id)
     if experiment is None or not _awaits_a_round(experiment) or experiment.current_round is None:
         return
-    round_: Round | None = changes.get("round", experiment.current_round)
-    past: UsedRoundIdRecord | None = changes.get("past", experiment.current_round)
+    round_ = changes.get(kinds.ROUND, experiment.current_round)
+    past = changes.get(kinds.USED_ROUND_ID, experiment.current_round)
     if promotion.awaits_model_server(experiment):
         apply_change(changes, promotion.retry_request(changes, experiment, at), at)
     elif past is not None:
@@ -303,7 +297,7 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
     elif round_ is None:
         start, timer = lifecycle.publish_round_start(experiment, at)
         # While disconnected, repeated start requests would pile up in memory.
-        changes.emit(*(() if changes.get("connection", "") is None else (start,)), timer)
+        changes.emit(*(() if changes.get(kinds.CONNECTION, "") is None else (start,)), timer)
     elif round_.status.final:
         # The round finished before the experiment requested it, so its id was already in use.
         on_round_ended(changes, round_, at)
@@ -311,14 +305,14 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
 
 def on_index_read(changes: StateChanges, at: float) -> None:
     """Advance the experiments that a promotion affects."""
-    for experiment in list(changes.all("experiment").values()):
+    for experiment in list(changes.all(kinds.EXPERIMENT).values()):
         if change := promotion.on_index_read(changes, experiment, at):
             apply_change(changes, change, at)
 
 
 def on_wall_clock_read(changes: StateChanges, event: WallClockRead) -> None:
     """Check whether a round is due for each waiting experiment that has a schedule."""
-    for experiment in list(changes.all("experiment").values()):
+    for experiment in list(changes.all(kinds.EXPERIMENT).values()):
         if (
             lifecycle.is_waiting_for_next_round(experiment)
             and lifecycle.decode_experiment_request(experiment).cron is not None
@@ -346,12 +340,12 @@ def apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: 
     if lifecycle.published_status(after).final:
         ended_at = changes.clock_steps.wall_time(at)
         after = replace(after, results=replace(after.results, ended_at=ended_at))
-    before: Experiment | None = changes.get("experiment", after.experiment_id)
+    before = changes.get(kinds.EXPERIMENT, after.experiment_id)
     is_redirected = before is not None and before.restored_uri != after.restored_uri
     last = fedbuff.last_training_round(changes, after, at)
     if last is not None and (after.status.final or is_redirected):
         fedbuff.cancel_stragglers(last)
-    changes.put("experiment", after.experiment_id, after)
+    changes.put(kinds.EXPERIMENT, after.experiment_id, after)
     changes.emit(*effects)
     if ReadClock() not in effects:  # Otherwise it is published shortly, with the scheduled time.
         changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))

@@ -8,6 +8,7 @@ import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.lifecycle import (
     build_start_payload,
     experiment_id_of,
@@ -52,7 +53,7 @@ def last_training_round(
     changes: StateChanges, experiment: Experiment, at: float
 ) -> RoundContext | None:
     """Return an experiment's last training round, even if that round failed."""
-    round_: Round | None = changes.get("round", round_id_of(experiment, experiment.rounds_ended))
+    round_ = changes.get(kinds.ROUND, round_id_of(experiment, experiment.rounds_ended))
     return RoundContext(changes, round_, at) if round_ else None
 
 
@@ -64,7 +65,7 @@ def adopt_stragglers(context: RoundContext, invited: Collection[str]) -> Mapping
         invited: The participants that were invited to train in the new round.
     """
     changes, round_ = context.changes, context.round
-    experiment: Experiment | None = changes.get("experiment", experiment_id_of(round_.round_id))
+    experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
     if (
         experiment is None
         or not experiment.max_staleness
@@ -115,4 +116,4 @@ def cancel_stragglers(context: RoundContext, taken: Collection[str] = ()) -> Non
             discard_unneeded_update(context, proplet_id)
             context.forget_task(proplet_id)
     context.update_round(max_staleness=0)
-    context.changes.put("round", context.round.round_id, context.round)
+    context.changes.put(kinds.ROUND, context.round.round_id, context.round)

@@ -7,8 +7,10 @@ published, in parts, so the cost per round does not grow with its length.
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment, LearningCurveChunk, PublishedRoundOutcome
+from roost.coordinator.core.states import Experiment, LearningCurveChunk
 from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import CurvePoint, ExperimentCurve, RoundComplete, RoundStatus
@@ -20,12 +22,12 @@ from roost.protocol.round.topics import (
 )
 from roost.wire.ids import DERIVED_SEPARATOR
 
-KIND: Final = "curve"
+KIND: Final[Kind[LearningCurveChunk]] = Kind("curve")
 
 
 def add_round(changes: StateChanges, experiment: Experiment, round_id: str) -> None:
     """Add a finished round's metrics to its experiment's curve, unless they are already in it."""
-    outcome: PublishedRoundOutcome | None = changes.get("outcome", round_id)
+    outcome = changes.get(kinds.OUTCOME, round_id)
     number = round_id.rpartition(DERIVED_SEPARATOR)[2].partition(".")[0]
     if evaluation_rounds.is_local_baseline(round_id) or evaluation_rounds.is_promotion_round(
         round_id
@@ -71,7 +73,7 @@ def _topics(experiment: Experiment) -> tuple[str, ...]:
 
 
 def _points(changes: StateChanges, topic: str) -> dict[int, CurvePoint]:
-    part: LearningCurveChunk | None = changes.get(KIND, topic)
+    part = changes.get(KIND, topic)
     points = ExperimentCurve.model_validate_json(part.payload).points if part else ()
     return {point.round: point for point in points}
 
@@ -90,7 +92,7 @@ def _with_outcome(
 
 
 def _publish_part(changes: StateChanges, topic: str, experiment: Experiment) -> None:
-    part: LearningCurveChunk | None = changes.get(KIND, topic)
+    part = changes.get(KIND, topic)
     if part is not None:
         expires = experiment.status.final and not experiment.results.has_versions
         expiry = changes.retention.expiry_s if expires else None

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.chassis.effects import ClearTimer
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import lifecycle, result_table
 from roost.coordinator.core.external_state import PropletInfo
 from roost.coordinator.core.round.context import RoundContext
@@ -35,7 +37,7 @@ from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import ANY_READER, image_reader_id
 from roost.wire.ids import derive_id
 
-KIND: Final = "work"
+KIND: Final[Kind["RoundWork"]] = Kind("work")
 _FEDERATED_ONLY: Final = ("proximal_mu", "scaffold")
 """Corrections for client drift, which would only handicap a device that trains alone."""
 _UNSUPPORTED: Final = (
@@ -71,7 +73,7 @@ def record_work(experiment: Experiment, context: RoundContext) -> Experiment:
 
 
 def _skip_reason(changes: StateChanges, device: str) -> str | None:
-    capabilities = (changes.get("proplet", device) or PropletInfo()).capabilities
+    capabilities = (changes.get(kinds.PROPLET, device) or PropletInfo()).capabilities
     if capabilities.labels.get("kind") == "phone":
         return "phones do not train alone"
     is_child = SITE_IMAGE.partition(":")[2] in capabilities.programs
@@ -130,7 +132,7 @@ def advance(experiment: Experiment, context: RoundContext) -> lifecycle.Experime
 def _missing_consent(changes: StateChanges, request: EvaluationStart, device: str) -> str | None:
     """Return the fix if a device's owner allows only a fallback image of the request."""
     dataset = str(request.hyperparams.get("dataset", "train"))
-    allowed = (changes.get("proplet", device) or PropletInfo()).capabilities.readers.get(
+    allowed = (changes.get(kinds.PROPLET, device) or PropletInfo()).capabilities.readers.get(
         dataset, {}
     )
     current, *earlier = map(image_reader_id, request.task_wasm_image.split(" "))

@@ -6,8 +6,8 @@ from typing import Final
 from roost.coordinator.core.planning import client_sampling, device_readiness, schedule
 from roost.coordinator.core.planning.candidate_pool import bound_history, check_candidates
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
-from roost.coordinator.core.planning.schedule import RoundStartDelay, ScheduleState
-from roost.coordinator.core.states import Experiment
+from roost.coordinator.core.planning.schedule import RoundStartDelay
+from roost.coordinator.core.states import Experiment, ScheduleState
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentStart
 from roost.wire.name_lists import abbreviate_names
 

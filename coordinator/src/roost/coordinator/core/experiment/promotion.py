@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer, note
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.experiment import fedbuff, lifecycle, promotion_scoring
 from roost.coordinator.core.experiment.lifecycle import ExperimentChange
@@ -18,7 +19,7 @@ from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment, Round
+from roost.coordinator.core.states import Experiment
 from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.messages import (
     ExperimentStatus,
@@ -41,7 +42,7 @@ RESPONSE_TIMEOUT_S: Final = 600.0
 
 
 def _index(changes: StateChanges) -> ModelIndex:
-    return changes.get("index", "") or ModelIndex()
+    return changes.get(kinds.MODEL_INDEX, "") or ModelIndex()
 
 
 def _line(changes: StateChanges, experiment: Experiment) -> ModelLine:
@@ -63,7 +64,7 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
         return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
     if training.round.model_topic != experiment.model_uri:
         return _decide(changes, experiment, at, PromotionOutcome.REJECTED, "it was rolled back")
-    round_: Round = changes.get("round", experiment.current_round or "")
+    round_ = changes.require(kinds.ROUND, experiment.current_round or "")
     latest = RoundContext(changes, round_, at)
     is_tested = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     is_ours = promotion_scoring.is_requested(replace(experiment, comparison=None), latest)

@@ -3,6 +3,7 @@
 import hashlib
 from dataclasses import replace
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import lifecycle
 from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.coordinator.core.planning.device_readiness import is_available
@@ -92,6 +93,6 @@ def record_cost(experiment: Experiment, context: RoundContext) -> Experiment:
         add_spend(changes, experiment.model_uri, spend)
     return replace(
         experiment,
-        traffic=experiment.traffic + changes.get("outcome", context.round.round_id).traffic,
+        traffic=experiment.traffic + changes.require(kinds.OUTCOME, context.round.round_id).traffic,
         privacy=privacy and compose_spend((*privacy.gaussian, *spend), privacy.delta),
     )

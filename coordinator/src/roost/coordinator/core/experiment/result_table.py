@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.experiment.results import producing_round
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import mean_metrics, total_samples
@@ -27,7 +28,7 @@ from roost.protocol.round.topics import EXPERIMENT_RESULTS
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.message import MAX_SAFE_INT
 
-KIND: Final = "results"
+KIND: Final[Kind["ResultsPart"]] = Kind("results")
 PART_BYTES: Final = 16_384
 """The size at which a part is full."""
 MAX_PARTS: Final = 512
@@ -127,7 +128,7 @@ def republish(changes: StateChanges, experiment: Experiment, expiry_s: float | N
     """Publish all parts again with a new expiry, or with None to retain them indefinitely."""
     for number in range(*experiment.results.parts):
         topic = _topic(experiment, number)
-        payload = changes.get(KIND, topic).payload.encode()
+        payload = changes.require(KIND, topic).payload.encode()
         changes.emit(Publish(topic, payload, retain=True, expiry_s=expiry_s))
 
 
@@ -144,7 +145,7 @@ def _delete_parts(changes: StateChanges, experiment: Experiment, numbers: range)
 
 
 def _read(changes: StateChanges, topic: str) -> ExperimentResults:
-    part: ResultsPart | None = changes.get(KIND, topic)
+    part = changes.get(KIND, topic)
     return ExperimentResults.model_validate_json(part.payload) if part else ExperimentResults()
 
 

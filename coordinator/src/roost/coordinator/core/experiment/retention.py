@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import learning_curves, lifecycle, result_table
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Experiment
@@ -18,11 +19,11 @@ def on_index_read(changes: StateChanges, index: ModelIndex) -> None:
         for line in index.models.values()
         for version in line.versions
     }
-    for name, experiment in list(changes.all("experiment").items()):
+    for name, experiment in list(changes.all(kinds.EXPERIMENT).items()):
         results = experiment.results
         if results.is_complete and results.has_versions != (name in owners):
             after = replace(experiment, results=replace(results, has_versions=name in owners))
-            changes.put("experiment", name, after)
+            changes.put(kinds.EXPERIMENT, name, after)
             if _is_finished(after):
                 changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
                 _republish(changes, after)
@@ -32,9 +33,9 @@ def on_changed(changes: StateChanges, experiment: Experiment) -> None:
     """Let an experiment that finished without a version expire, and evict the oldest such ones."""
     if _is_expiring(experiment):
         _republish(changes, experiment)
-    expiring = [other for other in changes.all("experiment").values() if _is_expiring(other)]
+    expiring = [other for other in changes.all(kinds.EXPERIMENT).values() if _is_expiring(other)]
     for evicted in expiring[:-MAX_WITHOUT_VERSIONS]:
-        changes.put("experiment", evicted.experiment_id, None)
+        changes.put(kinds.EXPERIMENT, evicted.experiment_id, None)
         learning_curves.delete_curve(changes, evicted)
         result_table.delete(changes, evicted)
 

@@ -3,6 +3,7 @@
 from math import inf
 from typing import Final
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.events import ServiceFaultReported, TelemetryReceived
 from roost.coordinator.core.planning.device_readiness import UNWRITABLE_UNTIL
 from roost.coordinator.core.round.context import RoundContext
@@ -40,7 +41,7 @@ def find_causes(context: RoundContext) -> tuple[str, ...]:
     devices = (
         proplet_id
         for proplet_id, _ in context.participants_without_update()
-        if (info := changes.get("proplet", proplet_id)) and not info.offline
+        if (info := changes.get(kinds.PROPLET, proplet_id)) and not info.offline
     )
     return tuple(
         name

@@ -8,8 +8,8 @@ from typing import Final
 
 from roost.chassis.core import TimerFired
 from roost.chassis.effects import SetTimer, note
+from roost.coordinator.core import kinds
 from roost.coordinator.core.events import ModelAdoptionRequested, RollbackRequested
-from roost.coordinator.core.external_state import BrokerConnectionState
 from roost.coordinator.core.model import ownership, rollbacks
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import Adopt, Rollback
@@ -28,8 +28,12 @@ def timer_key(event: RollbackRequested | ModelAdoptionRequested) -> str:
 
 def on_requested(changes: StateChanges, event: RollbackRequested | ModelAdoptionRequested) -> None:
     """Handle a request, or defer it while the index may still be in transit."""
-    connection: BrokerConnectionState | None = changes.get("connection", "")
-    if changes.get("index", "") is None and connection is not None and not connection.settled:
+    connection = changes.get(kinds.CONNECTION, "")
+    if (
+        changes.get(kinds.MODEL_INDEX, "") is None
+        and connection is not None
+        and not connection.settled
+    ):
         changes.emit(SetTimer(timer_key(event), event.at + _RECHECK_S), note(DEFERRED, "debug"))
     elif isinstance(event, RollbackRequested):
         rollbacks.on_rollback_requested(changes, event)
@@ -40,7 +44,7 @@ def on_requested(changes: StateChanges, event: RollbackRequested | ModelAdoption
 def on_timer_fired(changes: StateChanges, event: TimerFired) -> None:
     """Try a deferred request again."""
     _, action, payload = event.key.split("/", 2)
-    if changes.get("connection", "") is None:
+    if changes.get(kinds.CONNECTION, "") is None:
         changes.emit(SetTimer(event.key, event.at + _RECHECK_OFFLINE_S))
     elif action == "rollback":
         on_requested(changes, RollbackRequested(event.at, Rollback.decode(payload.encode())))

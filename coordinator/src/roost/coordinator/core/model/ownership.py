@@ -8,20 +8,22 @@ to another coordinator.
 from typing import Final
 
 from roost.chassis.effects import note
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.events import ModelAdoptionRequested
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import OwnedModel, Round, UsedRoundIdRecord
+from roost.coordinator.core.states import OwnedModel
 from roost.coordinator.core.status import count_refusal, publish_unowned_models
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.refusals import UNKNOWN_VERSION
 
-_KIND: Final = "lineage"
+KIND: Final[Kind[OwnedModel]] = Kind("lineage")
 _MAX_NAMES_SHOWN: Final = 50
 
 
 def is_owned(changes: StateChanges, name: str) -> bool:
     """Return whether this coordinator owns the model's versioning."""
-    return changes.get(_KIND, name) is not None
+    return changes.get(KIND, name) is not None
 
 
 def not_owned_message(name: str, line: ModelLine | None) -> str:
@@ -37,7 +39,7 @@ def claim_local_models(changes: StateChanges, index: ModelIndex) -> None:
     """Take over version numbering for models that are at version 0 or were trained here."""
     for name, line in index.models.items():
         if not is_owned(changes, name) and (line.latest == 0 or _has_local_version(changes, line)):
-            changes.put(_KIND, name, OwnedModel(line.latest))
+            changes.put(KIND, name, OwnedModel(line.latest))
     _publish_unadopted(changes, index)
 
 
@@ -50,17 +52,17 @@ def _is_local_version(changes: StateChanges, version: ModelVersion) -> bool:
 
     Merely sharing the round's id is not enough.
     """
-    round_: Round | None = changes.get("round", version.publish_id)
+    round_ = changes.get(kinds.ROUND, version.publish_id)
     if round_ is not None:
         return round_.publication is not None and round_.publication.digest == version.digest
-    past: UsedRoundIdRecord | None = changes.get("past", version.publish_id)
+    past = changes.get(kinds.USED_ROUND_ID, version.publish_id)
     return past is not None and past.outcome == f"completed, {version.topic}"
 
 
 def adopt(changes: StateChanges, event: ModelAdoptionRequested) -> None:
     """Take ownership of a model, provided that its latest version is the requested one."""
     name, wanted = event.request.name, event.request.version
-    index: ModelIndex | None = changes.get("index", "")
+    index = changes.get(kinds.MODEL_INDEX, "")
     line = index.models.get(name) if index else None
     if index is None or line is None or line.latest != wanted:
         reason = "the model index has not arrived yet" if index is None else "no such model"
@@ -72,7 +74,7 @@ def adopt(changes: StateChanges, event: ModelAdoptionRequested) -> None:
     if is_owned(changes, name):
         changes.emit(note("model.known", name=name, version=wanted))
         return
-    changes.put(_KIND, name, OwnedModel(wanted))
+    changes.put(KIND, name, OwnedModel(wanted))
     changes.emit(note("model.adopted", name=name, version=wanted))
     _publish_unadopted(changes, index)
 

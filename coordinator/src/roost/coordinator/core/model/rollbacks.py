@@ -4,7 +4,7 @@ from collections.abc import Container
 from dataclasses import replace
 
 from roost.chassis.effects import note
-from roost.coordinator.core import ancestry
+from roost.coordinator.core import ancestry, kinds
 from roost.coordinator.core.effects import DropOutgoing, FetchModel
 from roost.coordinator.core.events import BaseModelRead, BaseModelUnavailable, RollbackRequested
 from roost.coordinator.core.model import ownership, privacy_spend, versioning
@@ -32,7 +32,7 @@ def on_rollback_requested(
     request = event.request
     if request.rollback_id is not None and _is_duplicate(changes, request.rollback_id):
         return
-    index: ModelIndex = changes.get("index", "") or ModelIndex()
+    index: ModelIndex = changes.get(kinds.MODEL_INDEX, "") or ModelIndex()
     line = index.models.get(request.name)
     versions = {version.version: version for version in line.versions} if line else {}
     old = versions.get(request.version)
@@ -49,7 +49,7 @@ def on_rollback_requested(
     request_id = request.rollback_id or f"v{request.version}-after-v{line.latest}"
     rollback_id = rollback_publish_id(request_id)
     # A derived id is not unique: another model, or a deleted one, may have used it before.
-    if changes.get("rollback", rollback_id) is not None:
+    if changes.get(kinds.ROLLBACK, rollback_id) is not None:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id))
         return
     done = any(version.publish_id == rollback_id for version in line.versions)
@@ -57,12 +57,14 @@ def on_rollback_requested(
     if done or not same:
         # Record it, since the index forgets the new version once that is evicted. Do not record a
         # no-op: the index may be stale, and a client that saw a newer one repeats its request.
-        changes.put("rolled_back", rollback_id, CompletedRollback(old.version))
+        changes.put(kinds.COMPLETED_ROLLBACK, rollback_id, CompletedRollback(old.version))
     if done or same:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id, latest=line.latest))
         return
     rollback = _rollback(changes, rollback_id, request.name, old)
-    changes.put("rollback", rollback_id, replace(rollback, redirects_experiment=not is_automatic))
+    changes.put(
+        kinds.ROLLBACK, rollback_id, replace(rollback, redirects_experiment=not is_automatic)
+    )
     changes.emit(FetchModel(rollback_id, old.topic, old.digest))
     changes.emit(note("rollback.started", rollback_id=rollback_id, version=old.version))
 
@@ -70,7 +72,7 @@ def on_rollback_requested(
 def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
     """Roll back the version that a round produced or tested, unless a newer one exists."""
     name = model_name(round_.model_uri)
-    index: ModelIndex | None = changes.get("index", "")
+    index = changes.get(kinds.MODEL_INDEX, "")
     line = index.models.get(name) if index else None
     version = round_.base.version if round_.is_evaluation and round_.base else round_.version
     if line is not None and line.latest == version and round_.worse_than is not None:
@@ -81,7 +83,9 @@ def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
 def _is_duplicate(changes: StateChanges, request_id: str) -> bool:
     """Return whether this rollback was already requested, and log it if so."""
     rollback_id = rollback_publish_id(request_id)
-    existing = changes.get("rolled_back", rollback_id) or changes.get("rollback", rollback_id)
+    existing = changes.get(kinds.COMPLETED_ROLLBACK, rollback_id) or changes.get(
+        kinds.ROLLBACK, rollback_id
+    )
     if existing is not None:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id))
     return existing is not None
@@ -106,11 +110,11 @@ def _rollback(changes: StateChanges, rollback_id: str, name: str, old: ModelVers
 
 def on_model_fetched(changes: StateChanges, event: BaseModelRead | BaseModelUnavailable) -> None:
     """Publish the old model version fetched for a rollback, or give up if the fetch failed."""
-    rollback: Rollback = changes.get("rollback", event.for_id)
+    rollback = changes.require(kinds.ROLLBACK, event.for_id)
     if isinstance(event, BaseModelUnavailable):
         _abandon(changes, rollback, event.at, event.detail)
         return
-    changes.put("rollback", event.for_id, replace(rollback, ready=True))
+    changes.put(kinds.ROLLBACK, event.for_id, replace(rollback, ready=True))
     _advance_publication(changes, event.for_id, event.at, resend=False)
 
 
@@ -119,8 +123,8 @@ def cancel_if_deleted(changes: StateChanges, names: Container[str], at: float) -
 
     They would otherwise add that version to the next model with the same name.
     """
-    index: ModelIndex = changes.get("index", "")
-    for rollback_id, rollback in list(changes.all("rollback").items()):
+    index = changes.require(kinds.MODEL_INDEX, "")
+    for rollback_id, rollback in list(changes.all(kinds.ROLLBACK).items()):
         publication, source = rollback.publication, index.find(rollback.model_uri)
         is_gone = source is None or source.digest != publication.digest
         is_finished = versioning.find_in_index(publication, index) is not None
@@ -131,8 +135,8 @@ def cancel_if_deleted(changes: StateChanges, names: Container[str], at: float) -
 
 def _abandon(changes: StateChanges, rollback: Rollback, at: float, reason: str) -> None:
     rollback_id = rollback.publication.publish_id
-    changes.put("rollback", rollback_id, None)
-    changes.put("rolled_back", rollback_id, None)  # Allow a retry.
+    changes.put(kinds.ROLLBACK, rollback_id, None)
+    changes.put(kinds.COMPLETED_ROLLBACK, rollback_id, None)  # Allow a retry.
     changes.emit(versioning.clear_retry_timer(rollback.publication))
     count_refusal(changes, at, UNKNOWN_VERSION, f"{rollback.model_uri}: {reason}")
 
@@ -144,13 +148,15 @@ def on_timer_fired(changes: StateChanges, rollback_id: str, at: float) -> None:
 
 def advance_rollbacks(changes: StateChanges, at: float) -> None:
     """Complete or advance each model rollback in progress after a new model index arrives."""
-    for rollback_id, rollback in list(changes.all("rollback").items()):
-        version = versioning.find_in_index(rollback.publication, changes.get("index", ""))
+    for rollback_id, rollback in list(changes.all(kinds.ROLLBACK).items()):
+        version = versioning.find_in_index(
+            rollback.publication, changes.require(kinds.MODEL_INDEX, "")
+        )
         if version is None:
             _advance_publication(changes, rollback_id, at, resend=False)
             continue
         changes.put(ancestry.KIND, version.topic, rollback.publication.ancestry)
-        changes.put("rollback", rollback_id, None)
+        changes.put(kinds.ROLLBACK, rollback_id, None)
         changes.emit(versioning.clear_retry_timer(rollback.publication), DropOutgoing(rollback_id))
         changes.emit(note("rollback.completed", rollback_id=rollback_id, model=version.topic))
         if rollback.redirects_experiment:
@@ -159,20 +165,20 @@ def advance_rollbacks(changes: StateChanges, at: float) -> None:
 
 def _redirect_experiment(changes: StateChanges, topic: str) -> None:
     """Make the experiment that trains a version's model continue from that version (EXP-024)."""
-    for id_, experiment in list(changes.all("experiment").items()):
+    for id_, experiment in list(changes.all(kinds.EXPERIMENT).items()):
         if not experiment.status.final and model_name(experiment.model_uri) == model_name(topic):
-            changes.put("experiment", id_, replace(experiment, restored_uri=topic))
+            changes.put(kinds.EXPERIMENT, id_, replace(experiment, restored_uri=topic))
 
 
 def _advance_publication(
     changes: StateChanges, rollback_id: str, at: float, *, resend: bool
 ) -> None:
-    rollback: Rollback = changes.get("rollback", rollback_id)
+    rollback = changes.require(kinds.ROLLBACK, rollback_id)
     if not rollback.ready:
         return
     publication = rollback.publication
     taken = versioning.versions_being_published(changes, publication.name, rollback_id)
-    index = changes.get("index", "")
+    index = changes.get(kinds.MODEL_INDEX, "")
     sent, effects = versioning.advance_publication(publication, index, taken, at, resend=resend)
-    changes.put("rollback", rollback_id, replace(rollback, publication=sent))
+    changes.put(kinds.ROLLBACK, rollback_id, replace(rollback, publication=sent))
     changes.emit(*effects)

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, Effect, SetTimer
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import PublishModel
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import ModelPublication
@@ -31,10 +32,10 @@ def publication_timer_key(publish_id: str) -> str:
 
 def active_publications(changes: StateChanges) -> Iterator[ModelPublication]:
     """Yield every model that a round or a rollback is currently publishing to the model server."""
-    for round_ in changes.all("round").values():
+    for round_ in changes.all(kinds.ROUND).values():
         if round_.publication and round_.status is RoundStatus.PUBLISHING:
             yield round_.publication
-    for rollback in changes.all("rollback").values():
+    for rollback in changes.all(kinds.ROLLBACK).values():
         yield rollback.publication
 
 

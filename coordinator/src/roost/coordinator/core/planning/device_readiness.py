@@ -5,11 +5,9 @@ from dataclasses import dataclass, field
 from math import isinf
 from typing import Final
 
-from roost.coordinator.core.external_state import (
-    BrokerConnectionState,
-    PropletCapabilities,
-    PropletInfo,
-)
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
+from roost.coordinator.core.external_state import PropletCapabilities, PropletInfo
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
@@ -29,7 +27,9 @@ from roost.protocol.task.runtimes import SUMS, can_run_image
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
-UNWRITABLE_UNTIL: Final = "unwritable_until"
+POWER: Final[Kind[PowerState]] = Kind("power")
+"""The power state of each device that is not on mains power."""
+UNWRITABLE_UNTIL: Final[Kind[float]] = Kind("unwritable_until")
 """The kind of state that holds when the last storage fault of a device or service ended."""
 _MAX_NAMES_SHOWN: Final = 3
 
@@ -61,14 +61,14 @@ class FleetSnapshot:
     @classmethod
     def of(cls, changes: StateChanges, wall: float | None = None) -> "FleetSnapshot":
         """Take a snapshot of the fleet."""
-        connection: BrokerConnectionState | None = changes.get("connection", "")
+        connection = changes.get(kinds.CONNECTION, "")
         return cls(
-            changes.all("proplet"),
-            changes.all("power"),
+            changes.all(kinds.PROPLET),
+            changes.all(POWER),
             has_all_device_states(changes),
             wall,
-            changes.get("index", ""),
-            changes.get("limits", "") or {},
+            changes.get(kinds.MODEL_INDEX, ""),
+            changes.get(kinds.TASK_LIMITS, "") or {},
             changes.all(UNWRITABLE_UNTIL),
             connection.connected_at if connection else 0.0,
         )
@@ -90,7 +90,7 @@ def has_all_device_states(changes: StateChanges) -> bool:
 
     Until then, no device counts as missing.
     """
-    connection: BrokerConnectionState | None = changes.get("connection", "")
+    connection = changes.get(kinds.CONNECTION, "")
     return connection is not None and connection.settled
 
 
@@ -98,7 +98,7 @@ def is_available(changes: StateChanges, proplet_id: str) -> bool:
     """Return whether a proplet would start a task now."""
     return (
         _unavailable_reason(
-            changes.get("proplet", proplet_id), changes.get("power", proplet_id) or MAINS
+            changes.get(kinds.PROPLET, proplet_id), changes.get(POWER, proplet_id) or MAINS
         )
         is None
     )

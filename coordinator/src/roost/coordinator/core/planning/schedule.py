@@ -6,6 +6,7 @@ The wall clock may be adjusted at any time, so the schedule is re-evaluated at e
 from dataclasses import dataclass, replace
 from typing import Final
 
+from roost.coordinator.core.states import ScheduleState
 from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.round.request_validation import find_schedule_error
 from roost.protocol.task.cron import MIN_VALID_TIME, format_time, next_run_after
@@ -19,23 +20,6 @@ _MIN_WAIT_S: Final = 0.1
 _DEFAULT_SKIP_REASON: Final = (
     "the coordinator was not running, or the previous round had not finished"
 )
-
-
-@dataclass(frozen=True, slots=True)
-class ScheduleState:
-    """The scheduling state of an experiment.
-
-    Attributes:
-        served: The wall-clock time up to which all scheduled rounds were run or skipped.
-        next_at: The next scheduled time, formatted for display.
-        hindrance: The reason why a round that is due has not started.
-        left_out: The scheduled time that was skipped since the last round, and the reason.
-    """
-
-    served: float | None = None
-    next_at: str | None = None
-    hindrance: str | None = None
-    left_out: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import RoundBindings
 from roost.protocol.round.messages import RoundStart
@@ -10,7 +11,7 @@ from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.topics import CONSUMER, CONSUMER_DECISION
 from roost.protocol.task.workloads import LaunchConsumer, LaunchDecision
 
-KIND: Final = "bindings"
+KIND: Final[Kind[RoundBindings]] = Kind("bindings")
 _DECISION_EXPIRY_S: Final = 60.0
 
 

@@ -11,10 +11,10 @@ from functools import cached_property
 from typing import Any
 
 from roost.chassis.effects import Effect
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import FetchUpdate
 from roost.coordinator.core.external_state import (
     BrokerConnectionState,
-    PropletInfo,
     RejectedRoundStartRequest,
     TaskInfo,
 )
@@ -96,7 +96,7 @@ class RoundContext:
 
     def update_participant(self, proplet_id: str, **fields: Any) -> None:
         """Update fields of an invited participant, and adjust the round's counters."""
-        before: Participant = self.changes.get(PARTICIPANT, self._id(proplet_id))
+        before = self.changes.require(PARTICIPANT, self._id(proplet_id))
         after = replace(before, **fields)
         if after == before:
             return
@@ -114,7 +114,7 @@ class RoundContext:
         self, tensors: Tensors, bf16: tuple[str, ...], frozen: tuple[str, ...]
     ) -> None:
         """Store the names and shapes of the base model's tensors, and which are BF16 or frozen."""
-        self.changes.put("shapes", self.round.round_id, BaseModelShapes(tensors, bf16, frozen))
+        self.changes.put(kinds.SHAPES, self.round.round_id, BaseModelShapes(tensors, bf16, frozen))
 
     def fetch_large_update(self, sender: str, manifest: Manifest) -> bool:
         """Download a large update, or queue it for download.
@@ -134,11 +134,11 @@ class RoundContext:
         The position is kept only in memory, like the presence messages themselves.
         """
         round_id, invited = self.round.round_id, self.invited
-        begin = reached = self.changes.get("seen", round_id) or 0
+        begin = reached = self.changes.get(kinds.CHECKED_PARTICIPANTS, round_id) or 0
         while reached < len(invited) and not self.is_unknown_device(invited[reached]):
             reached += 1
         if reached != begin:
-            self.changes.put("seen", round_id, reached)
+            self.changes.put(kinds.CHECKED_PARTICIPANTS, round_id, reached)
         return reached == len(invited)
 
     # Queries
@@ -151,24 +151,20 @@ class RoundContext:
     @property
     def invited(self) -> tuple[str, ...]:
         """The ids of the participants, in the order of the start request."""
-        invited: InvitedParticipants | None = self.changes.get(INVITED, self.round.round_id)
+        invited = self.changes.get(INVITED, self.round.round_id)
         return invited.participants if invited else ()
 
     def participant(self, proplet_id: str) -> Participant | None:
         """Return a participant's record, or None if it was not invited."""
-        participant: Participant | None = self.changes.get(PARTICIPANT, self._id(proplet_id))
-        return participant
+        return self.changes.get(PARTICIPANT, self._id(proplet_id))
 
     def participant_in_round(self, round_id: str, proplet_id: str) -> Participant | None:
         """Return a participant's record in another round, if that is still stored."""
-        participant: Participant | None = self.changes.get(
-            PARTICIPANT, participant_key(round_id, proplet_id)
-        )
-        return participant
+        return self.changes.get(PARTICIPANT, participant_key(round_id, proplet_id))
 
     def participants(self) -> Iterator[tuple[str, Participant]]:
         """Yield each participant's id and record, in the order of the start request."""
-        get, prefix = self.changes.get, self._key_prefix
+        get, prefix = self.changes.require, self._key_prefix
         return ((name, get(PARTICIPANT, prefix + name)) for name in self.invited)
 
     def participants_without_update(self) -> Iterator[tuple[str, Participant]]:
@@ -199,12 +195,11 @@ class RoundContext:
 
     def task(self, proplet_id: str) -> TaskInfo | None:
         """Return the known state of a participant's task, if any."""
-        task: TaskInfo | None = self.changes.get("task", self._task_id(proplet_id))
-        return task
+        return self.changes.get(kinds.TASK, self._task_id(proplet_id))
 
     def forget_task(self, proplet_id: str) -> None:
         """Forget a participant's task once nothing more is expected from it."""
-        self.changes.put("task", self._task_id(proplet_id), None)
+        self.changes.put(kinds.TASK, self._task_id(proplet_id), None)
         if self.has_task_from_other_request(proplet_id):
             self.changes.put(TRAINING, self._task_id(proplet_id), None)
 
@@ -227,8 +222,7 @@ class RoundContext:
         """Return a participant's assignment if another start request made it, otherwise None."""
         if not self.has_task_from_other_request(proplet_id):
             return None
-        stored: TrainingAssignment | None = self.changes.get(TRAINING, self._task_id(proplet_id))
-        return stored
+        return self.changes.get(TRAINING, self._task_id(proplet_id))
 
     def launched_by(self, proplet_id: str) -> Round | TrainingAssignment:
         """Return the id, digest and model of the start request that a participant answers.
@@ -252,10 +246,7 @@ class RoundContext:
     @property
     def start_request_rejection(self) -> RejectedRoundStartRequest | None:
         """The manager's rejection of the round's start request, if it lists one."""
-        refused: RejectedRoundStartRequest | None = self.changes.get(
-            "refused", self.round.start_sha256
-        )
-        return refused
+        return self.changes.get(kinds.REJECTED_START, self.round.start_sha256)
 
     def is_fetch_pending(self, proplet_id: str) -> bool:
         """Return whether a participant's large update is being fetched or is queued."""
@@ -267,24 +258,24 @@ class RoundContext:
     @property
     def base_tensors(self) -> Tensors:
         """The names and shapes of the base model's tensors."""
-        shapes: BaseModelShapes | None = self.changes.get("shapes", self.round.round_id)
+        shapes = self.changes.get(kinds.SHAPES, self.round.round_id)
         return shapes.tensors if shapes else ()
 
     @property
     def base_frozen_tensors(self) -> frozenset[str]:
         """The names of the base model's frozen tensors."""
-        shapes: BaseModelShapes | None = self.changes.get("shapes", self.round.round_id)
+        shapes = self.changes.get(kinds.SHAPES, self.round.round_id)
         return frozenset(shapes.frozen if shapes else ())
 
     @property
     def base_bf16_tensors(self) -> tuple[str, ...]:
         """The names of the base model's BF16 tensors."""
-        shapes: BaseModelShapes | None = self.changes.get("shapes", self.round.round_id)
+        shapes = self.changes.get(kinds.SHAPES, self.round.round_id)
         return shapes.bf16 if shapes else ()
 
     def has_presence_from(self, proplet_id: str) -> bool:
         """Return whether a presence message was ever received from a proplet."""
-        return self.changes.get("proplet", proplet_id) is not None
+        return self.changes.get(kinds.PROPLET, proplet_id) is not None
 
     def is_unknown_device(self, proplet_id: str) -> bool:
         """Return whether a participant that needs a new task is entirely unknown."""
@@ -313,25 +304,23 @@ class RoundContext:
 
     def is_offline(self, proplet_id: str) -> bool:
         """Return whether a proplet's last presence message reported it as offline."""
-        info: PropletInfo | None = self.changes.get("proplet", proplet_id)
+        info = self.changes.get(kinds.PROPLET, proplet_id)
         return info is not None and info.offline
 
     @property
     def proplets(self) -> list[str]:
         """The sorted ids of all proplets that have sent a presence message."""
-        return sorted(self.changes.all("proplet"))
+        return sorted(self.changes.all(kinds.PROPLET))
 
     @property
     def index(self) -> ModelIndex | None:
         """The model index received on the current connection, if any."""
-        index: ModelIndex | None = self.changes.get("index", "")
-        return index
+        return self.changes.get(kinds.MODEL_INDEX, "")
 
     @property
     def connection(self) -> BrokerConnectionState | None:
         """The current broker connection, or None while disconnected."""
-        connection: BrokerConnectionState | None = self.changes.get("connection", "")
-        return connection
+        return self.changes.get(kinds.CONNECTION, "")
 
     @property
     def versions_being_published(self) -> frozenset[int]:
@@ -347,7 +336,7 @@ class RoundContext:
     @property
     def start_payload(self) -> str:
         """The text of the accepted start request. It is empty once the round has finished."""
-        start = self.changes.get("start", self.round.round_id)
+        start = self.changes.get(kinds.START_PAYLOAD, self.round.round_id)
         return start.payload if start else ""
 
     def _id(self, proplet_id: str) -> str:

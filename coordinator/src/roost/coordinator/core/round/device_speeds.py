@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
@@ -25,7 +26,7 @@ from roost.protocol.task.state import TaskStatus
 from roost.wire.message import MAX_SECONDS
 from roost.wire.name_lists import abbreviate_names
 
-KIND: Final = "speeds"
+KIND: Final[Kind["PublishedDeviceSpeeds"]] = Kind("speeds")
 MAX_SPEED_RECORDS: Final = 20
 _MAX_NAMES_SHOWN: Final = 5
 _OVERRUN_FACTOR: Final = 1.5
@@ -41,7 +42,7 @@ class PublishedDeviceSpeeds:
 
 def load_speeds(changes: StateChanges, name: str) -> dict[str, Speed]:
     """Return the speed of each device for the program and model that `name` identifies."""
-    stored: PublishedDeviceSpeeds | None = changes.get(KIND, name)
+    stored = changes.get(KIND, name)
     return dict(Speeds.decode(stored.payload.encode()).devices) if stored else {}
 
 

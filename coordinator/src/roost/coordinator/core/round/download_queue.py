@@ -6,19 +6,15 @@ The queue is persisted, so devices need not resend many megabytes after a coordi
 from dataclasses import dataclass
 from typing import Final
 
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import FetchUpdate, FindLost
 from roost.coordinator.core.events import UpdateFetchFinished
-from roost.coordinator.core.participants import (
-    PARTICIPANT,
-    Participant,
-    participant_key,
-    target_round_id,
-)
+from roost.coordinator.core.participants import PARTICIPANT, participant_key, target_round_id
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Round
 
-_WAITING: Final = "offer"
-_FETCHING: Final = "fetching"
+WAITING: Final[Kind[FetchUpdate]] = Kind("offer")
+FETCHING: Final[Kind["ActiveFetch"]] = Kind("fetching")
 _MAX_LOSS_CHECKS: Final = 100
 MAX_CONCURRENT_FETCHES: Final = 2
 """Concurrent fetches from the broker: one downloads while another is verified and stored."""
@@ -47,17 +43,16 @@ def enqueue(changes: StateChanges, offer: FetchUpdate, at: float) -> bool:
     if _has_capacity(changes, offer, at):
         _begin(changes, offer, at)
     else:
-        changes.put(_WAITING, key, offer)
+        changes.put(WAITING, key, offer)
     return True
 
 
 def pending_fetch(changes: StateChanges, id_: str, at: float) -> FetchUpdate | None:
     """Return a participant's large update that is being fetched or is queued, if any."""
-    fetching: ActiveFetch | None = changes.get(_FETCHING, id_)
+    fetching = changes.get(FETCHING, id_)
     if fetching is not None and _is_active(fetching, at):
         return fetching.offer
-    waiting: FetchUpdate | None = changes.get(_WAITING, id_)
-    return waiting
+    return changes.get(WAITING, id_)
 
 
 def check_for_lost_updates(changes: StateChanges) -> None:
@@ -65,16 +60,16 @@ def check_for_lost_updates(changes: StateChanges) -> None:
 
     This avoids a timeout for each.
     """
-    waiting = tuple(changes.all(_WAITING).values())[:_MAX_LOSS_CHECKS]
+    waiting = tuple(changes.all(WAITING).values())[:_MAX_LOSS_CHECKS]
     if waiting:
         changes.emit(FindLost(waiting))
 
 
 def dequeue(changes: StateChanges, offer: FetchUpdate) -> bool:
     """Remove a large update from the queue. Return False if that update was not queued."""
-    if changes.get(_WAITING, _id(offer)) != offer:
+    if changes.get(WAITING, _id(offer)) != offer:
         return False
-    changes.put(_WAITING, _id(offer), None)
+    changes.put(WAITING, _id(offer), None)
     return True
 
 
@@ -83,26 +78,26 @@ def on_fetch_finished(changes: StateChanges, event: UpdateFetchFinished) -> None
 
     This applies even if an earlier process began the download.
     """
-    fetching: ActiveFetch | None = changes.get(_FETCHING, _id(event.offer))
+    fetching = changes.get(FETCHING, _id(event.offer))
     if fetching is not None and fetching.offer == event.offer:
-        changes.put(_FETCHING, _id(event.offer), None)
+        changes.put(FETCHING, _id(event.offer), None)
     start_queued_fetches(changes, event.at)
 
 
 def start_queued_fetches(changes: StateChanges, at: float) -> None:
     """Start fetching queued updates that are still needed, up to the concurrency limit."""
     full = set[str | None]()
-    for key, offer in changes.all(_WAITING).items():
+    for key, offer in changes.all(WAITING).items():
         if _pool(offer) in full or not _has_capacity(changes, offer, at):
             full.add(_pool(offer))
             continue
-        changes.put(_WAITING, key, None)
+        changes.put(WAITING, key, None)
         if _is_needed(changes, offer):
             _begin(changes, offer, at)
 
 
 def _begin(changes: StateChanges, offer: FetchUpdate, at: float) -> None:
-    changes.put(_FETCHING, _id(offer), ActiveFetch(offer, at))
+    changes.put(FETCHING, _id(offer), ActiveFetch(offer, at))
     changes.emit(offer)
 
 
@@ -113,10 +108,10 @@ def _pool(offer: FetchUpdate) -> str | None:
 
 def _has_capacity(changes: StateChanges, offer: FetchUpdate, at: float) -> bool:
     """Discard timed-out update downloads, and return whether this download may start."""
-    for key, fetching in changes.all(_FETCHING).items():
+    for key, fetching in changes.all(FETCHING).items():
         if not _is_active(fetching, at):
-            changes.put(_FETCHING, key, None)
-    pools = [_pool(fetching.offer) for fetching in changes.all(_FETCHING).values()]
+            changes.put(FETCHING, key, None)
+    pools = [_pool(fetching.offer) for fetching in changes.all(FETCHING).values()]
     if not offer.manifest.on_demand:
         return pools.count(None) < MAX_CONCURRENT_FETCHES
     return (
@@ -133,9 +128,9 @@ def _is_active(fetching: ActiveFetch, at: float) -> bool:
 
 def _is_needed(changes: StateChanges, offer: FetchUpdate) -> bool:
     round_id = target_round_id(changes, offer.round_id, offer.sender)
-    round_: Round | None = changes.get("round", round_id)
+    round_ = changes.get(kinds.ROUND, round_id)
     key = participant_key(round_id, offer.sender)
-    participant: Participant | None = changes.get(PARTICIPANT, key)
+    participant = changes.get(PARTICIPANT, key)
     return (
         round_ is not None
         and (round_.is_collecting_updates or round_.max_staleness > 0)

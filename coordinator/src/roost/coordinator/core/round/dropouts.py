@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from roost.coordinator.core.external_state import PropletInfo
+from roost.coordinator.core import kinds
 from roost.coordinator.core.planning import device_readiness
 from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
@@ -19,7 +19,7 @@ _TRANSFER_STATUSES: Final = (TaskStatus.DISPATCHED, TaskStatus.SUCCEEDED)
 
 def has_dropped_out(context: RoundContext, proplet_id: str) -> bool:
     """Return whether a participant appears to have left the round permanently."""
-    info: PropletInfo | None = context.changes.get("proplet", proplet_id)
+    info = context.changes.get(kinds.PROPLET, proplet_id)
     if info is None:
         return False  # Its presence may not have arrived yet after a connect.
     if info.unavailable_since is not None:

@@ -3,12 +3,14 @@
 from dataclasses import dataclass
 from typing import Final
 
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import downloads_model
 from roost.protocol.round.frozen_ranges import FrozenPart
 
-ROUND_PART: Final = "frozen_part"
-DEVICE_PARTS: Final = "cached_parts"
+ROUND_PART: Final[Kind[FrozenPart]] = Kind("frozen_part")
+DEVICE_PARTS: Final[Kind["CachedParts"]] = Kind("cached_parts")
 VOLATILE: Final = (ROUND_PART, DEVICE_PARTS)
 _MAX_PARTS, _MAX_BYTES = 2, 512 * 2**20
 """The limits of a phone's cache, which is the smallest."""
@@ -29,7 +31,7 @@ def record_downloads(context: RoundContext) -> int | None:
         The bytes that its devices had cached, or None if the model has no known frozen part.
     """
     changes, round_ = context.changes, context.round
-    part: FrozenPart | None = changes.get(ROUND_PART, round_.round_id)
+    part = changes.get(ROUND_PART, round_.round_id)
     model = round_.model_uri.rpartition("_v")[0]
     if round_.is_evaluation:  # The coordinator does not read the model of an evaluation round.
         caches = (changes.get(DEVICE_PARTS, device) for device, _ in context.participants())
@@ -41,7 +43,7 @@ def record_downloads(context: RoundContext) -> int | None:
         return 0
     saved = 0
     for device, participant in context.participants():
-        info = changes.get("proplet", device)
+        info = changes.get(kinds.PROPLET, device)
         if not (info and info.capabilities.caches_stable_parts):
             continue
         cached = (changes.get(DEVICE_PARTS, device) or CachedParts()).parts

@@ -1,5 +1,6 @@
 """The experiment and the objective that apply to a round (EXP-025)."""
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.round.code_agreement import code_reports
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.states import Experiment
@@ -9,9 +10,7 @@ from roost.wire.ids import DERIVED_SEPARATOR
 def experiment_of(context: RoundContext) -> Experiment | None:
     """Return the experiment that is waiting for a round, or None for a single round."""
     round_id = context.round.round_id
-    experiment: Experiment | None = context.changes.get(
-        "experiment", round_id.rpartition(DERIVED_SEPARATOR)[0]
-    )
+    experiment = context.changes.get(kinds.EXPERIMENT, round_id.rpartition(DERIVED_SEPARATOR)[0])
     return experiment if experiment and experiment.current_round == round_id else None
 
 

@@ -7,12 +7,13 @@ spend is recorded against their base model until the next version derived from i
 
 from typing import Final
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.model.privacy_spend import compose_spend, unrecorded_spend_by_base_model
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round
 from roost.coordinator.core.status import publish_unrecorded_privacy_spend
-from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.privacy import Mechanisms, combine_mechanisms, subtract_mechanisms
 from roost.protocol.round.refusals import NOT_LAUNCHED
 from roost.protocol.round.topics import MODEL, model_name
@@ -45,7 +46,7 @@ def carry_over_spend(changes: StateChanges, round_: Round) -> None:
     """Carry a finished round's privacy spend forward, unless its model version records it."""
     if round_.policy.dp_sgd is None:
         return
-    index: ModelIndex | None = changes.get("index", "")
+    index = changes.get(kinds.MODEL_INDEX, "")
     beside, base = dict(unrecorded_spend_by_base_model(changes)), round_.model_uri
     if round_.model_topic is None:
         own = round_mechanisms(RoundContext(changes, round_, round_.started_at))

@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Final, TypeAlias
 
 from roost.chassis.effects import Note, Publish, note
+from roost.coordinator.core import kinds
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round import transfers
@@ -208,7 +209,7 @@ def _describe_masked_updates(context: RoundContext, sent: set[str]) -> str | Non
     if not sent or context.round.status is not _S.OPEN:
         return None
     text = f"masked updates that await unmasking: {len(sent)}"
-    infos = ((name, context.changes.get("proplet", name)) for name in sorted(sent))
+    infos = ((name, context.changes.get(kinds.PROPLET, name)) for name in sorted(sent))
     if absent := [name for name, info in infos if info and info.unavailable_since is not None]:
         text += f"; unmasking may need {abbreviate_names(absent, 3)} (offline or asleep)"
     return text
@@ -218,7 +219,7 @@ def _reported_evaluation(context: RoundContext) -> Evaluation:
     """Return an evaluation round's result, from its outcome once its participants are evicted."""
     if context.is_participant_list_stored:
         return base_evaluation(context)
-    outcome: PublishedRoundOutcome = context.changes.get("outcome", context.round.round_id)
+    outcome = context.changes.require(kinds.OUTCOME, context.round.round_id)
     return RoundComplete.model_validate_json(outcome.payload).base_evaluation
 
 
@@ -227,7 +228,7 @@ def _models_to_retain(context: RoundContext) -> tuple[str, ...]:
     round_ = context.round
     if round_.base is not None and round_.base.size <= INLINE_LIMIT:
         return ()
-    proplets = (context.changes.get("proplet", proplet_id) for proplet_id in context.invited)
+    proplets = (context.changes.get(kinds.PROPLET, proplet_id) for proplet_id in context.invited)
     if not any(info and info.capabilities.needs_retained_chunks for info in proplets):
         return ()
     return (quantized_topic(round_.model_uri) if round_.short_copy else round_.model_uri,)
@@ -444,7 +445,9 @@ def _absence_reason(context: RoundContext, proplet_id: str, *, in_full: bool) ->
     if (total := context.secure_sum) and proplet_id in total.excluded:
         return _EXCLUDED + (f": {total.exclusion}" if in_full else "")
     away = "it is offline, " if context.is_offline(proplet_id) else ""
-    if context.task(proplet_id) is None and context.changes.get("unbound", ROUND_START.template):
+    if context.task(proplet_id) is None and context.changes.get(
+        kinds.UNBOUND, ROUND_START.template
+    ):
         return f"{MISSING}: {away}no binding handles {ROUND_START.template}; run `roost doctor`"
     if transfer := transfers.describe_unfinished_transfer(context, proplet_id):
         return f"{MISSING}: {away}{transfer}"

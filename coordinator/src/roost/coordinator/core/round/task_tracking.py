@@ -4,6 +4,7 @@ from collections.abc import Container, Iterable
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
+from roost.coordinator.core import kinds
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.legacy_messages import add_upgrade_hint, mentions_divergence
@@ -126,10 +127,12 @@ def discard_updates(context: RoundContext) -> None:
     Devices are idle while this round is aggregated, and are busier once the next round starts.
     """
     name = model_name(context.round.model_uri)
-    if context.round.is_evaluation or not (tasks := context.changes.get("read", name)):
+    if context.round.is_evaluation or not (
+        tasks := context.changes.get(kinds.FINISHED_TASKS, name)
+    ):
         return
     context.emit(*map(_build_discard_request, tasks))
-    context.changes.put("read", name, None)
+    context.changes.put(kinds.FINISHED_TASKS, name, None)
 
 
 def _build_discard_request(task_id: str) -> Publish:
@@ -160,7 +163,7 @@ def release_updates(context: RoundContext, participants: Iterable[str]) -> None:
             discard_unneeded_update(context, proplet_id)
     elif not round_.is_evaluation and round_.base is not None and round_.base.size > INLINE_LIMIT:
         tasks = [task.task_id for proplet_id in participants if (task := context.task(proplet_id))]
-        context.changes.put("read", model_name(round_.model_uri), tuple(tasks))
+        context.changes.put(kinds.FINISHED_TASKS, model_name(round_.model_uri), tuple(tasks))
 
 
 def discard_unneeded_update(context: RoundContext, proplet_id: str) -> None:

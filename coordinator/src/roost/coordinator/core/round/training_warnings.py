@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from statistics import median_low
 from typing import Final
 
+from roost.coordinator.core import kinds
 from roost.coordinator.core.events import UntrainedCategories
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
@@ -19,7 +20,7 @@ from roost.coordinator.core.round.reports import (
     total_samples,
 )
 from roost.coordinator.core.secure_aggregation import get_secure_sum
-from roost.coordinator.core.states import Experiment, Policy, PublishedRoundOutcome
+from roost.coordinator.core.states import Experiment, Policy
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     Evaluation,
@@ -184,7 +185,7 @@ def _skip_rollbacks(version: ModelVersion, versions: Mapping[int, ModelVersion])
 
 def _describe_newcomers(context: RoundContext, base: ModelVersion) -> str:
     """Name the participants that did not train the base model, since their data may be harder."""
-    outcome: PublishedRoundOutcome | None = context.changes.get("outcome", base.publish_id)
+    outcome = context.changes.get(kinds.OUTCOME, base.publish_id)
     if outcome is None:
         return ""
     # `decode` would apply the limits for untrusted input, which a stored outcome may exceed.

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import SetTimer
+from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.participants import participant_key
 from roost.coordinator.core.round.context import RoundContext
 from roost.protocol.round.messages import RoundStart
@@ -15,7 +16,7 @@ from roost.protocol.round.timeouts import default_timeout_s, is_large_model, tra
 from roost.protocol.task.state import TaskStatus
 from roost.wire.transfers import TransferDirection, TransferProgress
 
-KIND: Final = "transfer"
+KIND: Final[Kind["TransferRecord"]] = Kind("transfer")
 OUTAGE_TOLERANCE_S: Final = 300.0
 """Seconds for which a round waits for an interrupted transfer to resume."""
 MIN_BYTES_PER_S: Final = 25_000
@@ -155,7 +156,4 @@ def _has_stalled(record: TransferRecord, at: float) -> bool:
 
 
 def _record_of(context: RoundContext, proplet_id: str) -> TransferRecord | None:
-    record: TransferRecord | None = context.changes.get(
-        KIND, participant_key(context.round.round_id, proplet_id)
-    )
-    return record
+    return context.changes.get(KIND, participant_key(context.round.round_id, proplet_id))

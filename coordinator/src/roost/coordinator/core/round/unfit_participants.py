@@ -1,6 +1,6 @@
 """The participants of a round on whose devices its model does not fit (ROUND-126)."""
 
-from roost.coordinator.core.external_state import PropletInfo
+from roost.coordinator.core import kinds
 from roost.coordinator.core.planning.device_readiness import find_model_fit_problem
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import build_cancel_request, record_failure
@@ -18,12 +18,16 @@ def find_unfit_devices(context: RoundContext) -> dict[str, str]:
         return {}
     kind = EvaluationStart if round_.is_evaluation else RoundStart
     start = kind.decode(context.start_payload.encode())
-    needs = ModelNeeds.of(start, version, changes.get("limits", "") or {})
+    needs = ModelNeeds.of(start, version, changes.get(kinds.TASK_LIMITS, "") or {})
     problems = {}
     for proplet_id in (*start.participants, *round_.policy.reserve):
-        info: PropletInfo | None = changes.get("proplet", proplet_id)
+        info = changes.get(kinds.PROPLET, proplet_id)
         # Files of the previous round may still take up space, so the disk is checked only once.
-        disk_mb = None if context.has_participated(proplet_id) else changes.get("disk", proplet_id)
+        disk_mb = (
+            None
+            if context.has_participated(proplet_id)
+            else changes.get(kinds.FREE_DISK_MB, proplet_id)
+        )
         if info and (problem := find_model_fit_problem(start, needs, info.capabilities, disk_mb)):
             problems[proplet_id] = str(problem)
     return problems

@@ -4,7 +4,6 @@ import math
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
-from roost.coordinator.core.events import PreparationTaskChanged
 from roost.coordinator.core.planning import device_readiness
 from roost.coordinator.core.submission.context import (
     MAX_NAMES_SHOWN,
@@ -158,7 +157,7 @@ def _progress(context: SubmissionContext, project: ProjectDelivery, name: str) -
 
 def _delivery_progress(context: SubmissionContext, task_id: str) -> _Progress:
     """Explain why an online device does not list the project."""
-    ended: PreparationTaskChanged | None = context.changes.get(TASK, task_id)
+    ended = context.changes.get(TASK, task_id)
     hint = "(repeat the command to send it again)"
     if ended is not None and ended.task.state is not TaskStatus.SUCCEEDED:
         return _Progress(

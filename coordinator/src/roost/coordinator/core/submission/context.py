@@ -5,6 +5,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core.events import PreparationTaskChanged
 from roost.coordinator.core.experiment.lifecycle import decode_experiment_request
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
@@ -14,7 +16,7 @@ from roost.protocol.round.notices import WARNING, Notice, NoticeCode, merge_noti
 from roost.protocol.round.preparation import MAX_WAITING_DEVICES, WaitReason
 from roost.wire.requester import attributed_topic, sender_properties
 
-TASK: Final = "submission_task"
+TASK: Final[Kind[PreparationTaskChanged]] = Kind("submission_task")
 """The kind of volatile state that holds the tasks that deliver projects and create models."""
 CHECK_INTERVAL_S: Final = 5.0
 MAX_NAMES_SHOWN: Final = 5

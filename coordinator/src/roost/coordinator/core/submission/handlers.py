@@ -8,6 +8,8 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
+from roost.chassis.pending_changes import Kind
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import FetchInitialModel
 from roost.coordinator.core.events import (
     ExperimentRequested,
@@ -40,7 +42,7 @@ from roost.protocol.round.timeouts import default_timeout_fields, round_timeout_
 from roost.protocol.round.topics import INITIAL_MODEL_CREATOR, quantized_topic, unquantized_topic
 from roost.protocol.task.topics import CANCEL
 
-TIMER: Final = "submissions"
+TIMER: Final[Kind[float]] = Kind("submissions")
 """The timer of the next check, and the kind of volatile state that holds its time."""
 VOLATILE: Final = (TIMER, TASK, FETCHING)
 MAX_TASKS: Final = 10_000
@@ -64,12 +66,12 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
 
 def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
     """Stop an experiment, and cancel the tasks that prepare it."""
-    before: Experiment | None = changes.get("experiment", event.experiment_id)
+    before = changes.get(kinds.EXPERIMENT, event.experiment_id)
     event_handlers.on_stop_requested(changes, event)
     if (
         before
         and before.is_preparing
-        and changes.get("experiment", event.experiment_id).status.final
+        and changes.require(kinds.EXPERIMENT, event.experiment_id).status.final
     ):
         _cancel_tasks(SubmissionContext(changes, before, event.at))
 
@@ -102,7 +104,7 @@ def on_model_fetched(changes: StateChanges, event: InitialModelFetched) -> None:
     for experiment, creation in _awaiting_model(changes, event.order_id):
         context = SubmissionContext(changes, experiment, event.at)
         model_creation.record_fetch(context, creation, event)
-        changes.put("experiment", experiment.experiment_id, context.experiment)
+        changes.put(kinds.EXPERIMENT, experiment.experiment_id, context.experiment)
 
 
 def check_soon(changes: StateChanges, at: float) -> None:
@@ -114,7 +116,10 @@ def check_soon(changes: StateChanges, at: float) -> None:
 def check(changes: StateChanges, at: float) -> None:
     """Take the next step of every waiting experiment."""
     changes.put(TIMER, "", None)
-    if changes.get("index", "") is not None and changes.get("connection", "") is not None:
+    if (
+        changes.get(kinds.MODEL_INDEX, "") is not None
+        and changes.get(kinds.CONNECTION, "") is not None
+    ):
         for experiment in _waiting(changes):
             _advance(SubmissionContext(changes, experiment, at))
     if waiting := _waiting(changes):
@@ -129,7 +134,7 @@ def _schedule(changes: StateChanges, due: float) -> None:
 
 
 def _waiting(changes: StateChanges) -> list[Experiment]:
-    return [run for run in changes.all("experiment").values() if run.is_preparing]
+    return [run for run in changes.all(kinds.EXPERIMENT).values() if run.is_preparing]
 
 
 def _awaiting_model(changes: StateChanges, order_id: str) -> list[tuple[Experiment, ModelCreation]]:
@@ -155,7 +160,7 @@ def _advance(context: SubmissionContext) -> None:
         prepared = replace(context.experiment, submission=None, message=None, restored_uri=None)
         event_handlers.apply_change(changes, event_handlers.begin(changes, prepared, at), at)
     elif context.experiment != before:
-        changes.put("experiment", before.experiment_id, context.experiment)
+        changes.put(kinds.EXPERIMENT, before.experiment_id, context.experiment)
         changes.emit(lifecycle.state_message(context.experiment, changes.retention.expiry_s))
 
 
@@ -210,7 +215,7 @@ def _complete_request(context: SubmissionContext, base: ModelVersion) -> None:
     experiment = context.experiment = replace(context.experiment, model_uri=base.topic)
     others = (
         run
-        for name, run in context.changes.all("experiment").items()
+        for name, run in context.changes.all(kinds.EXPERIMENT).items()
         if name != request.experiment_id
     )
     problem = find_experiment_error(without_epsilon(context.request), strategy_class)

@@ -5,8 +5,9 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropOutgoing, PublishModel
-from roost.coordinator.core.events import InitialModelFetched, PreparationTaskChanged
+from roost.coordinator.core.events import InitialModelFetched
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.model.versioning import STORED_BYTES_PER_S
 from roost.coordinator.core.planning.device_readiness import is_available
@@ -174,7 +175,7 @@ def _use_version(context: SubmissionContext, topic: str) -> None:
 
 
 def _task(context: SubmissionContext, creation: ModelCreation) -> TaskState | None:
-    event: PreparationTaskChanged | None = context.changes.get(TASK, creation.task_id)
+    event = context.changes.get(TASK, creation.task_id)
     return None if event is None else event.task
 
 
@@ -190,7 +191,7 @@ def _timeout_s(context: SubmissionContext) -> float:
 
 def _is_overdue(context: SubmissionContext, creation: ModelCreation) -> bool:
     """Return whether an attempt has timed out. The coordinator's downtime does not count."""
-    since: float = max(creation.since, context.changes.get("connection", "").connected_at)
+    since: float = max(creation.since, context.changes.require(kinds.CONNECTION, "").connected_at)
     return context.at > since + _timeout_s(context) + transfer_time_s(creation.size)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from roost.coordinator.core.states import CoordinatorStatus, PublishedRoundOutcome
+from roost.coordinator.core import kinds
 from roost.coordinator.core.status import STATUS
 from roost.coordinator.core.submission.context import (
     MAX_NAMES_SHOWN,
@@ -51,7 +51,7 @@ def start_row_count(
         if name in known and mount in known[name].capabilities.budget_details
     }
     is_fresh = base.version == 0 and context.preparation.base in ("fresh", "exact")
-    status: CoordinatorStatus = context.changes.get(STATUS, "")
+    status = context.changes.require(STATUS, "")
     carried = () if is_fresh else status.spent_beside.get(base.topic, ())
     limits = BudgetLimits(request, budgets)
     target = dp_planning.build_target(request, epsilon, limits, base.privacy, carried)
@@ -74,9 +74,9 @@ def await_row_count(context: SubmissionContext, payload: str) -> bool:
         PreparationError: If the devices reported no row counts, or no noise is strong enough.
     """
     start = EvaluationStart.decode(payload.encode())
-    stored: PublishedRoundOutcome | None = context.changes.get("outcome", start.round_id)
+    stored = context.changes.get(kinds.OUTCOME, start.round_id)
     if stored is None:
-        if context.changes.get("round", start.round_id) is None:
+        if context.changes.get(kinds.ROUND, start.round_id) is None:
             context.send(ROUND_EVALUATE.template, payload.encode())
         return False
     outcome = RoundComplete.decode(stored.payload.encode())

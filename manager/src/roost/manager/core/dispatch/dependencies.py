@@ -97,12 +97,12 @@ def rebuild_dependents(changes: ManagerChanges) -> None:
 
 def on_task_ended(changes: ManagerChanges, ended: Task, at: float) -> None:
     """Re-evaluate the tasks that depend on an ended task."""
-    followers: tuple[str, ...] | None = changes.get(DEPENDENTS, ended.id)
+    followers = changes.get(DEPENDENTS, ended.id)
     if followers is None:
         return
     changes.put(DEPENDENTS, ended.id, None)
     for follower in followers:
-        waiting: WaitingTask | None = changes.get(WAITING, follower)
+        waiting = changes.get(WAITING, follower)
         if waiting is not None:  # else it was cancelled
             _evaluate(changes, _with_dependency_ended(waiting, ended), at)
 

@@ -28,14 +28,12 @@ from roost.manager.core.legacy_messages import is_component_refusal
 from roost.manager.core.placement import capacity, task_queues, wait_reasons
 from roost.manager.core.placement.capacity import TELEMETRY_INTERVAL_S
 from roost.manager.core.placement.outdated_devices import NO_GUEST_OPTIONS
-from roost.manager.core.placement.proplet import BrokerLink, Proplet, quiet_since
+from roost.manager.core.placement.proplet import LINK, PROPLET, BrokerLink, Proplet, quiet_since
 from roost.manager.core.placement.stream_support import describe_missing_support, stream_runtime
 from roost.manager.core.states import (
     DECLARATION,
     KNOWN_PROPLET,
-    LINK,
     PENDING_START,
-    PROPLET,
     SINGLETON_ID,
     TASK,
     WAIT_REASON,
@@ -224,11 +222,11 @@ def fill_free_slots(changes: ManagerChanges) -> None:
         for task_id in task_queues.iter_queue_heads(changes, partial(_fits, changes, proplet)):
             if changes.proplet_load(proplet_id) >= proplet.slots:
                 break
-            _assign(changes, changes.get(TASK, task_id), proplet, at)
+            _assign(changes, changes.require(TASK, task_id), proplet, at)
 
 
 def _fits(changes: ManagerChanges, proplet: Proplet, task_id: str) -> bool:
-    task: Task = changes.get(TASK, task_id)
+    task = changes.require(TASK, task_id)
     return proplet.meets_requirements(
         task.request, changes.components
     ) and capacity.can_fetch_image(changes, proplet, task.request)
@@ -296,7 +294,7 @@ def _no_proplet_reason(
 ) -> tuple[MessageCode, str]:
     """Explain why no proplet takes a task. Cached, since thousands may have the same needs."""
     cache_key = repr(wait_reasons.task_requirements(request))
-    cached: tuple[float, MessageCode, str] | None = changes.get(WAIT_REASON, cache_key)
+    cached = changes.get(WAIT_REASON, cache_key)
     if cached is None or at >= cached[0] + _REASON_CACHE_S:
         reason, slow = (
             changes.all_proplets(at).explain_no_match(request),

@@ -6,9 +6,9 @@ from typing import Final
 from roost.chassis.effects import SetTimer
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch.secure_sums import too_few_devices_reason, with_sum_id
-from roost.manager.core.placement.proplet import BrokerLink
+from roost.manager.core.placement.proplet import LINK, BrokerLink
 from roost.manager.core.placement.ranking import rank_of
-from roost.manager.core.states import LINK, SINGLETON_ID
+from roost.manager.core.states import SINGLETON_ID
 from roost.manager.core.task.group import TooFewPropletsMatched
 from roost.manager.core.task.model import Task, is_id_reusable, new_task
 from roost.protocol.task.release import UPDATE as ROLLOUT

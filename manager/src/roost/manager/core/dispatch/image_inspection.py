@@ -38,7 +38,7 @@ def ensure_format_checked(
     """
     if proplet.runs_components or not image.startswith((_BLOB, _OCI)):
         return True
-    inspection: ImageInspection | None = changes.get(INSPECTION, image)
+    inspection = changes.get(INSPECTION, image)
     if inspection is not None:
         return not inspection.is_pending
     changes.put(INSPECTION, image, ImageInspection(at, is_pending=True))
@@ -72,14 +72,14 @@ def record_format(
 
 def was_read(changes: ManagerChanges, image: str) -> bool:
     """Return whether the manager has read an image's format itself."""
-    inspection: ImageInspection | None = changes.get(INSPECTION, image)
+    inspection = changes.get(INSPECTION, image)
     return inspection is not None and inspection.was_read
 
 
 def forget_old_assumptions(changes: ManagerChanges, images: tuple[str, ...], at: float) -> None:
     """Forget the formats assumed for unreadable images, which may be readable or changed by now."""
     for image in images:
-        inspection: ImageInspection | None = changes.get(INSPECTION, image)
+        inspection = changes.get(INSPECTION, image)
         if inspection is None or inspection.is_pending or inspection.was_read:
             continue
         if at - inspection.at >= RETRY_AFTER_S:

@@ -13,14 +13,7 @@ from roost.chassis.effects import note
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import OfferImage, ResolveImage, WithdrawImage
 from roost.manager.core.placement.proplet import Proplet
-from roost.manager.core.states import (
-    INSPECTION,
-    OFFERED,
-    RESOLVING,
-    DigestLookup,
-    ImageInspection,
-    OfferedImage,
-)
+from roost.manager.core.states import INSPECTION, OFFERED, RESOLVING, DigestLookup, OfferedImage
 from roost.manager.core.task.guest_fallback import untried_guests
 from roost.manager.core.task.model import Task
 from roost.protocol.task.presence import ImageSource
@@ -72,7 +65,7 @@ def ensure_image_available(changes: ManagerChanges, image: str, proplet_id: str,
     """Return whether a proplet can fetch a task image now; if not, publish it via the broker."""
     if not _over_broker(changes, image, proplet_id):
         return True
-    offer: OfferedImage | None = changes.get(OFFERED, image)
+    offer = changes.get(OFFERED, image)
     if offer is None:
         changes.put(OFFERED, image, OfferedImage(at))
         changes.emit(OfferImage(image), note("image.wanted", image=image, proplet=proplet_id))
@@ -90,7 +83,7 @@ def mark_image_for_republish(changes: ManagerChanges, task: Task, at: float) -> 
     The user may be about to add a missing signature, or the broker may have lost the image.
     """
     image = task.image or task.request.image
-    offer: OfferedImage | None = changes.get(OFFERED, image)
+    offer = changes.get(OFFERED, image)
     if offer is not None and offer.ready and task.reason in _IMAGE_FAILURES:
         changes.put(OFFERED, image, replace(offer, used_at=min(offer.used_at, at - FRESH_S)))
 
@@ -107,10 +100,10 @@ def image_wait_reason(changes: ManagerChanges, task: Task) -> str | None:
     for image in task.request.images:
         if may_use_image(changes, task, image) and is_mutable_tag(image):
             return f"resolving the digest of '{image}' at the registry"
-        inspection: ImageInspection | None = changes.get(INSPECTION, image)
+        inspection = changes.get(INSPECTION, image)
         if inspection is not None and inspection.is_pending and may_use_image(changes, task, image):
             return f"checking which proplets can run '{image}'"
-        offer: OfferedImage | None = changes.get(OFFERED, image)
+        offer = changes.get(OFFERED, image)
         if offer is not None and not offer.ready and is_waiting_for_image(changes, task, image):
             return f"copying '{image}' to the broker for its proplet to download"
     return None

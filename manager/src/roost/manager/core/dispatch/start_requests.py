@@ -7,7 +7,7 @@ duplicate requests.
 """
 
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from roost.chassis.core import Published
@@ -20,6 +20,8 @@ from roost.manager.core.states import (
     SINGLETON_ID,
     START_WINDOW,
     TASK,
+    AcceptanceProgress,
+    PendingStart,
 )
 from roost.manager.core.task.model import PropletAssigned, StartResendDue, Task
 from roost.protocol.task.state import TaskStatus
@@ -31,34 +33,6 @@ WAIT_PER_PENDING_S: Final = 0.02
 """Extra wait per pending request, since thousands of acceptances take over 2 s to process."""
 MAX_WAIT_S: Final = 60.0
 _SOON_S: Final = 0.5
-
-
-@dataclass(frozen=True, slots=True)
-class PendingStart:
-    """A request to start a task that was sent to a proplet and has not been accepted yet.
-
-    Attributes:
-        attempt: The attempt number.
-        sends: How many times this process has sent it.
-        sent_at: When the broker acknowledged the last send; None if it has not yet.
-    """
-
-    attempt: int
-    sends: int
-    sent_at: float | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class AcceptanceProgress:
-    """How far the manager has got in processing proplets' acceptances of start requests.
-
-    Attributes:
-        sent_at: The send time of the request whose acceptance was processed last.
-        heard_at: When that acceptance was processed.
-    """
-
-    sent_at: float
-    heard_at: float
 
 
 def send_start(
@@ -73,7 +47,7 @@ def send_start(
     elif changes.start_window:
         changes.put(DEFERRED_START, task.id, None)
         changes.put(START_WINDOW, SINGLETON_ID, window)
-    before: PendingStart | None = changes.get(PENDING_START, task.id)
+    before = changes.get(PENDING_START, task.id)
     same_attempt = before is not None and before.attempt == after.attempt
     sends = before.sends if before is not None and same_attempt else 0
     changes.put(PENDING_START, task.id, PendingStart(after.attempt, sends + has_room))
@@ -89,7 +63,7 @@ def send_deferred_starts(changes: ManagerChanges, deferred: Iterable[str], at: f
             return
         is_wanted = changes.get(DEFERRED_START, task_id) and changes.get(PENDING_START, task_id)
         changes.put(DEFERRED_START, task_id, None)
-        if is_wanted and at < (task := changes.get(TASK, task_id)).deadline_at:
+        if is_wanted and at < (task := changes.require(TASK, task_id)).deadline_at:
             send_start(changes, task, StartResendDue(at))
 
 
@@ -111,14 +85,14 @@ def resend_pending_starts(changes: ManagerChanges, at: float) -> None:
 
 def _is_queued(changes: ManagerChanges, task_id: str) -> bool:
     """Return whether a start request is in the outgoing MQTT queue, which survives reconnects."""
-    order: PendingStart | None = changes.get(PENDING_START, task_id)
+    order = changes.get(PENDING_START, task_id)
     return order is not None and order.sent_at is None
 
 
 def on_start_request_sent(changes: ManagerChanges, event: Published) -> None:
     """Start the resend timer once the broker has acknowledged a request."""
     attempt, _, task_id = event.key.partition(" ")
-    order: PendingStart | None = changes.get(PENDING_START, task_id)
+    order = changes.get(PENDING_START, task_id)
     if order is None or str(order.attempt) != attempt:
         return  # already accepted or ended
     changes.put(PENDING_START, task_id, replace(order, sent_at=event.at))
@@ -129,7 +103,7 @@ def on_start_request_sent(changes: ManagerChanges, event: Published) -> None:
 
 def on_resend_timer(changes: ManagerChanges, task_id: str, at: float) -> None:
     """Resend an unaccepted start request, unless its acceptance may still be in transit."""
-    order: PendingStart | None = changes.get(PENDING_START, task_id)
+    order = changes.get(PENDING_START, task_id)
     if order is None or order.sent_at is None:
         return  # no longer pending, or already resent
     _release(changes, [task_id])  # A silent proplet must not hold up the others.
@@ -141,12 +115,12 @@ def on_resend_timer(changes: ManagerChanges, task_id: str, at: float) -> None:
     if remaining_s > _SOON_S:
         _wait(changes, task_id, at + remaining_s)
     else:
-        send_start(changes, changes.get(TASK, task_id), StartResendDue(at))
+        send_start(changes, changes.require(TASK, task_id), StartResendDue(at))
 
 
 def _is_behind(changes: ManagerChanges, sent_at: float, at: float) -> bool:
     """Return whether proplets' replies to earlier start requests are still arriving."""
-    pace: AcceptanceProgress | None = changes.get(PACE, SINGLETON_ID)
+    pace = changes.get(PACE, SINGLETON_ID)
     return pace is not None and at - pace.heard_at < QUIET_S and pace.sent_at <= sent_at
 
 

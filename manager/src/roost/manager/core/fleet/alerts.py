@@ -5,7 +5,8 @@ from typing import Final
 
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import Alert
-from roost.manager.core.states import KNOWN_PROPLET, LINK, SINGLETON_ID, KnownProplet
+from roost.manager.core.placement.proplet import LINK
+from roost.manager.core.states import KNOWN_PROPLET, SINGLETON_ID, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.refusals import STALE_INPUT
 from roost.protocol.task.request import TaskRequest

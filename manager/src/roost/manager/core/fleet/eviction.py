@@ -6,8 +6,7 @@ from roost.chassis.effects import note
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.events import PresenceCleared
 from roost.manager.core.fleet import proplet_records
-from roost.manager.core.placement.proplet import Proplet
-from roost.manager.core.states import PROPLET
+from roost.manager.core.placement.proplet import PROPLET, Proplet
 
 UNSEEN_RETENTION_S: Final = 3600.0
 MAX_KNOWN_PROPLETS: Final = 20_000

@@ -17,7 +17,6 @@ from roost.manager.core.placement.proplet import (
     differ_only_in_tasks,
     quiet_since,
 )
-from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.states import HEARD, KNOWN_PROPLET, SINGLETON_ID, UPDATE, KnownProplet
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -50,7 +49,7 @@ def update_record(changes: ManagerChanges, proplet: Proplet, before: Proplet, at
     is_same = presence is before.presence and proplet.online(at) == before.online(at)
     if presence is None or is_same:
         return  # the common case for heartbeats
-    known: KnownProplet | None = changes.get(KNOWN_PROPLET, proplet.id)
+    known = changes.get(KNOWN_PROPLET, proplet.id)
     if known is not None and _is_recorded(known, presence):
         return  # the common case for a task that starts or ends
     after = _detect_duplicate_id(
@@ -82,7 +81,7 @@ def _boot_ids(card: Presence) -> tuple[str, str]:
 
 def _is_updating(changes: ManagerChanges, proplet_id: str) -> bool:
     """Return whether a proplet is upgrading to a Roost release that is not yet proven healthy."""
-    update: RollingUpdate | None = changes.get(UPDATE, ROLLOUT)
+    update = changes.get(UPDATE, ROLLOUT)
     given = None if update is None else update.given.get(derive_id(ROLLOUT, proplet_id))
     return given is not None and not given.proven
 
@@ -95,7 +94,7 @@ def record_retained_presence(changes: ManagerChanges, card: Presence) -> None:
 
 def record_fault(changes: ManagerChanges, proplet_id: str, trouble: str | None, at: float) -> None:
     """Record the fault that a proplet reports, or clear it if ``trouble`` is None."""
-    known: KnownProplet | None = changes.get(KNOWN_PROPLET, proplet_id)
+    known = changes.get(KNOWN_PROPLET, proplet_id)
     if known is not None and known.trouble != trouble:
         since = None if trouble is None else at
         _store(changes, replace(known, trouble=trouble, trouble_since=since), known)
@@ -105,14 +104,14 @@ def record_clock_offset(
     changes: ManagerChanges, proplet_id: str, ahead_s: float, at: float
 ) -> None:
     """Record a jump in a proplet's clock offset, without judging which clock is right."""
-    known: KnownProplet | None = changes.get(KNOWN_PROPLET, proplet_id)
+    known = changes.get(KNOWN_PROPLET, proplet_id)
     if known is not None and abs(ahead_s - known.clock_ahead_s) > JUMP_S:
         _store(changes, replace(known, clock_ahead_s=ahead_s, clock_since=at), known)
 
 
 def record_idle_period(changes: ManagerChanges, proplet: Proplet) -> None:
     """Store a proplet's heartbeat period, so that a restarted manager waits long enough for it."""
-    known: KnownProplet | None = changes.get(KNOWN_PROPLET, proplet.id)
+    known = changes.get(KNOWN_PROPLET, proplet.id)
     if known is not None and known.idle_period_s != proplet.idle_period_s:
         changes.put(KNOWN_PROPLET, proplet.id, replace(known, idle_period_s=proplet.idle_period_s))
 

@@ -12,14 +12,7 @@ from roost.manager.core.events import BindingsRead, RequestReceived
 from roost.manager.core.handlers.requests import cancel, has_task_ended, launch
 from roost.manager.core.handlers.workloads_state import current_workloads_state, record_rejection
 from roost.manager.core.services.selection import is_same_version, placement_of
-from roost.manager.core.states import (
-    DECLARATION,
-    LAUNCH,
-    SINGLETON_ID,
-    WAITING,
-    WORKLOADS,
-    LaunchRecord,
-)
+from roost.manager.core.states import DECLARATION, LAUNCH, SINGLETON_ID, WAITING, WORKLOADS
 from roost.manager.core.task.model import Task
 from roost.protocol.task.rolling_update import UpdateState
 from roost.protocol.task.topics import WORKLOADS_RELOAD
@@ -55,7 +48,7 @@ def sync_with_bindings(changes: ManagerChanges, event: BindingsRead) -> None:
 def _apply(changes: ManagerChanges, rule: ServiceRule, event: BindingsRead) -> ServiceResult:
     """Launch or update one declared service, and return the result."""
     result = partial(ServiceResult, name=rule.name)
-    before: LaunchRecord | None = changes.get(LAUNCH, f"{_TOPIC} {rule.name}")
+    before = changes.get(LAUNCH, f"{_TOPIC} {rule.name}")
     digest = sha256(rule.payload).hexdigest()
     is_same = before is not None and before.sha256 == digest
     service = None if has_task_ended(changes, rule.name) else changes.task(rule.name)

@@ -20,7 +20,6 @@ from roost.manager.core.effects import CopyInput, WatchInput, WithdrawInputs
 from roost.manager.core.events import InputChanged, InputCopied
 from roost.manager.core.handlers import input_history
 from roost.manager.core.handlers.rolling_updates import advance_update, start_update
-from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.states import (
     FOLLOWED,
     FOLLOWER,
@@ -86,14 +85,14 @@ def reconcile_changed_services(changes: ManagerChanges, at: float) -> None:
 
 
 def _reconcile(changes: ManagerChanges, service_id: str, at: float) -> None:
-    service: Task | None = changes.get(TASK, service_id)
+    service = changes.get(TASK, service_id)
     if service is None:
         changes.put(FOLLOWER, service_id, None)
         return
     if service.group is not None:
         return
     changes.put(FOLLOWER, service_id, changes.get(FOLLOWER, service_id) or Follower())
-    update: RollingUpdate | None = changes.get(UPDATE, service_id)
+    update = changes.get(UPDATE, service_id)
     _watch(changes, (update or service).request)
     if update is not None and input_wait_reason(changes, update.request):
         pinned = replace(update, request=pin_latest(changes, update.request))
@@ -121,7 +120,7 @@ def _roll_out_latest(changes: ManagerChanges, service: Task | None, at: float) -
     """Start an update to the latest content, unless a user's update is still in progress."""
     if service is None or service.launch is None:
         return
-    update: RollingUpdate | None = changes.get(UPDATE, service.id)
+    update = changes.get(UPDATE, service.id)
     if update and not update.awaits and unpinned(update.request) != unpinned(update.before):
         changes.put(FOLLOWER, service.id, Follower())  # A rollback may not be the content's fault.
         return

@@ -52,7 +52,7 @@ def hold(changes: ManagerChanges, request: RequestReceived, key: str) -> None:
 
 def release(changes: ManagerChanges, digest: str) -> HeldLaunch | None:
     """Remove and return a held message, or return None if none has this SHA-256."""
-    request: HeldLaunch | None = changes.get(HELD_LAUNCH, digest)
+    request = changes.get(HELD_LAUNCH, digest)
     if request is not None:
         changes.put(HELD_LAUNCH, digest, None)
         changes.emit(ClearTimer(TIMER + digest))

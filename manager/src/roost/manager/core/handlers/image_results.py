@@ -19,7 +19,6 @@ from roost.manager.core.states import (
     RESOLVING,
     TASK,
     UPDATE,
-    DigestLookup,
     ImageInspection,
     OfferedImage,
 )
@@ -56,7 +55,7 @@ def on_image_resolution_failed(changes: ManagerChanges, event: ImageUnresolved) 
 def _notify_update(
     changes: ManagerChanges, id_: str, image: str | None, why: str, at: float
 ) -> None:
-    lookup: DigestLookup | None = changes.get(RESOLVING, id_)
+    lookup = changes.get(RESOLVING, id_)
     if lookup is not None and lookup.update is not None:
         rolling_updates.on_digest_lookup_finished(changes, lookup, image, why, at)
 
@@ -66,9 +65,9 @@ def _waiting(changes: ManagerChanges, id_: str) -> Iterator[tuple[Task, str]]:
 
     The result of a lookup may arrive twice, or late.
     """
-    lookup: DigestLookup | None = changes.get(RESOLVING, id_)
+    lookup = changes.get(RESOLVING, id_)
     for task_id in lookup.tasks if lookup is not None else ():
-        task: Task | None = changes.get(TASK, task_id)
+        task = changes.get(TASK, task_id)
         if lookup is not None and task is not None:
             yield task, lookup.image
 
@@ -85,7 +84,7 @@ def on_image_inspected(changes: ManagerChanges, event: ImageInspected) -> None:
 
 def on_image_published(changes: ManagerChanges, event: ImageOffered) -> None:
     """Mark an image as available from the broker and dispatch the tasks that waited for it."""
-    before: OfferedImage | None = changes.get(OFFERED, event.image)
+    before = changes.get(OFFERED, event.image)
     if before is None:
         return  # withdrawn since, or missing from this manager's state
     changes.put(OFFERED, event.image, OfferedImage(event.at, ready=True, blobs=event.blobs))

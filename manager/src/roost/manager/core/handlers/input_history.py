@@ -55,7 +55,7 @@ def record_copy(changes: ManagerChanges, event: InputCopied) -> None:
 
 def restore_if_missing(changes: ManagerChanges, topic: str) -> None:
     """Republish a topic's content after a connect, unless the broker has a message there."""
-    history: InputHistory | None = changes.get(INPUT_HISTORY, topic)
+    history = changes.get(INPUT_HISTORY, topic)
     if history is not None and history.current and history.can_restore:
         latest = followed_topic(changes, topic).latest
         changes.emit(RestoreInput(topic, latest, history.current, only_if_missing=True))
@@ -63,7 +63,7 @@ def restore_if_missing(changes: ManagerChanges, topic: str) -> None:
 
 def _load(changes: ManagerChanges, topic: str) -> InputHistory:
     """Return a topic's history. For the state of an earlier release, derive it from the copies."""
-    history: InputHistory | None = changes.get(INPUT_HISTORY, topic)
+    history = changes.get(INPUT_HISTORY, topic)
     if history is not None:
         return history
     followed = followed_topic(changes, topic)

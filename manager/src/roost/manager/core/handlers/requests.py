@@ -216,7 +216,7 @@ def _launch_by_rule(changes: ManagerChanges, order: RequestReceived, rule: Launc
     except RejectedError:
         check_fields(read_object(order.payload), fields_read_by(rule))  # The key may be misspelled.
         raise
-    before: LaunchRecord | None = changes.get(LAUNCH_KIND, f"{rule.topic} {message.key}")
+    before = changes.get(LAUNCH_KIND, f"{rule.topic} {message.key}")
     ignored: tuple[str, ...] = ()
     if before is None or before.stays_up:
         if order.topic in consumers_by_topic(changes):
@@ -323,7 +323,7 @@ def launch(
     """
     digest = sha256(order.payload).hexdigest()
     record = f"{topic} {key}"
-    before: LaunchRecord | None = changes.get(LAUNCH_KIND, record)
+    before = changes.get(LAUNCH_KIND, record)
     cause = Launch(
         topic=order.topic,
         sha256=digest,
@@ -361,7 +361,7 @@ def _check_allowed(
 
 def _with_declaring_file(changes: ManagerChanges, cause: Launch) -> Launch:
     """Attribute a restart of a binding file's service to that file, which still governs it."""
-    ended: Task | None = changes.get(ENDED, cause.key)
+    ended = changes.get(ENDED, cause.key)
     original = ended.launch if ended else None
     if original is None or original.topic != WORKLOADS_RELOAD.template:
         return cause
@@ -404,7 +404,7 @@ def _launched_before(
     changes: ManagerChanges, order: RequestReceived, key: str, *, same: bool
 ) -> None:
     if not same:
-        task: Task | None = changes.get(TASK, key)
+        task = changes.get(TASK, key)
         is_service = task is not None and task.request.is_service
         hint = "; to replace that service, set `update`" if is_service else ""
         raise RejectedError(

@@ -39,14 +39,7 @@ from roost.manager.core.services.selection import (
     placement_of,
     select_for_update,
 )
-from roost.manager.core.states import (
-    DECLARATION,
-    INACTIVE_MEMBER,
-    TASK,
-    UPDATE,
-    DigestLookup,
-    InactiveMember,
-)
+from roost.manager.core.states import DECLARATION, INACTIVE_MEMBER, TASK, UPDATE, DigestLookup
 from roost.manager.core.task.model import ServiceVersionReplaced, Task
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.health import Health, strip_restart_prefix
@@ -79,7 +72,7 @@ def start_update(
         request = request.model_copy(update={"proplet": None, "proplets": (request.proplet,)})
     request = pin_latest(changes, request)
     moves = placement_of(request) != placement_of(service.request)
-    ongoing: RollingUpdate | None = changes.get(UPDATE, service.id)
+    ongoing = changes.get(UPDATE, service.id)
     if moves:
         _check_may_move(service)
     if service.tally and is_reconciled(request) and not changes.get(DECLARATION, service.id):
@@ -146,7 +139,7 @@ def _with_selected_devices(
     id_ = update.request.task_id
     if changes.get(DECLARATION, id_) is None:
         return update
-    kept, added = select_for_update(changes, changes.get(TASK, id_), update.request, at)
+    kept, added = select_for_update(changes, changes.require(TASK, id_), update.request, at)
     return replace(
         update, tasks=(*kept, *added), added=tuple(dict.fromkeys((*update.added, *added)))
     )
@@ -156,7 +149,7 @@ def on_digest_lookup_finished(
     changes: ManagerChanges, wanted: DigestLookup, image: str | None, why: str, at: float
 ) -> None:
     """Continue a rolling update after an image lookup, or roll it back if no image remains."""
-    update: RollingUpdate | None = changes.get(UPDATE, wanted.update or "")
+    update = changes.get(UPDATE, wanted.update or "")
     if update is None or wanted.image not in update.request.images:
         return  # the update has ended or was superseded
     images = [reference for reference in update.request.images if reference != wanted.image]
@@ -192,7 +185,7 @@ def advance_affected_updates(changes: ManagerChanges, at: float) -> None:
     affected: dict[str, None] = {}
     for before, after in changes.changed_tasks():
         status = None if after is None else (after.status, after.service)
-        update: RollingUpdate | None = changes.get(UPDATE, before.group or before.id)
+        update = changes.get(UPDATE, before.group or before.id)
         if update is None or status == (before.status, before.service):
             continue
         # A step visits every device, so a change on an unmonitored one waits for the timer.
@@ -205,7 +198,7 @@ def advance_affected_updates(changes: ManagerChanges, at: float) -> None:
 
 def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
     """Advance a rolling update: update more devices, roll back, finish, or check again later."""
-    update: RollingUpdate | None = changes.get(UPDATE, id_)
+    update = changes.get(UPDATE, id_)
     if update is None:
         return
     if changes.get(TASK, id_) is None:
@@ -244,7 +237,7 @@ def _roll_back_device(
     changes: ManagerChanges, update: RollingUpdate, step: UpdateStep, at: float
 ) -> dict[str, DeviceProgress]:
     """Roll back only the device that failed a service update, as it is proven on others."""
-    task: Task = changes.get(TASK, step.failed)
+    task = changes.require(TASK, step.failed)
     _replace(changes, task, update.before, update.before_launch, at)
     changes.emit(note("update.taken_back", "warning", task_id=task.id, why=step.failure))
     alert_rollback(changes, update.request)
@@ -260,7 +253,7 @@ def _devices(changes: ManagerChanges, update: RollingUpdate, at: float) -> Itera
     added = set(update.added)
     for id_ in update.tasks:
         name = _device_name(id_)
-        inactive: InactiveMember | None = changes.get(INACTIVE_MEMBER, id_)
+        inactive = changes.get(INACTIVE_MEMBER, id_)
         if (task := changes.get(TASK, id_)) is not None:
             yield _device(changes, update, task, at)
         elif inactive and not inactive.is_stopped and id_ in update.given and not update.awaits:
@@ -279,7 +272,7 @@ def _device_name(member_id: str) -> str:
 
 def _new_version(changes: ManagerChanges, update: RollingUpdate) -> Task:
     """Return a service's task as it will be once an update is complete."""
-    service: Task = changes.get(TASK, update.request.task_id)
+    service = changes.require(TASK, update.request.task_id)
     return replace(service, request=update.request, launch=update.launch)
 
 
@@ -347,7 +340,7 @@ def _update_devices(
     """Deploy a service's new version to the next devices, without restarting any that run it."""
     given = dict(step.given)
     for id_ in step.to_update:
-        task: Task | None = changes.get(TASK, id_)
+        task = changes.get(TASK, id_)
         if task is None:
             membership.add_member(changes, _new_version(changes, update), _device_name(id_), at)
             given[id_] = DeviceProgress(at)
@@ -378,7 +371,7 @@ def _roll_back(changes: ManagerChanges, update: RollingUpdate, why: str, at: flo
     _forget(changes, id_)
     for task_id in update.added:
         membership.remove_member(changes, task_id, at)
-    service: Task = changes.get(TASK, id_)
+    service = changes.require(TASK, id_)
     for task in [service] if service.pinned else changes.open_group_members(service):
         _replace(changes, task, update.before, update.before_launch, at)
     membership.reconcile_service(changes, id_, at)
@@ -465,7 +458,7 @@ def _publish_status(
     why: str | None = None,
 ) -> None:
     """Publish a rolling update's status if it changed."""
-    service: Task = changes.get(TASK, id_)
+    service = changes.require(TASK, id_)
     last = service.update
     same_phase = last is not None and (last.state, last.id) == (state, update.policy.id)
     now = format_time(changes.clock_steps.wall_time(at), "UTC")

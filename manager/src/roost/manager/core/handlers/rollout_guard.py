@@ -23,7 +23,7 @@ _REASON: Final = "the manager's state is outdated; devices keep the release that
 
 def _cancel(changes: ManagerChanges, at: float) -> None:
     """Cancel the rollout of a Roost release to devices, if one is in progress."""
-    rollout: Task | None = changes.get(TASK, UPDATE)
+    rollout = changes.get(TASK, UPDATE)
     if rollout is not None:
         changes.emit(note("rollout.cancelled", "warning", why=_REASON))
         cancel(changes, rollout, _REASON, at)

@@ -76,7 +76,7 @@ def _set(changes: ManagerChanges, order: RequestReceived, schedule_id: str) -> N
 
 def _store(changes: ManagerChanges, schedule: Schedule) -> None:
     id_ = schedule.id
-    before: Schedule | None = changes.get(SCHEDULE, id_)
+    before = changes.get(SCHEDULE, id_)
     if before is not None and before.sha256 == schedule.sha256:
         same = replace(before, file=schedule.file, requester=schedule.requester)
         changes.put(SCHEDULE, id_, same)
@@ -136,7 +136,7 @@ def require_own(changes: ManagerChanges, order: RequestReceived, schedule_id: st
         RejectedError: If it does not exist (unknown_schedule), or an analyst does not own it
             (forbidden).
     """
-    schedule: Schedule | None = changes.get(SCHEDULE, schedule_id)
+    schedule = changes.get(SCHEDULE, schedule_id)
     if schedule is None:
         raise RejectedError(UNKNOWN_SCHEDULE, f"no schedule '{schedule_id}'")
     owner = name_of(schedule.requester)
@@ -247,7 +247,7 @@ def _clear_previous_run(changes: ManagerChanges, task_id: str, at: float) -> boo
 
     Otherwise one device that is off for a week would block the runs on all other devices.
     """
-    run: Task | None = changes.get(TASK, task_id)
+    run = changes.get(TASK, task_id)
     if run is None:
         return True
     parts = [run] if run.tally is None else changes.open_group_members(run)

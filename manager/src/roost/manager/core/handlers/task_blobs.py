@@ -35,11 +35,12 @@ _IMAGE: Final = re.compile(rf"blob:{_INPUT_PREFIX}([0-9a-f]{{64}})")
 def store_new(changes: ManagerChanges) -> None:
     """Request copies of the blobs that the current event has made the manager responsible for."""
     tasks: list[Task] = [task for _, task in changes.written(TASK) if task and _may_wait(task)]
-    others = (
-        [state for _, state in changes.written(kind) if state]
-        for kind in (WAITING, SCHEDULE, UPDATE)
+    others = _requests_of(
+        [state for _, state in changes.written(WAITING) if state],
+        [state for _, state in changes.written(SCHEDULE) if state],
+        [state for _, state in changes.written(UPDATE) if state],
     )
-    needed = _find_blobs([*(task.request for task in tasks), *_requests_of(*others)])
+    needed = _find_blobs([*(task.request for task in tasks), *others])
     new = {id_: blob for id_, blob in needed.items() if changes.get(TASK_BLOB, id_) is None}
     for task in tasks:  # A repeated delivery may bring attachments that the first one omitted.
         is_delivery = task.request.image == DELIVERY_IMAGE and task.group is None
@@ -71,8 +72,10 @@ def _may_wait(task: Task) -> bool:
 
 
 def _find_needed(changes: ManagerChanges, tasks: Iterable[Task]) -> dict[str, TaskBlob]:
-    others = (changes.all(kind).values() for kind in (WAITING, SCHEDULE, UPDATE))
-    return _find_blobs([*(task.request for task in tasks), *_requests_of(*others)])
+    others = _requests_of(
+        changes.all(WAITING).values(), changes.all(SCHEDULE).values(), changes.all(UPDATE).values()
+    )
+    return _find_blobs([*(task.request for task in tasks), *others])
 
 
 def _requests_of(

@@ -10,10 +10,10 @@ from roost.manager.core.bindings.message_fields import fields_read_by, output_de
 from roost.manager.core.bindings.model import Binding, LaunchRule, TemplateObject
 from roost.manager.core.bindings.string_templates import TemplateContext
 from roost.manager.core.bindings.topics import device_topics
-from roost.manager.core.changes import ManagerChanges
+from roost.manager.core.changes import BINDINGS, ManagerChanges
 from roost.manager.core.effects import ApplyBindings
 from roost.manager.core.events import BindingsApplied, BindingsRead, BindingsRefused, ForwardDropped
-from roost.manager.core.states import BINDINGS, CONSUMER, SINGLETON_ID, WORKLOADS, WorkloadsRecord
+from roost.manager.core.states import CONSUMER, SINGLETON_ID, WORKLOADS, WorkloadsRecord
 from roost.protocol.task.request import Limits
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.protocol.task.workloads import (

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Any, Final
 
+from roost.chassis.pending_changes import Kind
 from roost.manager.core.placement.node_pressure import NodePressure
 from roost.manager.core.placement.stream_support import stream_runtime
 from roost.manager.core.task.transitions import LEASE_S
@@ -23,6 +24,8 @@ from roost.wire.refusal import RejectedError
 ONLINE_S: Final = LEASE_S
 NO_TASKS: Final[Mapping[str, Any]] = {"running": (), "serving": None}
 """The fields of a presence that list tasks, with their empty values."""
+PROPLET: Final[Kind["Proplet"]] = Kind("proplet")
+LINK: Final[Kind["BrokerLink"]] = Kind("link")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,25 +4,17 @@ Proplets of equal rank form a doubly linked list. The number of ranks depends on
 hardware, strain and load, not on the size of the fleet. None of this state is persisted.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
+from roost.chassis.pending_changes import Kind, TypedChanges
 from roost.manager.core.placement.proplet import Proplet
-from roost.manager.core.states import RANK, RANKED
 
-
-class EntityStore(Protocol):
-    """The interface through which task placement reads and changes the manager's state."""
-
-    def get(self, kind: str, id_: str) -> Any:
-        """Return the state of one entity, or None."""
-
-    def put(self, kind: str, id_: str, state: Any) -> None:
-        """Store an entity, or delete it if ``state`` is None."""
-
-    def all(self, kind: str) -> Mapping[str, Any]:
-        """Return all entities of a kind by id."""
+RANK: Final[Kind["RankEnds"]] = Kind("rank")
+"""The lists of equally ranked proplets that have a free slot."""
+RANKED: Final[Kind["RankPosition"]] = Kind("ranked")
+"""Each proplet's position in its rank's list."""
 
 
 class PlacementRank(NamedTuple):
@@ -44,14 +36,18 @@ class PlacementRank(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class _Ends:
+class RankEnds:
+    """The first and last proplet in the list of one rank."""
+
     rank: PlacementRank
     first: str
     last: str
 
 
 @dataclass(frozen=True, slots=True)
-class _Place:
+class RankPosition:
+    """A proplet's neighbours in the list of its rank."""
+
     rank: PlacementRank
     before: str | None = None
     after: str | None = None
@@ -68,9 +64,9 @@ def rank_of(proplet: Proplet, tasks: int) -> PlacementRank:
     )
 
 
-def set_rank(states: EntityStore, proplet_id: str, rank: PlacementRank | None) -> None:
+def set_rank(states: TypedChanges, proplet_id: str, rank: PlacementRank | None) -> None:
     """Put a proplet last among those of its new placement rank, or remove it if that is None."""
-    node: _Place | None = states.get(RANKED, proplet_id)
+    node = states.get(RANKED, proplet_id)
     if (None if node is None else node.rank) == rank:
         return
     if node is not None:
@@ -79,24 +75,24 @@ def set_rank(states: EntityStore, proplet_id: str, rank: PlacementRank | None) -
         _enter(states, proplet_id, rank)
 
 
-def occupied_ranks(states: EntityStore) -> list[PlacementRank]:
+def occupied_ranks(states: TypedChanges) -> list[PlacementRank]:
     """Return the placement ranks that have at least one proplet, best first."""
     return sorted(ends.rank for ends in states.all(RANK).values())
 
 
-def proplets_with_rank(states: EntityStore, rank: PlacementRank) -> Iterator[str]:
+def proplets_with_rank(states: TypedChanges, rank: PlacementRank) -> Iterator[str]:
     """Yield the ids of the proplets with a given placement rank, longest-ranked first.
 
     A yielded proplet may safely be removed.
     """
-    proplet_id: str | None = states.get(RANK, _id(rank)).first
+    proplet_id: str | None = states.require(RANK, _id(rank)).first
     while proplet_id is not None:
-        after = states.get(RANKED, proplet_id).after
+        after = states.require(RANKED, proplet_id).after
         yield proplet_id
         proplet_id = after
 
 
-def sort_by_rank(states: EntityStore, proplet_ids: Iterable[str]) -> list[str]:
+def sort_by_rank(states: TypedChanges, proplet_ids: Iterable[str]) -> list[str]:
     """Return the given proplets that have a free slot, best first."""
     nodes = ((states.get(RANKED, id_), id_) for id_ in proplet_ids)
     return [id_ for _, id_ in sorted((node.rank, id_) for node, id_ in nodes if node)]
@@ -106,23 +102,25 @@ def _id(rank: PlacementRank) -> str:
     return repr(tuple(rank))
 
 
-def _enter(states: EntityStore, proplet_id: str, rank: PlacementRank) -> None:
-    ends: _Ends | None = states.get(RANK, _id(rank))
+def _enter(states: TypedChanges, proplet_id: str, rank: PlacementRank) -> None:
+    ends = states.get(RANK, _id(rank))
     if ends is not None:
-        states.put(RANKED, ends.last, replace(states.get(RANKED, ends.last), after=proplet_id))
-    states.put(RANKED, proplet_id, _Place(rank, before=None if ends is None else ends.last))
-    states.put(RANK, _id(rank), _Ends(rank, proplet_id if ends is None else ends.first, proplet_id))
+        states.put(RANKED, ends.last, replace(states.require(RANKED, ends.last), after=proplet_id))
+    states.put(RANKED, proplet_id, RankPosition(rank, before=None if ends is None else ends.last))
+    states.put(
+        RANK, _id(rank), RankEnds(rank, proplet_id if ends is None else ends.first, proplet_id)
+    )
 
 
-def _leave(states: EntityStore, proplet_id: str, place: _Place) -> None:
-    ends: _Ends = states.get(RANK, _id(place.rank))
+def _leave(states: TypedChanges, proplet_id: str, place: RankPosition) -> None:
+    ends = states.require(RANK, _id(place.rank))
     before, after = place.before, place.after
     states.put(RANKED, proplet_id, None)
     if before is not None:
-        states.put(RANKED, before, replace(states.get(RANKED, before), after=after))
+        states.put(RANKED, before, replace(states.require(RANKED, before), after=after))
     if after is not None:
-        states.put(RANKED, after, replace(states.get(RANKED, after), before=before))
+        states.put(RANKED, after, replace(states.require(RANKED, after), before=before))
     first = after if before is None else ends.first
     last = before if after is None else ends.last
-    remaining = None if first is None or last is None else _Ends(place.rank, first, last)
+    remaining = None if first is None or last is None else RankEnds(place.rank, first, last)
     states.put(RANK, _id(place.rank), remaining)

@@ -10,14 +10,17 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from roost.manager.core.placement.capacity import PlacementStore
+from roost.chassis.pending_changes import Kind, TypedChanges
 from roost.manager.core.placement.wait_reasons import task_requirements
-from roost.manager.core.states import QUEUE, QUEUED, TICKET
+from roost.manager.core.states import TICKET
 from roost.manager.core.task.model import Task
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import TaskStatus
 
 _NEWEST: Final = "newest"
+QUEUE: Final[Kind["TaskQueue"]] = Kind("queue")
+QUEUED: Final[Kind["QueuePosition"]] = Kind("queued")
+"""Each task's position in its queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,14 +72,14 @@ def _queue_for(request: TaskRequest) -> str:
     return f"{request.priority} {task_requirements(request)!r}"
 
 
-def has_equivalent_tasks_queued(states: PlacementStore, task: Task) -> bool:
+def has_equivalent_tasks_queued(states: TypedChanges, task: Task) -> bool:
     """Return whether tasks with the same requirements are queued, meaning no proplet is free."""
     return states.get(QUEUE, _queue_for(task.request)) is not None
 
 
-def update_queue(states: PlacementStore, task: Task) -> None:
+def update_queue(states: TypedChanges, task: Task) -> None:
     """Move a task to the queue that it now belongs in, if any."""
-    position: QueuePosition | None = states.get(QUEUED, task.id)
+    position = states.get(QUEUED, task.id)
     queue_id = queue_of(task)
     if (None if position is None else position.queue) == queue_id:
         return
@@ -86,29 +89,29 @@ def update_queue(states: PlacementStore, task: Task) -> None:
         _enter(states, task, queue_id)
 
 
-def _enter(states: PlacementStore, task: Task, queue_id: str) -> None:
+def _enter(states: TypedChanges, task: Task, queue_id: str) -> None:
     ticket: int = (states.get(TICKET, _NEWEST) or 0) + 1
     states.put(TICKET, _NEWEST, ticket)
-    queue: TaskQueue | None = states.get(QUEUE, queue_id)
+    queue = states.get(QUEUE, queue_id)
     if queue is None:
         states.put(QUEUE, queue_id, TaskQueue(task.request.priority, task.id, task.id))
         states.put(QUEUED, task.id, QueuePosition(queue_id, ticket))
         return
-    states.put(QUEUED, queue.last, replace(states.get(QUEUED, queue.last), after=task.id))
+    states.put(QUEUED, queue.last, replace(states.require(QUEUED, queue.last), after=task.id))
     states.put(QUEUED, task.id, QueuePosition(queue_id, ticket, before=queue.last))
     states.put(QUEUE, queue_id, replace(queue, last=task.id))
 
 
-def _leave(states: PlacementStore, task_id: str, entry: QueuePosition) -> None:
-    queue: TaskQueue = states.get(QUEUE, entry.queue)
+def _leave(states: TypedChanges, task_id: str, entry: QueuePosition) -> None:
+    queue = states.require(QUEUE, entry.queue)
     states.put(QUEUED, task_id, None)
     if entry.before is not None:
         states.put(
-            QUEUED, entry.before, replace(states.get(QUEUED, entry.before), after=entry.after)
+            QUEUED, entry.before, replace(states.require(QUEUED, entry.before), after=entry.after)
         )
     if entry.after is not None:
         states.put(
-            QUEUED, entry.after, replace(states.get(QUEUED, entry.after), before=entry.before)
+            QUEUED, entry.after, replace(states.require(QUEUED, entry.after), before=entry.before)
         )
     first = entry.after if entry.before is None else queue.first
     last = entry.before if entry.after is None else queue.last
@@ -116,7 +119,7 @@ def _leave(states: PlacementStore, task_id: str, entry: QueuePosition) -> None:
     states.put(QUEUE, entry.queue, remaining)
 
 
-def iter_queue_heads(states: PlacementStore, fits: Callable[[str], bool]) -> Iterator[str]:
+def iter_queue_heads(states: TypedChanges, fits: Callable[[str], bool]) -> Iterator[str]:
     """Yield task ids by descending priority, then in order of arrival.
 
     The caller should dispatch each task before requesting the next. If the task is still queued by
@@ -127,14 +130,14 @@ def iter_queue_heads(states: PlacementStore, fits: Callable[[str], bool]) -> Ite
         fits: Returns whether the head of a queue, and so the whole queue, can be dispatched.
     """
     heads = [
-        (-queue.priority, states.get(QUEUED, queue.first).ticket, queue_id)
+        (-queue.priority, states.require(QUEUED, queue.first).ticket, queue_id)
         for queue_id, queue in states.all(QUEUE).items()
         if fits(queue.first)
     ]
     heapq.heapify(heads)
     while heads:
         priority, ticket, queue_id = heapq.heappop(heads)
-        yield states.get(QUEUE, queue_id).first
-        queue: TaskQueue | None = states.get(QUEUE, queue_id)
-        if queue is not None and (next_ := states.get(QUEUED, queue.first).ticket) != ticket:
+        yield states.require(QUEUE, queue_id).first
+        queue = states.get(QUEUE, queue_id)
+        if queue is not None and (next_ := states.require(QUEUED, queue.first).ticket) != ticket:
             heapq.heappush(heads, (priority, next_, queue_id))

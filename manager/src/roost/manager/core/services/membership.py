@@ -11,7 +11,6 @@ from roost.chassis.effects import note
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch.dispatcher import admit_task
 from roost.manager.core.dispatch.group_selection import new_member_task
-from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.services import selection, status
 from roost.manager.core.states import (
     DECLARATION,
@@ -20,7 +19,6 @@ from roost.manager.core.states import (
     TASK,
     UPDATE,
     Declaration,
-    InactiveMember,
 )
 from roost.manager.core.task.model import CancelRequested, Task
 from roost.protocol.task.reason_codes import MessageCode
@@ -37,7 +35,7 @@ def reconcile_changed_proplets(changes: ManagerChanges, at: float) -> None:
         return
     for service_id in changes.all(DECLARATION):
         for name in changes.changed_proplets:
-            service: Task = changes.get(TASK, service_id)
+            service = changes.require(TASK, service_id)
             _reconcile_device(changes, service, name, at)
             before, after = changes.previous(KNOWN_PROPLET, name), changes.get(KNOWN_PROPLET, name)
             status.track_outdated_device(changes, service, before, after, at)
@@ -49,7 +47,7 @@ def reconcile_service(changes: ManagerChanges, service_id: str, at: float) -> No
     """Compare the whole fleet with a service's declaration, and retry its failed members."""
     if changes.get(DECLARATION, service_id) is None:
         return
-    service: Task = changes.get(TASK, service_id)
+    service = changes.require(TASK, service_id)
     names = [task.request.proplet or "" for task in changes.open_group_members(service)]
     names += [member.proplet for member in status.inactive_members(changes, service_id)]
     for name in dict.fromkeys([*names, *selection.candidates(changes, service.request)]):
@@ -60,17 +58,17 @@ def reconcile_service(changes: ManagerChanges, service_id: str, at: float) -> No
 def retry_failed_members(changes: ManagerChanges, service_id: str, at: float) -> None:
     """Start a service again on the devices on which it failed."""
     for member in status.inactive_members(changes, service_id):
-        _retry(changes, changes.get(TASK, service_id), member.proplet, at)
+        _retry(changes, changes.require(TASK, service_id), member.proplet, at)
 
 
 def on_timer(changes: ManagerChanges, key: str, at: float) -> None:
     """Retry a service's failed members or replace lost ones, and publish its device counts."""
-    service: Task | None = changes.get(TASK, key.partition(" ")[2])
+    service = changes.get(TASK, key.partition(" ")[2])
     if service is None:
         return
     if key.startswith(status.RETRY_TIMER):
         retry_failed_members(changes, service.id, at)
-    elif _lacks_devices(changes, service) and changes.get(DECLARATION, service.id):
+    elif _lacks_devices(changes, service) and changes.get(DECLARATION, service.id) is not None:
         for name in selection.candidates(changes, service.request):
             _reconcile_device(changes, service, name, at)
     status.publish(changes, service.id, at)
@@ -83,7 +81,7 @@ def _lacks_devices(changes: ManagerChanges, service: Task) -> bool:
 
 def _reconcile_device(changes: ManagerChanges, service: Task, name: str, at: float) -> None:
     member_id, request = derive_id(service.id, name), service.request
-    task: Task | None = changes.get(TASK, member_id)
+    task = changes.get(TASK, member_id)
     if (task and task.group == service.id) or changes.get(INACTIVE_MEMBER, member_id):
         if not _may_stay(changes, service, name, (task or service).request, at):
             remove_member(changes, member_id, at)
@@ -102,7 +100,7 @@ def _may_stay(
 
     An offline device is judged by its labels alone, because its last will may omit its programs.
     """
-    update: RollingUpdate | None = changes.get(UPDATE, service.id)
+    update = changes.get(UPDATE, service.id)
     declared = [service.request, *([update.request] if update else [])]
     selecting = [request for request in declared if selection.is_selected(changes, request, name)]
     proplet = selection.enrolled_proplet(changes, name)
@@ -116,10 +114,10 @@ def _may_stay(
 
 
 def _retry(changes: ManagerChanges, service: Task, name: str, at: float) -> None:
-    member: InactiveMember | None = changes.get(INACTIVE_MEMBER, derive_id(service.id, name))
+    member = changes.get(INACTIVE_MEMBER, derive_id(service.id, name))
     if member is None or member.is_stopped:
         return
-    update: RollingUpdate | None = changes.get(UPDATE, service.id)
+    update = changes.get(UPDATE, service.id)
     is_updating = update is not None and not update.awaits  # Another failure would roll it back.
     if not is_updating and selection.is_compatible(changes, service.request, name, at):
         add_member(changes, service, name, at)
@@ -127,9 +125,9 @@ def _retry(changes: ManagerChanges, service: Task, name: str, at: float) -> None
 
 def add_member(changes: ManagerChanges, service: Task, name: str, at: float) -> None:
     """Start the version in `service` on a device, under the same task id as any earlier run."""
-    declaration: Declaration = changes.get(DECLARATION, service.id)
+    declaration = changes.require(DECLARATION, service.id)
     task = replace(new_member_task(service, name, at), counted_from=declaration.last_attempt)
-    update: RollingUpdate | None = changes.get(UPDATE, service.id)
+    update = changes.get(UPDATE, service.id)
     if update is not None and task.id in update.given:  # That progress was an earlier run's.
         given = {id_: progress for id_, progress in update.given.items() if id_ != task.id}
         changes.put(UPDATE, service.id, replace(update, given=given))

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch.dispatcher import incompatibility_reason
 from roost.manager.core.placement.proplet import Proplet
-from roost.manager.core.states import INACTIVE_MEMBER, KNOWN_PROPLET, KnownProplet
+from roost.manager.core.states import INACTIVE_MEMBER, KNOWN_PROPLET
 from roost.manager.core.task.model import Task, is_id_reusable
 from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import derive_id
@@ -24,7 +24,7 @@ def is_same_version(first: TaskRequest, second: TaskRequest) -> bool:
 
 def enrolled_proplet(changes: ManagerChanges, name: str) -> Proplet | None:
     """Return a proplet with its latest presence, or None if it is unknown or revoked."""
-    known: KnownProplet | None = changes.get(KNOWN_PROPLET, name)
+    known = changes.get(KNOWN_PROPLET, name)
     if known is None:
         return None
     proplet = changes.proplet(name)

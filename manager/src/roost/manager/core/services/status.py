@@ -1,7 +1,6 @@
 """Incremental counts of each service's desired and actual devices, and their publication."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import SetTimer
@@ -16,6 +15,7 @@ from roost.manager.core.states import (
     TASK,
     InactiveMember,
     KnownProplet,
+    MemberCounts,
 )
 from roost.manager.core.task.group import MAX_NAMES_SHOWN
 from roost.manager.core.task.model import Task
@@ -31,21 +31,6 @@ STEADY_S: Final = 60.0
 PUBLISH_DELAY_S: Final = 0.5
 """The time for which changes of the counts are collected into one state message."""
 RETRY_INTERVAL_S: Final = 300.0
-
-
-@dataclass(frozen=True, slots=True)
-class MemberCounts:
-    """The current counts of one service.
-
-    Attributes:
-        by_status: The number of members, by field name of `Deployment`.
-        is_due: Whether the timer that publishes them is set.
-        retry_at: When the failed members are next retried.
-    """
-
-    by_status: Mapping[str, int] = field(default_factory=dict)
-    is_due: bool = False
-    retry_at: float = 0.0
 
 
 def _counts(changes: ManagerChanges, service_id: str) -> MemberCounts:
@@ -90,7 +75,7 @@ def count_member(changes: ManagerChanges, task_id: str, at: float) -> None:
                 by_status = {**counts.by_status, name: counts.by_status.get(name, 0) + step}
                 changes.put(MEMBER_COUNTS, service_id, replace(counts, by_status=by_status))
                 _schedule_publish(changes, service_id, at)
-    task: Task | None = changes.get(TASK, task_id)
+    task = changes.get(TASK, task_id)
     if task is not None and task.tally is not None and task.request.is_service:
         _schedule_publish(changes, task_id, at)
     elif task is not None and at < _steady_at(task):
@@ -119,15 +104,15 @@ def _steady_at(task: Task) -> float:
 
 def _classify(changes: ManagerChanges, task_id: str, at: float) -> tuple[str, str] | None:
     """Return a member's service and status, or None if the task is not a member of a service."""
-    task: Task | None = changes.get(TASK, task_id)
+    task = changes.get(TASK, task_id)
     if task is None:
-        member: InactiveMember | None = changes.get(INACTIVE_MEMBER, task_id)
+        member = changes.get(INACTIVE_MEMBER, task_id)
         if member is None:
             return None
         return (member.service, "stopped" if member.is_stopped else "failed")
     if not task.request.is_service or task.request.proplet is None:
         return None
-    known: KnownProplet | None = changes.get(KNOWN_PROPLET, task.request.proplet)
+    known = changes.get(KNOWN_PROPLET, task.request.proplet)
     if known is None or known.card.status is not PresenceStatus.ONLINE:
         name = "offline"
     elif (task.service and task.service.health is Health.UNHEALTHY) or at < _steady_at(task):
@@ -151,7 +136,7 @@ def publish(changes: ManagerChanges, service_id: str, at: float) -> None:
         counts = replace(counts, retry_at=at + RETRY_INTERVAL_S)
         changes.emit(SetTimer(RETRY_TIMER + service_id, counts.retry_at, durable=False))
     changes.put(MEMBER_COUNTS, service_id, counts)
-    before: Task = changes.get(TASK, service_id)
+    before = changes.require(TASK, service_id)
     after = _with_counts(changes, before, dict(counts.by_status), at)
     if after != before:
         changes.put(TASK, service_id, after)
