@@ -107,6 +107,7 @@ def test_round_policy_fields_are_available_in_the_python_api() -> None:
     assert set(RoundPolicy.model_fields) - set(round_options_to_fields(said)) == {
         "max_samples",
         "deadline_s",
+        "timeout_is_default",
     }
 
 

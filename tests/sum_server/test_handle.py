@@ -146,6 +146,24 @@ def test_committee_phone_has_until_a_minute_after_the_deadline(
     assert core.now <= ends_by
 
 
+@pytest.mark.parametrize(("await_committee", "total"), [(True, [3, 6]), (None, None)])
+def test_committee_has_until_the_deadline_on_request(
+    await_committee: bool | None, total: list[int] | None
+) -> None:
+    """SUM-046."""
+    core = CoreHarness(3, away={2})
+    core.request_sum(within_s=86_400, await_committee=await_committee)
+    for number in range(3):
+        core.submit(number)
+    while core.last.state not in (SumStatus.ADDED, SumStatus.FAILED):
+        if core.now >= 1800:
+            core.away.clear()
+        core.wait()
+    assert core.total == total
+    plans = [sent for sent in core.done if getattr(sent, "topic", "").endswith("/plan")]
+    assert plans[-1].expiry_s == (3600 if await_committee else 90_000)
+
+
 def test_sum_survives_a_restart_at_every_step() -> None:
     """SUM-015."""
     core = CoreHarness(away=range(5))

@@ -291,7 +291,7 @@ def test_early_timeout_names_the_missing_precondition() -> None:
     world.index()
     world.start_round("listed", ("a", "b"), timeout_s=1.0)
     world.advance_time(1.0)
-    assert "within 1 s; not seen yet: a. Increase" in (world.outcome("listed").message or "")
+    assert "within 1 s; not seen yet: a. Allow more time" in (world.outcome("listed").message or "")
 
 
 def test_failed_round_log_omits_empty_fields() -> None:

@@ -335,7 +335,7 @@ def test_noise_is_calibrated_from_one_row_count():
         "about 50 rows per device are too few" in notice.text for notice in study.shown.notices
     )
     silent = fleet("ready").submit(epsilon=2)
-    silent.skip(600)
+    silent.skip(86_400)
     assert "did not report their noisy row counts" in silent.message
 
 

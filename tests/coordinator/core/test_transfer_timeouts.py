@@ -292,7 +292,8 @@ def test_a_secure_sum_without_a_timeout_closes_on_time() -> None:
     [
         (2 * GB, {}, (3900, 86_400)),
         (2 * GB, {"timeout_s": 60}, (60, None)),
-        (MB, {}, (300, None)),
+        (MB, {}, (300, 86_400)),
+        (MB, {"on_timeout": "aggregate"}, (300, None)),
         (MB, {"deadline_s": 50}, (50, 50)),
     ],
 )

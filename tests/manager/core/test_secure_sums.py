@@ -213,7 +213,7 @@ def test_sum_that_cannot_close_so_early_starts_on_no_device(proplets: str | int)
     assert any(b"raise enough to 23" in message.payload for message in published)
 
 
-@pytest.mark.parametrize("fields", [{}, {"at_least": 3}])
+@pytest.mark.parametrize("fields", [{}, {"at_least": 3}, {"timeout_is_default": True}])
 def test_shipped_binding_plans_the_sum_for_tolerated_dropouts(fields: dict[str, int]) -> None:
     """SUM-082."""
     binding = Path(__file__).parents[3] / "workloads/federated-learning.toml"
@@ -226,4 +226,6 @@ def test_shipped_binding_plans_the_sum_for_tolerated_dropouts(fields: dict[str, 
     }
     request |= {"participants": [f"room-{n}" for n in range(4)], "update_type": "sum"}
     world.receive("fl/rounds/start", request | fields)
-    assert told(world)[0]["tasks/sums/r/order"].get("plan_for") == fields.get("at_least")
+    order = told(world)[0]["tasks/sums/r/order"]
+    assert order.get("plan_for") == fields.get("at_least")
+    assert order.get("await_committee") == fields.get("timeout_is_default")

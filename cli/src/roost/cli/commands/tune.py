@@ -28,6 +28,7 @@ from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import RoundPolicy
+from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.simulation.config import ROUND_S, SimulationConfig
 from roost.simulation.program_sources import read_program
 from roost.simulation.python_interpreter import find_python
@@ -225,8 +226,10 @@ def _base_request(call: CommandContext, fields: RequestFields, runs: int) -> Req
     fresh = {} if "/" in str(fields.get("model_uri")) else {"fresh": True}
     fields = parse_request("experiment", {"experiment_id": generate_id("tune"), **fields, **fresh})
     check_feature_conflicts(fields, _TUNING)
+    exact = {**fields, TIMEOUT_IS_DEFAULT: False}  # A hung trial must not hold up the others.
     with call.connect() as connection:
-        request = complete_fields(connection, fields, call.timeout_s, call.out.note, _TUNING)
+        request = complete_fields(connection, exact, call.timeout_s, call.out.note, _TUNING)
+    del request[TIMEOUT_IS_DEFAULT]
     # A device trains for the runs in turn, so scale the timeout by their number.
     single_run_s = request.get("timeout_s", RoundPolicy.model_fields["timeout_s"].default)
     scaled = {

@@ -32,6 +32,7 @@ FIELDS_WITHOUT_OPTION = {
     "strategy_settings": "set through --strategy",
     "max_samples": "protects a model from inflated sample counts, so it is not set per round",
     "deadline_s": "follows from the model's size unless --round-time is given",
+    "timeout_is_default": "set unless --round-time is given",
 }
 
 
@@ -146,7 +147,8 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
     "timeout_s": OptionSpec(
         "--round-time|--time",
         "Round timeout in seconds.",
-        "300; longer for a model above 8 MB, and extended while its transfers advance",
+        "300, or longer for a model above 8 MB; an experiment then waits up to a day for the "
+        "devices that it needs",
     ),
     "work_s": work_option,
     "guest_s": OptionSpec(

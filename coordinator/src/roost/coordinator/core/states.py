@@ -72,6 +72,8 @@ class Policy:
         deadline_s: The deadline of the round's tasks, up to which transfers may extend the
             timeout, or None if it equals the timeout.
         is_compressed: Whether updates are I8 or top-k, which drop small changes.
+        waits: Whether the timeout is a default, after which the round waits for the participants
+            that it needs, up to `deadline_s`. It is reset if the round stops waiting earlier.
     """
 
     k: int = 0
@@ -90,6 +92,7 @@ class Policy:
     reserve_after_s: float = 0.0
     deadline_s: float | None = None
     is_compressed: bool = False
+    waits: bool = False
 
     @classmethod
     def of(cls, policy: RoundPolicy) -> "Policy":
@@ -110,6 +113,7 @@ class Policy:
             reserve_after_s=policy.reserve_after_s or timeout_s / 2,
             deadline_s=deadline_s,
             is_compressed=str(policy.update_type).startswith(("I8", "topk")),
+            waits=bool(policy.timeout_is_default) and deadline_s is not None,
         )
 
     @property
@@ -260,7 +264,9 @@ class Round:
         privacy: The privacy spend including this round, or None if there is no guarantee.
         carried: The part of that spend incurred by other rounds with the same base model.
         called: The reserve proplets that were called.
-        extension_s: The seconds that transfers have added to the timeout.
+        extension_s: The seconds that transfers, or a wait that has ended, added to the timeout.
+        is_overtime: Whether it has waited for participants beyond its default timeout.
+        wait_status: Whom it waits for and since when, or None during its first five minutes.
         requester: The user who started it, or None if the request named nobody.
         ignored_fields: The unknown fields of its request.
         frees_id: Whether its id can be used again if it never opens, because no task has run.
@@ -307,6 +313,8 @@ class Round:
     carried: Mechanisms = ()
     called: tuple[ReserveCallRecord, ...] = ()
     extension_s: float = 0.0
+    is_overtime: bool = False
+    wait_status: str | None = None
     requester: Requester | None = None
     ignored_fields: tuple[str, ...] = ()
     frees_id: bool = False
@@ -320,13 +328,24 @@ class Round:
         return self.frees_id and self.status.final and self.base is None
 
     @property
+    def timeout_at(self) -> float:
+        """The time by which participants must respond unless the round waits, in epoch seconds."""
+        return self.started_at + self.policy.timeout_s + self.extension_s
+
+    @property
+    def time_limit_s(self) -> float:
+        """The seconds that participants have in total."""
+        limit_s = self.policy.deadline_s if self.policy.waits else None
+        return limit_s or self.policy.timeout_s + self.extension_s
+
+    @property
     def deadline(self) -> float:
         """The time at which the round times out, in epoch seconds."""
         policy = self.policy
-        extra_s = self.extension_s + policy.unmask_timeout_s
+        extra_s = policy.unmask_timeout_s
         if policy.is_summed and self.base is not None and not self.is_evaluation:
             extra_s += total_time_s(self.base.size)
-        return self.started_at + policy.timeout_s + extra_s
+        return self.started_at + self.time_limit_s + extra_s
 
     @property
     def has_large_model(self) -> bool:

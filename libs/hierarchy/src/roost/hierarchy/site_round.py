@@ -53,6 +53,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.model import Model, digest
 from roost.protocol.round.model_label import without_label
+from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, default_deadline_s
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.protocol.round.update import BASE
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -376,6 +377,9 @@ class SiteRound:
         with self.roost.wire() as connection:
             cancel_closed_rounds(connection, self._upstream_env["ROUND_ID"])
         fields = {**round_options_to_fields(policy), **more, "round_id": round_id}
+        if self._upstream_env.get("TIMEOUT_IS_DEFAULT") == "true":  # Upstream waits for the work.
+            deadline_s = default_deadline_s(self._time_s) * _LOCAL_TIME_FRACTION / self.rounds
+            fields |= {TIMEOUT_IS_DEFAULT: True, "deadline_s": deadline_s}
         if branch := self._upstream_env.get("ROOST_BRANCH"):
             fields["branch"] = branch
         self.roost.rounds.submit(fields, lambda _: None)  # Notes name devices; logs go upstream.

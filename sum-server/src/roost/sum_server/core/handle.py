@@ -77,8 +77,8 @@ from roost.wire.ids import DERIVED_SEPARATOR
 UNMASK_TIMEOUT_S: Final = 60.0
 """How long committee members have to respond once the device list is final.
 
-With a phone on the committee, it counts from the sum's deadline. Requesters wait that long anyway,
-because a sum may close at its deadline.
+On request, or with a phone on the committee, it counts from the sum's deadline. Requesters wait
+that long anyway, because a sum may close at its deadline.
 """
 REQUIRED_KEYS_TIMEOUT_S: Final = 35.0
 """The wait for keys that a sum cannot do without. It covers a device's reconnection backoff."""
@@ -169,6 +169,7 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
         extension_factor=request.extension_factor,
         on_demand=bool(request.on_demand),
         thresholds=request.thresholds,
+        awaits_committee=bool(request.await_committee),
     )
     if len(known) < request.at_least:
         keyless = format_device_names([device for device in request.devices if device not in known])
@@ -336,7 +337,8 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
         state,
         phase=Phase.AGREEING,
         present=tuple(present),
-        until=(max(at, state.until) if _awaits_phone(plan, present) else at) + UNMASK_TIMEOUT_S,
+        until=(max(at, state.until) if _has_until_deadline(state, present) else at)
+        + UNMASK_TIMEOUT_S,
         asked=0,
         apart="; ".join(filter(None, (exclusion, apart))) or None,
         unextended=shortest if len(shortest) < len(present) else (),
@@ -346,10 +348,11 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
     _send_requests(changes, closed, at)
 
 
-def _awaits_phone(plan: PublishedSumPlan, present: Collection[int]) -> bool:
-    """Return whether a contributing phone is on the committee, which then gets more time."""
+def _has_until_deadline(state: Sum, present: Collection[int]) -> bool:
+    """Return whether the committee gets more time: on request, or for a contributing phone."""
+    plan = get_sum_plan(state)
     members = set(plan.content.members).intersection(present)
-    return any(plan.content.devices[index].leaves for index in members)
+    return state.awaits_committee or any(plan.content.devices[index].leaves for index in members)
 
 
 def _addable(state: Sum, parts: Mapping[int, Part], count: int) -> list[int]:
@@ -509,6 +512,8 @@ def _end(changes: PendingChanges, state: Sum, at: float, problem: tuple[str, str
         ClearTimer(_retry_timer(state)),
         SetTimer(_deadline_timer(state), ended.until),
     )
+    if state.awaits_committee and state.plan:  # Do not retain the plan until a distant deadline.
+        changes.emit(plan_message(state, PLAN_RETENTION_S))
     if problem is None:
         changes.emit(
             note("sum.added", sum=state.id, devices=len(state.present)),
@@ -593,8 +598,8 @@ def _on_timer(changes: PendingChanges, event: TimerFired) -> None:
     else:
         silent = format_device_names(unresponsive_committee_members(state))
         plan = get_sum_plan(state).content
-        has_phone = _awaits_phone(get_sum_plan(state), state.present)
-        limit = f"within {UNMASK_TIMEOUT_S:g} s{' after the deadline' if has_phone else ''}"
+        is_extended = _has_until_deadline(state, state.present)
+        limit = f"within {UNMASK_TIMEOUT_S:g} s{' after the deadline' if is_extended else ''}"
         text = (
             f"cannot unmask the sum: {silent} did not respond {limit}, and "
             f"{plan.need} of {len(plan.members)} committee members are required"

@@ -53,6 +53,7 @@ class Sum:
         outdated: A notice about the devices that restrict the sum to plan version 1, or None.
         pages: The pages of incomplete answers in hex, by `page_key`.
         segments: The names of the segments that hold a large sum's bulk. Empty after `load_sum`.
+        awaits_committee: Whether committee members may respond until the deadline for parts.
     """
 
     id: str
@@ -80,6 +81,7 @@ class Sum:
     outdated: str | None = None
     pages: dict[str, str] = field(default_factory=dict)
     segments: tuple[str, ...] = ()
+    awaits_committee: bool = False
 
 
 @dataclass(frozen=True, slots=True)

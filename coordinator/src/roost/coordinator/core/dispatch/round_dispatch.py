@@ -11,7 +11,7 @@ from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.events import TaskStateChanged
-from roost.coordinator.core.experiment import event_handlers
+from roost.coordinator.core.experiment import event_handlers, timeouts
 from roost.coordinator.core.model import deletion, rollbacks
 from roost.coordinator.core.model.versioning import active_publications
 from roost.coordinator.core.participants import (
@@ -73,6 +73,8 @@ def dispatch_to_round(changes: StateChanges, round_id: str, event: Event) -> Non
     if before is not None:
         context = RoundContext(changes, before, event.at)
         commit_round(context, state_machine.step(context, event))
+        if context.round.wait_status != before.wait_status and not context.round.status.final:
+            timeouts.publish_wait_status(changes, context.round)
 
 
 def dispatch_to_running_rounds(

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import cached_property
 from typing import Any
 
-from roost.chassis.effects import Effect
+from roost.chassis.effects import Effect, SetTimer
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import FetchUpdate
 from roost.coordinator.core.external_state import (
@@ -67,6 +67,13 @@ class RoundContext:
     def emit(self, *effects: Effect) -> None:
         """Add effects to those that the coordinator performs after handling the current event."""
         self.changes.emit(*effects)
+
+    def set_deadline_timer(self) -> None:
+        """Set the round's timer to its default timeout, if that is ahead, or to its deadline."""
+        round_ = self.round
+        is_review_next = round_.policy.waits and self.at < round_.timeout_at
+        due = round_.timeout_at if is_review_next else round_.deadline
+        self.emit(SetTimer(f"deadline/{round_.round_id}", due))
 
     def invite(
         self, participants: tuple[str, ...], carried_over: Mapping[str, Participant] | None = None

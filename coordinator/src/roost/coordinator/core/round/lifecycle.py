@@ -13,8 +13,8 @@ from roost.coordinator.core.round.reports import (
     absence_reasons,
     base_evaluation,
     failure_reasons,
+    fewest_to_unmask,
     participants_with_masked_updates,
-    start_request_fields,
 )
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
 from roost.coordinator.core.secure_aggregation import SecureSum
@@ -36,7 +36,6 @@ from roost.protocol.round.refusals import (
     WRONG_SHAPE,
 )
 from roost.protocol.round.topics import model_name
-from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.refusal import Refusal
 
@@ -44,6 +43,8 @@ PRESENCE_WAIT_S: Final = 2.0
 INDEX_WAIT_S: Final = 10.0
 GRACE_S: Final = 2.0
 REJECTION_GRACE_S: Final = 3.0
+_TASK_MARGIN_S: Final = 3.0
+"""Devices stop a task shortly before its deadline, to have time for their report."""
 _MAX_NAMES_SHOWN: Final = 20
 _MAX_PROBLEMS_SHOWN: Final = 3
 
@@ -249,7 +250,7 @@ def _guard_secure_aggregation(context: RoundContext) -> Transition | None:
     """Return the next transition, if any, of an open round that uses secure aggregation."""
     round_, total = context.round, context.secure_sum
     if total is not None and total.problem is not None:
-        return Transition(TransitionTrigger.NO_SUM, NO_SUM, total.problem)
+        return Transition(TransitionTrigger.NO_SUM, NO_SUM, total.problem + _timeout_hint(context))
     if total is not None and total.is_complete:
         return _check_total(context, total)
     if context.at >= round_.deadline:
@@ -293,7 +294,7 @@ def _check_contributor_count(context: RoundContext) -> Transition:
         _summarize_problems({**failure_reasons(context), **absence_reasons(context)})
     )
     message = f"{round_.updates} of {round_.policy.k} updates are in the sum: {reasons}"
-    message += _dropout_hint(context)
+    message += _dropout_hint(context) + _timeout_hint(context)
     return Transition(TransitionTrigger.UNREACHABLE, UNREACHABLE_QUORUM, message)
 
 
@@ -306,9 +307,16 @@ def _check_quorum_reachable(context: RoundContext) -> Transition | None:
         return Transition(TransitionTrigger.SETTLED)
     reasons = "; ".join(_summarize_problems(failure_reasons(context)))
     message = f"{_progress(context)}, and too few participants remain: {reasons}"
-    return Transition(
-        TransitionTrigger.UNREACHABLE, UNREACHABLE_QUORUM, message + _dropout_hint(context)
-    )
+    message += _dropout_hint(context) + _timeout_hint(context)
+    return Transition(TransitionTrigger.UNREACHABLE, UNREACHABLE_QUORUM, message)
+
+
+def _timeout_hint(context: RoundContext) -> str:
+    """Name the timeout's option if the round's tasks ran out of time, or else return ""."""
+    limit_s = context.round.time_limit_s
+    if context.at < context.round.started_at + limit_s - min(_TASK_MARGIN_S, limit_s / 10):
+        return ""
+    return f". The round timed out after {limit_s:g} s; allow more with --round-time (`timeout_s`)"
 
 
 def _progress(context: RoundContext) -> str:
@@ -334,10 +342,7 @@ def _dropout_hint(context: RoundContext) -> str:
         if is_early
         else round_.updates + len(participants_with_masked_updates(context))
     )
-    sum_of = (start_request_fields(context.start_payload) or {}).get("sum_of")
-    # More than two thirds of the devices must help to unmask the sum.
-    least = max(sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES, 2 * round_.invited // 3 + 1)
-    if not least <= left < round_.policy.sufficient_update_count:
+    if not fewest_to_unmask(context) <= left < round_.policy.sufficient_update_count:
         return ""
     return f". To continue without devices that drop out, start again with --at-least {left}"
 
@@ -356,7 +361,9 @@ def _at_deadline(context: RoundContext) -> Transition | None:
 def _timeout_transition(context: RoundContext, awaited: list[str]) -> Transition:
     round_ = context.round
     head = f"{_progress(context)} within {round_.policy.timeout_s:g} s"
-    if round_.extension_s:
+    if round_.policy.waits or round_.is_overtime:
+        head = f"{_progress(context)} within {round_.time_limit_s:.0f} s"
+    elif round_.extension_s:
         head += f" and {round_.extension_s:.0f} s more for transfers"
     more = [round_.message] if round_.message else []
     message = "; ".join([head, *more, *awaited]) + _dropout_hint(context)

@@ -34,6 +34,7 @@ from roost.protocol.round.refusals import LATE, NO_SUM, TIMED_OUT, UNKNOWN_PARTI
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE, quantized_topic
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskStatus
+from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.name_lists import abbreviate_names
@@ -191,7 +192,8 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         last_refusal=round_.last_refusal,
         ignored_fields=round_.ignored_fields or None,
         time_left_s=None if final else round(max(0.0, round_.deadline - context.at), 3),
-        message=round_.message or _describe_masked_updates(context, sent),
+        timeout_is_default=(round_.policy.waits and not final) or None,
+        message=round_.message or _describe_open_round(context, sent),
         measure_on=round_.policy.measure_on,
         evaluation=_reported_evaluation(context)
         if is_measured and not round_.policy.is_row_count_only
@@ -204,11 +206,14 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry_s if final else None)
 
 
-def _describe_masked_updates(context: RoundContext, sent: set[str]) -> str | None:
-    """Report an open round's masked updates, and absent senders that the committee may need."""
-    if not sent or context.round.status is not _S.OPEN:
+def _describe_open_round(context: RoundContext, sent: set[str]) -> str | None:
+    """Report a long wait, the masked updates, and absent senders that the committee may need."""
+    if context.round.status is not _S.OPEN:
         return None
-    text = f"masked updates that await unmasking: {len(sent)}"
+    if not sent:
+        return context.round.wait_status
+    masked = f"masked updates that await unmasking: {len(sent)}"
+    text = "; ".join(filter(None, (context.round.wait_status, masked)))
     infos = ((name, context.changes.get(kinds.PROPLET, name)) for name in sorted(sent))
     if absent := [name for name, info in infos if info and info.unavailable_since is not None]:
         text += f"; unmasking may need {abbreviate_names(absent, 3)} (offline or asleep)"
@@ -259,7 +264,7 @@ def final_device_failures(context: RoundContext) -> tuple[DeviceFailure, ...]:
     """Return a finished round's failures. An absent device is at fault only after a timeout."""
     round_ = context.round
     timed_out = round_.reason == TIMED_OUT.name or (
-        round_.reason == NO_SUM.name and round_duration_s(round_) >= round_.policy.timeout_s
+        round_.reason == NO_SUM.name and round_duration_s(round_) >= round_.time_limit_s
     )
     absent = absence_reasons(context) if timed_out and round_.base else {}
     return build_failures(context, device_faults(context) | absent)
@@ -402,6 +407,13 @@ def participants_with_masked_updates(context: RoundContext) -> list[str]:
         for name, participant in context.participants_without_update()
         if participant.succeeded and participant.failure_reason is None
     ]
+
+
+def fewest_to_unmask(context: RoundContext) -> int:
+    """Return the fewest masked updates with which a round's secure sum can be unmasked."""
+    sum_of = (start_request_fields(context.start_payload) or {}).get("sum_of")
+    minimum = sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES
+    return max(minimum, 2 * context.round.invited // 3 + 1)  # More than two thirds must help.
 
 
 def failure_reasons(context: RoundContext) -> dict[str, str]:

@@ -32,7 +32,13 @@ from roost.coordinator.core.events import (
 from roost.coordinator.core.model import versioning
 from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
-from roost.coordinator.core.round import dropouts, frozen_downloads, reserve_participants, transfers
+from roost.coordinator.core.round import (
+    dropouts,
+    frozen_downloads,
+    reserve_participants,
+    transfers,
+    waiting,
+)
 from roost.coordinator.core.round.code_agreement import code_reports
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import (
@@ -82,7 +88,8 @@ DROPOUT_CHECK_INTERVAL_S: Final = 2.0
 def begin(context: RoundContext) -> list[Transition]:
     """Advance a new round as far as it can go immediately, and return its transitions."""
     round_id = context.round.round_id
-    context.emit(SetTimer(f"deadline/{round_id}", context.round.deadline))
+    waiting.limit_to_schedule(context)
+    context.set_deadline_timer()
     _await_connection(context)
     for proplet_id in context.invited:
         # The manager may have received the start request much earlier.
@@ -191,6 +198,10 @@ def _timer_fired(context: RoundContext, event: TimerFired) -> None:
         case "check" if round_.status is RoundStatus.OPEN:
             request_missing_data(context)
             reserve_participants.resend_reserve_requests(context)
+            waiting.review(context)
+        case "deadline" if round_.policy.waits and context.at < round_.deadline:
+            context.set_deadline_timer()
+            waiting.review(context)
         case "attend" if round_.status is RoundStatus.OPEN:
             _check_dropouts(context)
         case "base" if round_.base and round_.base.shapes is None:
@@ -206,11 +217,8 @@ def _check_dropouts(context: RoundContext) -> None:
     """Check for dropouts periodically if the round has a reserve or `at_least`."""
     round_ = context.round
     policy = round_.policy
-    if (
-        policy.is_summed
-        and policy.deadline_s
-        and context.at >= round_.started_at + policy.timeout_s
-    ):
+    is_sum_due = policy.is_summed and not policy.waits and context.at >= round_.timeout_at
+    if is_sum_due and policy.deadline_s:
         cancel_running_tasks(context)  # The sum is then unmasked without them.
         return
     if not (policy.reserve or policy.at_least):

@@ -49,11 +49,12 @@ def _open(context: RoundContext) -> None:
     exclude_unfit_participants(context)
     admission.decide(context.changes, round_.start_sha256, accepted=True)
     confirm_held_tasks(context)
-    if (policy := context.round.policy).is_summed and policy.deadline_s is not None:
+    policy = context.round.policy
+    if policy.is_summed and policy.deadline_s is not None and not policy.waits:
         # A sum closes at its tasks' deadline, which is later than the round's.
         context.emit(SetTimer(f"attend/{round_.round_id}", round_.started_at + policy.timeout_s))
     if policy.is_summed and context.round.has_large_model:  # A large total gets more time.
-        context.emit(SetTimer(f"deadline/{round_.round_id}", context.round.deadline))
+        context.set_deadline_timer()
     privacy_accounting.record_spend(context)
     context.emit(ClearTimer(f"prepare/{round_.round_id}"))
     schedule_missing_data_check(context, context.at + FIRST_CHECK_S)

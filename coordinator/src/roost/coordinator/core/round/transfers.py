@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from roost.chassis.effects import SetTimer
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.participants import participant_key
 from roost.coordinator.core.round.context import RoundContext
@@ -86,11 +85,11 @@ def _extend_timeout(context: RoundContext, needed_s: float) -> None:
     round_, policy = context.round, context.round.policy
     if policy.deadline_s is None or policy.is_summed or not round_.has_large_model:
         return
-    if not context.at < round_.deadline < context.at + needed_s:
+    if not context.at < round_.timeout_at < context.at + needed_s:
         return
     length_s = min(policy.deadline_s, context.at + needed_s + _EXTENSION_STEP_S - round_.started_at)
     context.update_round(extension_s=max(0.0, length_s - policy.timeout_s))
-    context.emit(SetTimer(f"deadline/{round_.round_id}", context.round.deadline))
+    context.set_deadline_timer()
 
 
 def scale_default_timeout(context: RoundContext) -> None:
@@ -107,7 +106,7 @@ def scale_default_timeout(context: RoundContext) -> None:
     context.update_round(
         policy=replace(policy, timeout_s=timeout_s, reserve_after_s=reserve_after_s)
     )
-    context.emit(SetTimer(f"deadline/{round_.round_id}", context.round.deadline))
+    context.set_deadline_timer()
 
 
 def unfinished_transfer(context: RoundContext, proplet_id: str) -> TransferProgress | None:

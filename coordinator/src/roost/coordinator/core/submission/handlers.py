@@ -18,7 +18,7 @@ from roost.coordinator.core.events import (
     InitialModelFetched,
     PreparationTaskChanged,
 )
-from roost.coordinator.core.experiment import event_handlers, lifecycle
+from roost.coordinator.core.experiment import event_handlers, lifecycle, timeouts
 from roost.coordinator.core.planning.device_readiness import (
     check_participant_readiness,
     has_all_device_states,
@@ -59,7 +59,7 @@ def on_connected(changes: StateChanges, at: float) -> None:
 
 def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> None:
     """Accept an experiment, and begin its preparation if it needs one."""
-    event_handlers.on_start_requested(changes, event)
+    event_handlers.on_start_requested(changes, timeouts.with_default_timeout(changes, event))
     if event.preparation is not None:
         check(changes, event.at)
 
@@ -209,6 +209,7 @@ def _complete_request(context: SubmissionContext, base: ModelVersion) -> None:
             round_timeout_s(request.work_s or 0.0),
             deadline_s=deadline_s,
             is_summed=request.update_type is UpdateType.SUM,
+            waits=bool(request.timeout_is_default),
         )
         context.update_request(**{"deadline_s": deadline_s, **fields})
     context.store_request()

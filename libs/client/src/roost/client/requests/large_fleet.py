@@ -12,6 +12,7 @@ from roost.client.requests.readiness_rule import has_readiness_rule, save_device
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import MAX_PARTICIPANTS, MAX_RESERVE
 from roost.protocol.round.quorum import count_sample
+from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
 from roost.protocol.task.fleet import FleetEntry
 
 _DEVICES_PER_PROFILE: Final = 10
@@ -38,6 +39,8 @@ def sample_large_fleet(
     size = _sample_size(given, total)
     fields = {**given, "participants_per_round": size}
     if not has_readiness_rule(fields):
+        if may_outlast_timeout(fields):  # The added `at_least` is not the user's.
+            fields[TIMEOUT_IS_DEFAULT] = True
         fields = save_device_selector({**fields, "at_least": fields.get("k_of_n", size)})
     notify(
         f"{total:,} devices match, so each round samples {size:,} of those that are ready; "

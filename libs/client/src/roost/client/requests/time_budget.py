@@ -5,7 +5,12 @@ from typing import Any
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.protocol.round.device_speeds import plan_steps, speed_record_key, update_scale_factors
 from roost.protocol.round.messages import RoundStart, Speeds, UpdateType
-from roost.protocol.round.timeouts import default_timeout_fields, is_large_model, round_timeout_s
+from roost.protocol.round.timeouts import (
+    default_timeout_fields,
+    is_large_model,
+    may_outlast_timeout,
+    round_timeout_s,
+)
 from roost.protocol.round.topics import SPEEDS
 
 
@@ -15,11 +20,14 @@ def with_default_timeout(order: dict[str, Any], size: int = 0) -> dict[str, Any]
         value if isinstance(value, int | float) else None
         for value in (order.get("work_s"), order.get("deadline_s"))
     )
-    if "timeout_s" in order or not (work_s or deadline_s or is_large_model(size)):
+    waits = "experiment_id" in order and may_outlast_timeout(order)
+    if "timeout_s" in order or not (waits or work_s or deadline_s or is_large_model(size)):
         return order
     is_summed = order.get("update_type") == UpdateType.SUM
     base_s = round_timeout_s(work_s or 0.0)
-    return order | default_timeout_fields(size, base_s, deadline_s=deadline_s, is_summed=is_summed)
+    return order | default_timeout_fields(
+        size, base_s, deadline_s=deadline_s, is_summed=is_summed, waits=waits
+    )
 
 
 def step_count_fields(wire: BrokerConnection, start: RoundStart, work_s: float) -> dict[str, Any]:

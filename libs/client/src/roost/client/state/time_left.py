@@ -118,4 +118,4 @@ def _estimate_round(
     estimates = sorted(seconds for seconds in map(_estimate_task, tasks) if seconds is not None)
     if 0 < needed <= len(estimates) and estimates[needed - 1] < limit_s:
         return TimeEstimate(estimates[needed - 1])
-    return TimeEstimate(limit_s, is_limit=True)
+    return None if state.timeout_is_default else TimeEstimate(limit_s, is_limit=True)

@@ -142,6 +142,7 @@ def experiment_changes(  # noqa: C901 - one branch per message
     )
     seen: set[str] = set()
     report_transfers = _follow_transfers(wire, experiment_id, on_transfers)
+    report_evaluation = _follow_final_evaluation(tell)
     while True:
         received = news.next()
         if complete := decode_received(rounds.ROUND_COMPLETE, received, RoundComplete):
@@ -164,6 +165,7 @@ def experiment_changes(  # noqa: C901 - one branch per message
             invited = (state.order or {}).get("participants")
             news.troubles.track(map(str, invited) if isinstance(invited, list) else ())
             if state.measuring:
+                report_evaluation(state)
                 continue  # Another state follows once the last version has been evaluated.
             yield state
             if state.state.final:
@@ -172,6 +174,19 @@ def experiment_changes(  # noqa: C901 - one branch per message
             report_transfers(round_state)
         elif coordinator := decode_received(rounds.COORDINATOR_STATE, received, CoordinatorState):
             news.check_refusal(experiment_id, coordinator.last_refusal, was_there=received.retain)
+
+
+def _follow_final_evaluation(tell: Notify) -> Callable[[ExperimentState], None]:
+    """Return a handler that reports whom the evaluation of a finished experiment waits for."""
+    last: ExperimentState | None = None
+
+    def report(state: ExperimentState) -> None:
+        nonlocal last
+        if last and last.current_round == state.current_round and state.message != last.message:
+            tell(f"final evaluation: {state.message}")
+        last = state
+
+    return report
 
 
 def _follow_transfers(

@@ -61,6 +61,12 @@ class PrivateSum(MessagePart):
     thresholds: OptionalThresholds = Field(
         default=None, description="pooled thresholds to apply before the total is published"
     )
+    await_committee: bool | None = Field(
+        default=None,
+        strict=False,  # bindings substitute strings
+        description="true: committee members may respond until the tasks' deadline; otherwise "
+        "they have 60 s",
+    )
     id: DerivedId | None = Field(default=None, description="id of the sum; set by the manager")
 
     @model_validator(mode="after")
@@ -90,6 +96,7 @@ class OrderSum(Message):
     thresholds: SumThresholds | None = Field(
         default=None, description="sent with `v` 2, which an earlier sum server rejects"
     )
+    await_committee: bool | None = None
 
 
 class Card(MessagePart):

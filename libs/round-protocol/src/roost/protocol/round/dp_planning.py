@@ -84,6 +84,7 @@ def build_row_count_request(
         k_of_n=min(order.k_of_n, len(order.participants)),
         timeout_s=min(order.timeout_s, count_timeout_s),
         deadline_s=order.deadline_s,
+        timeout_is_default=order.timeout_is_default,
         on_timeout=OnTimeout.AGGREGATE,
         max_samples=order.max_samples,
         update_type=UpdateType.SUM if is_summed else None,

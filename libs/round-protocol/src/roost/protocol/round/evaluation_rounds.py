@@ -141,6 +141,7 @@ def build_request(
         k_of_n=k,
         timeout_s=min(request.timeout_s, within_s or request.timeout_s),
         deadline_s=request.deadline_s,
+        timeout_is_default=request.timeout_is_default,
         guest_s=request.guest_s,
         on_timeout=OnTimeout.AGGREGATE,
         max_samples=request.max_samples,

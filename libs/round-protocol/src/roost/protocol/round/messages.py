@@ -137,6 +137,12 @@ class RoundPolicy(MessagePart):
         description="hard limit in seconds, up to which the transfers of a model above 8 MB extend "
         "timeout_s while they advance; default: timeout_s, or one day if that is omitted too",
     )
+    timeout_is_default: bool | None = Field(
+        default=None,
+        description="true if the user gave no timeout: a round that would fail at timeout_s then "
+        "waits for the participants that it needs, up to deadline_s. Set by clients, and by the "
+        "coordinator for an experiment without timeout_s",
+    )
     guest_s: float = Field(
         default=604_800.0, gt=0, le=604_800, description="time limit of each guest in seconds"
     )
@@ -370,6 +376,9 @@ class RoundState(Message):
     )
     time_left_s: float | None = Field(
         default=None, description="seconds until the timeout, at the time of publication"
+    )
+    timeout_is_default: bool | None = Field(
+        default=None, description="true if it waits for its participants until `time_left_s` ends"
     )
     message: str | None = None
     measure_on: MeasureOn | None = Field(

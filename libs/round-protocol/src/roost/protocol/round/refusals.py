@@ -18,7 +18,9 @@ UNREACHABLE_QUORUM: Final = Refusal(
     "quorum_unreachable",
     "Check the verdicts, then start a new round. If only some devices failed, lower k_of_n (-k).",
 )
-TIMED_OUT: Final = Refusal(306, "timed_out", "Increase the timeout, or require fewer updates.")
+TIMED_OUT: Final = Refusal(
+    306, "timed_out", "Allow more time with --round-time (`timeout_s`), or require fewer updates."
+)
 BAD_EXPERIMENT: Final = Refusal(
     307, "bad_experiment", "Fix the request and use a new experiment_id."
 )

@@ -1,7 +1,8 @@
-"""Default timeouts of a round, which follow from the size of its model (ROUND-120)."""
+"""Default timeouts of a round, which follow its model's size and its work (ROUND-120)."""
 
 import math
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from roost.wire.message import MAX_SECONDS
 
@@ -11,6 +12,9 @@ DEFAULT_DEADLINE_S: Final = 86_400.0
 """The hard limit of a round whose request has no timeout. The shipped binding uses the same."""
 SMALL_MODEL_BYTES: Final = 8_000_000
 """Up to this size, a model's transfers are too short to affect a round's timeout."""
+TIMEOUT_IS_DEFAULT: Final = "timeout_is_default"
+"""The request field that lets a round wait for its participants after `timeout_s`."""
+_EXACT_TIME_FIELDS: Final = ("timeout_s", "reserve_after_s", "max_staleness", "at_least")
 _LINK_BYTES_PER_S: Final = 2_500_000  # 20 Mbit/s
 _WORK_BYTES_PER_S: Final = 1_000_000  # loading, training and saving the model
 _MASKED_SIZE_FACTOR: Final = 10
@@ -52,25 +56,43 @@ def default_timeout_s(
     return min(MAX_SECONDS, base_s + _MINUTE_S * math.ceil(extra_s / _MINUTE_S))
 
 
+def may_outlast_timeout(experiment: Mapping[str, Any]) -> bool:
+    """Return whether the rounds of an experiment request wait for their participants (ROUND-140).
+
+    They do unless the user gave a timeout, or an option that says how to treat stragglers.
+    """
+    if (is_default := experiment.get(TIMEOUT_IS_DEFAULT)) is not None:
+        return bool(is_default)
+    is_exact = any(experiment.get(name) is not None for name in _EXACT_TIME_FIELDS)
+    return not is_exact and experiment.get("on_timeout") != "aggregate"
+
+
+def default_deadline_s(timeout_s: float) -> float:
+    """Return the hard limit of a round whose timeout may be extended."""
+    return min(MAX_SECONDS, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
+
+
 def default_timeout_fields(
     size: int,
     base_s: float = BASE_TIMEOUT_S,
     *,
     deadline_s: float | None = None,
     is_summed: bool = False,
+    waits: bool = False,
 ) -> dict[str, float]:
-    """Return `timeout_s` and, if transfers may extend it, `deadline_s` for a request without them.
+    """Return `timeout_s` and, if it may be extended, `deadline_s` for a request without them.
 
-    A secure sum closes at its tasks' deadline, so its timeout is never extended. `deadline_s` is
-    the request's own hard limit, if any. The other arguments are as for `default_timeout_s`.
+    Transfers do not extend the timeout of a secure sum. `deadline_s` is the request's own hard
+    limit, if any, and `waits` is the result of `may_outlast_timeout`. The other arguments are as
+    for `default_timeout_s`.
     """
     timeout_s = default_timeout_s(size, base_s, is_summed=is_summed)
+    marker = {TIMEOUT_IS_DEFAULT: True} if waits else {}
     if deadline_s is not None:
-        return {"timeout_s": min(timeout_s, deadline_s)}
-    if is_summed or not is_large_model(size):
+        return {"timeout_s": min(timeout_s, deadline_s), **marker}
+    if not waits and (is_summed or not is_large_model(size)):
         return {"timeout_s": timeout_s}
-    deadline_s = min(MAX_SECONDS, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
-    return {"timeout_s": timeout_s, "deadline_s": deadline_s}
+    return {"timeout_s": timeout_s, "deadline_s": default_deadline_s(timeout_s), **marker}
 
 
 def round_timeout_s(work_s: float) -> float:

@@ -54,6 +54,7 @@ _SUM: Final = {
     "limit": NUMBER,
     "extension_factor": NUMBER,
     "thresholds": TEXT,
+    "await_committee": FLAG,
 }
 _OUTPUT: Final = {"file": TEXT, "topic": TEXT, "keep_s": NUMBER, "sum": _SUM, "on_demand": FLAG}
 # The schema of a task request template. A test checks it against the request's fields.

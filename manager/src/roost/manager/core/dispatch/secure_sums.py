@@ -148,6 +148,7 @@ def request_sum(
         within_s=max(0.0, left_s),
         on_demand=output.on_demand,
         thresholds=output.sum.thresholds,
+        await_committee=output.sum.await_committee or None,
     )
     # Retain the request, so that it is delivered again if the broker or sum server loses it.
     topic, expiry_s = (

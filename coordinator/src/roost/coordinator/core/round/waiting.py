@@ -1,0 +1,120 @@
+"""Default timeouts that follow the work: whom a round waits for, and how long (ROUND-140 ff.).
+
+A waiting round's deadline is its hard limit from the start. Once its timeout has passed, each
+periodic check reviews whether the wait is still useful, and otherwise moves the deadline to now.
+"""
+
+from dataclasses import replace
+from typing import Final
+
+from roost.coordinator.core import kinds
+from roost.coordinator.core.planning.device_readiness import has_all_device_states, is_available
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.reports import fewest_to_unmask, participants_with_masked_updates
+from roost.coordinator.core.round.task_tracking import cancel_running_tasks
+from roost.protocol.round.evaluation_rounds import is_local_baseline, is_promotion_round
+from roost.protocol.round.messages import ExperimentStart, RoundStatus
+from roost.protocol.round.request_validation import find_schedule_error
+from roost.protocol.round.topics import ROUND_START
+from roost.protocol.task.cron import format_time, next_run_after
+from roost.protocol.task.state import TaskStatus
+from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.name_lists import abbreviate_names
+
+REPORT_AFTER_S: Final = 300.0
+"""How long a round runs before its status names the participants that it waits for."""
+SCHEDULE_MARGIN_S: Final = 90.0
+"""How long before its next time a scheduled round stops waiting. It covers unmasking a sum."""
+_MAX_NAMES_SHOWN: Final = 5
+
+
+def limit_to_schedule(context: RoundContext) -> None:
+    """Make a scheduled experiment's round stop waiting before the next scheduled time."""
+    round_, policy = context.round, context.round.policy
+    experiment_id = round_.round_id.rpartition(DERIVED_SEPARATOR)[0]
+    experiment = context.changes.get(kinds.EXPERIMENT, experiment_id) if policy.waits else None
+    request = ExperimentStart.decode(experiment.order.encode()) if experiment else None
+    if request is None or request.cron is None or find_schedule_error(request):
+        return
+    wall = context.changes.clock_steps.wall_time(context.at)
+    left_s = next_run_after(request.cron, request.zone or "UTC", wall) - wall - SCHEDULE_MARGIN_S
+    deadline_s = max(policy.timeout_s, min(policy.deadline_s or left_s, left_s))
+    context.update_round(policy=replace(policy, deadline_s=deadline_s))
+
+
+def review(context: RoundContext) -> None:
+    """Decide whether an open round goes on waiting after its timeout, and update its status."""
+    round_ = context.round
+    if round_.status is not RoundStatus.OPEN or not has_all_device_states(context.changes):
+        return
+    is_due = round_.policy.waits and round_.timeout_at <= context.at < round_.deadline
+    is_reported = context.at >= round_.started_at + REPORT_AFTER_S
+    if not (is_due or is_reported):
+        return
+    masked = frozenset(participants_with_masked_updates(context))
+    pending = [
+        name
+        for name, participant in context.participants_without_update()
+        if not participant.cannot_contribute and name not in masked
+    ]
+    if is_reported:
+        context.update_round(wait_status=_describe_wait(context, pending))
+    if is_due:
+        _continue_or_stop(context, pending, round_.updates + len(masked))
+
+
+def _continue_or_stop(context: RoundContext, pending: list[str], delivered: int) -> None:
+    round_, policy = context.round, context.round.policy
+    needed = max(
+        min(policy.sufficient_update_count, round_.quorum),
+        fewest_to_unmask(context) if policy.is_summed and round_.is_evaluation else 0,
+    )
+    awaited = [name for name in pending if not _is_phone(context, name)]
+    if delivered < needed:
+        is_unbound = context.changes.get(kinds.UNBOUND, ROUND_START.template)
+        is_useful = delivered + len(awaited) >= needed and not is_unbound
+    elif is_local_baseline(round_.round_id) or is_promotion_round(round_.round_id):
+        is_useful = bool(awaited)  # A missing device would end its baseline, or the comparison.
+    else:
+        is_useful = (round_.is_overtime or round_.is_evaluation) and any(
+            _is_working(context, name) for name in awaited
+        )
+    if is_useful:
+        context.update_round(is_overtime=True)
+        return
+    if policy.is_summed:
+        cancel_running_tasks(context)  # The sum is then unmasked without them.
+        if delivered >= needed and not any(_is_phone(context, name) for name in context.invited):
+            return  # It now waits for the committee.
+    extension_s = context.at - round_.started_at - policy.timeout_s
+    context.update_round(policy=replace(policy, waits=False))
+    context.update_round(extension_s=extension_s if round_.is_overtime else round_.extension_s)
+    context.set_deadline_timer()
+
+
+def _is_phone(context: RoundContext, name: str) -> bool:
+    info = context.changes.get(kinds.PROPLET, name)
+    return info is not None and info.capabilities.labels.get("kind") == "phone"
+
+
+def _is_working(context: RoundContext, name: str) -> bool:
+    """Return whether a participant is online, and runs its task or is about to."""
+    if (task := context.task(name)) is None or context.is_offline(name):
+        return False
+    return task.status is TaskStatus.RUNNING or is_available(context.changes, name)
+
+
+def _describe_wait(context: RoundContext, pending: list[str]) -> str:
+    """Describe whom a round waits for, and since when."""
+    since = format_time(context.changes.clock_steps.wall_time(context.round.started_at), "UTC")
+    names = [f"{name} ({_activity(context, name)})" for name in pending[:_MAX_NAMES_SHOWN]]
+    whom = abbreviate_names(names, _MAX_NAMES_SHOWN, len(pending)) or "the secure sum's committee"
+    return f"waiting for {whom} since {since[:10]} {since[11:16]} UTC"
+
+
+def _activity(context: RoundContext, name: str) -> str:
+    if context.is_offline(name):
+        return "offline"
+    if (task := context.task(name)) is None:
+        return "no task; is the manager running?"
+    return "sending" if task.status is TaskStatus.SUCCEEDED else task.status.value
