@@ -18,6 +18,7 @@ from roost.coordinator.core.submission import handlers
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelLine, RefusedPublish
 from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.privacy import Gaussian, Spent
+from roost.protocol.round.promotion import Promotion
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -141,6 +142,17 @@ def test_wait_survives_downtime_and_starts_from_the_newest_version():
     assert (study.shown.waiting, study.starts["e:0001"].model_uri) == (None, version(1).topic)
     study.train("e:0001")
     assert study.invited_names("e:0002") == "abc"
+
+
+@pytest.mark.parametrize(("promote", "base"), [(True, 1), (None, 2)])
+def test_promoting_experiment_starts_from_the_version_in_production(promote, base):
+    """EXP-066: version 1 is promoted during the wait, and version 2 is newer."""
+    study = fleet().submit(promote=promote)
+    study.versions += [version(1), version(2)]
+    promotion = Promotion(sequence=1, version=1, sha256=CODE, time="2026-01-01T00:00:00Z")
+    line = ModelLine(latest=2, versions=tuple(study.versions), promotions=(promotion,))
+    study.deliver_index(ModelIndex(models={"global_model": line}))
+    assert study.report("abc", "ready").starts["e:0001"].model_uri == version(base).topic
 
 
 @pytest.mark.parametrize(
@@ -352,6 +364,7 @@ def test_budget_that_was_spent_during_the_review_fails_before_the_count():
         (poor, "nothing was spent"),
         (plain, "without differential"),
         (used, "leave nothing"),
+        (fleet("ready").submit(epsilon=2, promote=True), "promotion needs scores"),
     ):
         assert text in study.message
         assert not study.starts

@@ -20,6 +20,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.model_fit import FitProblem, ModelNeeds, find_fit_problem
+from roost.protocol.round.quorum import exclude_spare_devices
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits
@@ -126,12 +127,13 @@ def selected_devices(request: ExperimentStart, fleet: FleetSnapshot) -> list[str
     """Return the devices that a request names, or the sorted ones that match its labels."""
     if request.among is None:
         return list(request.participants)
-    labels, excluded = request.among.labels, {request.test_on, *(request.reserve or ())}
-    return sorted(
+    labels = request.among.labels
+    matching = (
         name
         for name, info in fleet.proplets.items()
-        if name not in excluded and (not labels or matches_labels(labels, info.capabilities.labels))
+        if not labels or matches_labels(labels, info.capabilities.labels)
     )
+    return sorted(exclude_spare_devices(matching, request.test_on, set(request.reserve or ())))
 
 
 def find_unready_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> str | None:

@@ -3,9 +3,10 @@
 from roost.coordinator.core.submission import model_creation
 from roost.coordinator.core.submission.context import PreparationError, SubmissionContext
 from roost.coordinator.core.submission_state import CREATION_PREFIX
+from roost.protocol.round.base_version import select_base_topic
 from roost.protocol.round.messages import ModelLine, ModelVersion
 from roost.protocol.round.preparation import changed_model_name
-from roost.protocol.round.topics import MODEL, model_name
+from roost.protocol.round.topics import model_name
 
 
 def await_base_model(context: SubmissionContext, devices: list[str]) -> ModelVersion | None:
@@ -22,7 +23,8 @@ def await_base_model(context: SubmissionContext, devices: list[str]) -> ModelVer
         model_creation.start(context, devices, name)
         return None
     if line is not None and base in ("latest", "new"):
-        topic = MODEL.format(name=name, version=line.latest)
+        promote = bool(context.request.promote)
+        topic = select_base_topic(name, line, is_fresh=False, promote=promote)
     version = context.index.find(topic)
     if line is None or version is None:
         raise PreparationError(

@@ -25,6 +25,8 @@ from roost.protocol.round.initial_model import (
     build_creation_request,
     explain_missing_model,
     explain_policy_refusal,
+    find_program,
+    select_creator,
 )
 from roost.protocol.round.notices import MAX_TEXT_CHARS, DeviceFailure, Notice, NoticeCode
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S, WaitReason
@@ -34,7 +36,7 @@ from roost.protocol.round.timeouts import transfer_time_s
 from roost.protocol.round.topics import INITIAL_MODEL_START, MODEL
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import MAX_DEADLINE_S
-from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
+from roost.protocol.task.runtimes import can_run_image
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import CANCEL, DISCARD, RESEND
 from roost.protocol.task.warnings import warnings_in
@@ -60,12 +62,17 @@ def start(
         for device in devices
         if is_available(context.changes, device)
     }
-    is_guarded = {
-        device: mount in (*info.min_sum_devices, *info.budgets)
+    capable = [
+        device
         for device, info in available.items()
         if can_run_image(program, info.runtimes, info.programs)
+    ]
+    guarded = {
+        device
+        for device, info in available.items()
+        if mount in (*info.min_sum_devices, *info.budgets)
     }
-    if not is_guarded:
+    if (device := select_creator(capable, guarded)) is None:
         message = (
             f"waiting for a device that can create the initial model with {program}; "
             f"unavailable: {abbreviate_names(devices, MAX_NAMES_SHOWN)}"
@@ -76,7 +83,6 @@ def start(
             context.update_waiting(timed_out=True)
             raise PreparationError(f"timed out after a week of {message}")
         return
-    device = min(is_guarded, key=is_guarded.__getitem__)
     creation = ModelCreation(
         context.derive_request_id(CREATION_PREFIX), device, name, context.at, replaces
     )
@@ -180,8 +186,8 @@ def _task(context: SubmissionContext, creation: ModelCreation) -> TaskState | No
 
 
 def _program(context: SubmissionContext) -> str:
-    images = context.request.task_wasm_image.split(" ")
-    return next((image for image in images if image.startswith(PROGRAM_SCHEME)), images[0])
+    images = context.request.task_wasm_image
+    return find_program(images) or images.split(" ")[0]
 
 
 def _timeout_s(context: SubmissionContext) -> float:

@@ -12,6 +12,7 @@ from roost.coordinator.core.submission.context import (
     SubmissionContext,
 )
 from roost.protocol.round import dp_planning
+from roost.protocol.round.base_version import restarts_accounting
 from roost.protocol.round.budget_limits import BudgetLimits, OverBudgetError
 from roost.protocol.round.dp_calibration import BudgetExhaustedError
 from roost.protocol.round.messages import (
@@ -25,8 +26,8 @@ from roost.protocol.round.notices import INFO, WARNING
 from roost.protocol.round.preparation import WaitReason
 from roost.protocol.round.privacy import dp_sgd_of
 from roost.protocol.round.quorum import dataset_name
+from roost.protocol.round.request_validation import find_promotion_error
 from roost.protocol.round.topics import ROUND_EVALUATE
-from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.name_lists import abbreviate_names
 
 
@@ -36,8 +37,11 @@ def start_row_count(
     """Check the budgets as they are now, and request the noisy row count.
 
     Raises:
-        PreparationError: If the model or the devices have too little privacy budget left.
+        PreparationError: If the model or the devices have too little privacy budget left, or the
+            noise would leave a promotion without scores.
     """
+    if problem := find_promotion_error(context.request):
+        raise PreparationError(problem)
     if base.mechanisms is None:
         raise PreparationError(
             f"{base.topic} was trained without differential privacy, so no epsilon holds for "
@@ -50,7 +54,7 @@ def start_row_count(
         for name in (*devices, *(request.reserve or ()))
         if name in known and mount in known[name].capabilities.budget_details
     }
-    is_fresh = base.version == 0 and context.preparation.base in ("fresh", "exact")
+    is_fresh = restarts_accounting(base.topic, context.preparation.base)
     status = context.changes.require(STATUS, "")
     carried = () if is_fresh else status.spent_beside.get(base.topic, ())
     limits = BudgetLimits(request, budgets)
@@ -95,7 +99,7 @@ def await_row_count(context: SubmissionContext, payload: str) -> bool:
     target = replace(
         dp_planning.build_target(request, request.epsilon, limits, None, ()), delta=counting.delta
     )
-    rows = max(1.0, outcome.base_evaluation[NUM_SAMPLES] / outcome.updates)
+    rows = dp_planning.mean_row_count(outcome)
     with _explain_budget_errors(context):
         target, plan = dp_planning.plan_training(
             target, limits, counting, rows, outcome.updates, outcome.privacy.gaussian

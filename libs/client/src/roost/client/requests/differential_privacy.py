@@ -30,6 +30,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.privacy import DP_SGD, DpSgd, Mechanisms, explain_epsilon, format_epsilon
+from roost.protocol.round.request_validation import find_promotion_error
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     ROUND_COMPLETE,
@@ -124,6 +125,9 @@ def calibrate_hyperparams(
             "row count"
         )
     _check_binding(wire)
+    private = order.model_copy(update={"epsilon": epsilon})
+    if isinstance(private, ExperimentStart) and (problem := find_promotion_error(private)):
+        raise RoostError(problem)
     preview = (preview or order).model_copy(update={"epsilon": None})
     # `dp_sgd` may have `clip` and `delta`, but is incomplete until it is calibrated.
     plain = {name: value for name, value in preview.hyperparams.items() if name != DP_SGD}

@@ -47,7 +47,7 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     id_ = evaluation_rounds.longest_round_id(request)
     count, available = request.participants_per_round, len(request.participants)
     problem = _selection_problem(request) or find_schedule_error(request)
-    if problem := problem or _baseline_problem(request) or _promotion_problem(request):
+    if problem := problem or _baseline_problem(request) or find_promotion_error(request):
         return problem
     if count is not None and count > available and request.among is None:
         return f"participants_per_round is {count}, but there are only {available} participants"
@@ -67,7 +67,7 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     return find_policy_error(smallest, id_, lookup, fewest if request.among else 0)
 
 
-def _promotion_problem(request: ExperimentStart) -> str | None:
+def find_promotion_error(request: ExperimentStart) -> str | None:
     """Return why an experiment could never score a candidate for promotion, or None."""
     if not request.promote or request.test_on is not None:
         return None
@@ -75,7 +75,7 @@ def _promotion_problem(request: ExperimentStart) -> str | None:
     if not evaluation_rounds.has_holdout(request):
         return f"promotion needs scores, but the hyperparameter `holdout` is 0; remove it, or {fix}"
     is_script = all(image.startswith(PROGRAM_SCHEME) for image in request.task_wasm_image.split())
-    if is_script and DP_SGD in request.hyperparams:
+    if is_script and (DP_SGD in request.hyperparams or request.epsilon is not None):
         return f"promotion needs scores, but scripts report none under differential privacy; {fix}"
     return None
 
