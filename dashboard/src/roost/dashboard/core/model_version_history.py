@@ -88,8 +88,8 @@ def _compute_experiment_steps(site: ReadModel, experiment_id: str) -> list[Versi
 
 def trained_version_history(site: ReadModel, name: str) -> list[VersionRecord]:
     """Return a model's trained or evaluated versions, from all experiments and rounds."""
-    rounds = dict(_results(site, site.summaries(EntityKind.ROUND)))
     index = _index_of_model(site.index, name)
+    rounds = _without_predecessor(dict(_results(site, site.summaries(EntityKind.ROUND))), index)
     measured = metrics_by_version(((res.base, res.measured) for res in rounds.values()), index)
     steps = {
         v.version: VersionRecord(
@@ -108,6 +108,34 @@ def trained_version_history(site: ReadModel, name: str) -> list[VersionRecord]:
             step = _step(number, round_id, result, measured)
             steps[number] = step._replace(test=steps[number].test) if number in steps else step
     return [steps[number] for number in sorted(steps)]
+
+
+def _without_predecessor(
+    rounds: dict[str, RoundResult], index: ModelIndex
+) -> dict[str, RoundResult]:
+    """Omit the rounds of a deleted model that had the same name as the only one in `index`.
+
+    Such a round produced a version that the index lists with other tensors, or has not reached.
+    Evaluation rounds cannot be told apart, but the index has the current model's evaluations.
+    """
+    foreign: set[str] = set()
+    for name, line in index.models.items():
+        digests = {version.version: version.digest for version in line.versions}
+        for round_id, result in rounds.items():
+            number = version_number_from_topic(result.made)
+            if (
+                number is None
+                or result.digest is None
+                or model_name_from_topic(result.made) != name
+            ):
+                continue
+            if number > line.latest or digests.get(number, result.digest) != result.digest:
+                foreign.add(round_id.partition(DERIVED_SEPARATOR)[0])
+    return {
+        round_id: result
+        for round_id, result in rounds.items()
+        if not foreign or (result.made and round_id.partition(DERIVED_SEPARATOR)[0] not in foreign)
+    }
 
 
 def _index_of_model(index: ModelIndex, name: str) -> ModelIndex:

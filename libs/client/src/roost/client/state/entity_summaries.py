@@ -45,6 +45,7 @@ class RoundResult(NamedTuple):
         test: The new model's metrics on a test set, likewise.
         epsilon: The privacy budget spent so far; None if there is no privacy guarantee.
         cached_traffic: The bytes of `traffic` that devices had cached; None without a frozen part.
+        digest: The digest of the new model's tensors; None without one, or from a curve.
     """
 
     base: str | None
@@ -59,6 +60,7 @@ class RoundResult(NamedTuple):
     test: Mapping[str, float]
     epsilon: float | None
     cached_traffic: int | None = None
+    digest: str | None = None
 
     @classmethod
     def of(cls, told: RoundComplete | CurvePoint) -> Self:
@@ -72,7 +74,7 @@ class RoundResult(NamedTuple):
         return cls(
             told.base_model, told.model_topic, measured, trained, told.updates, told.samples,
             told.duration_s, told.traffic, evaluation, test, spent_epsilon(told.privacy),
-            told.cached_traffic,
+            told.cached_traffic, told.model_digest if isinstance(told, RoundComplete) else None,
         )  # fmt: skip
 
 
