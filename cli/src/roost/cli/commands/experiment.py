@@ -14,7 +14,7 @@ from roost.cli.project_options import PROJECT_SECTION, pop_project, project_opti
 from roost.cli.request_fields import merge_request_fields
 from roost.cli.rounds.comparison import comparison_rows, have_different_populations
 from roost.cli.rounds.curve_export import CurveDestinations, export_options
-from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
+from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown, format_promotion
 from roost.cli.rounds.options import TRAINING_SECTIONS, experiment_options, round_options
 from roost.cli.rounds.progress import (
     format_best_version,
@@ -27,6 +27,7 @@ from roost.cli.rounds.progress import (
 )
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
 from roost.cli.table_rows import warn_if_truncated
+from roost.client.dry_run import plan_experiment
 from roost.client.errors import RoostError, UsageError
 from roost.client.experiments import (
     CurveRow,
@@ -40,6 +41,7 @@ from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.results.summary import format_comparison
+from roost.client.results.verdict import may_recommend
 from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import experiment_states, model_index
@@ -77,7 +79,7 @@ group.add_command(experiment_results.report)
     "start",
     cls=SectionedCommand,
     example="--dataset fruit --rounds 20 --until accuracy=0.95",
-    common="--model --program --on --hyperparams -k --round-time --detach",
+    common="--model --program --on --hyperparams -k --round-time --detach --dry-run",
     sections={
         **TRAINING_SECTIONS,
         **PROJECT_SECTION,
@@ -92,9 +94,17 @@ group.add_command(experiment_results.report)
 @click.option(
     "--detach", is_flag=True, help="Return when the coordinator has accepted the experiment."
 )
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Print the plan (base version, participants, quorum, approvals and privacy) and exit. "
+    "Runs no task and spends no privacy budget.",
+)
 @tracking_options
 @with_broker_options
-def start(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:
+def start(
+    call: CommandContext, detach: bool, dry_run: bool, file: Path | None, **options: Any
+) -> int:
     """Start an experiment and watch it until it finishes.
 
     PROJECT is a folder of Python code to train with. It is sent to the devices, and the experiment
@@ -113,6 +123,10 @@ def start(call: CommandContext, detach: bool, file: Path | None, **options: Any)
         raise UsageError(problem)
     experiment_id = fields["experiment_id"]
     with call.connect() as connection:
+        if dry_run:
+            plan = plan_experiment(connection, fields, call.timeout_s, call.out.note)
+            call.out.result(plan.model_dump(mode="json"), str(plan))
+            return 0
         if (earlier := _final_state(connection, experiment_id)) is not None:
             project, given = options["project"], fields.get("hyperparams", {})
             if project and project.args and (values := project.add_variable_arguments(given)):
@@ -295,8 +309,7 @@ def _follow(
         if isinstance(change, RoundComplete):
             rounds.report(change)
             continue
-        if latest is None:
-            _report_start(call, change, is_new=submit is not None)
+        _report_start(call, latest, change, is_new=submit is not None)
         _report_promotion(call, latest, change)
         if change.waits and not detach and change.message != (latest and latest.message):
             call.out.note(f"{experiment_id} {change.message}")
@@ -326,11 +339,17 @@ def _report_promotion(
         call.out.note(decision.text)
 
 
-def _report_start(call: CommandContext, state: ExperimentState, *, is_new: bool) -> None:
-    """Note the version that a new experiment continues, and a running one's ignored fields."""
-    if is_new and (base := describe_base_version(state)) is not None:
+def _report_start(
+    call: CommandContext, before: ExperimentState | None, state: ExperimentState, *, is_new: bool
+) -> None:
+    """Note the version that a new experiment continues, and a running one's ignored fields.
+
+    The version is noted again if another one became the base while the experiment waited.
+    """
+    has_new_base = before is None or (before.waiting and before.continues != state.continues)
+    if is_new and has_new_base and (base := describe_base_version(state)) is not None:
         call.out.note(f"{state.experiment_id} continues {base}; use `--fresh` to start over")
-    for warning in () if state.state.final else format_ignored_fields(state):
+    for warning in () if before or state.state.final else format_ignored_fields(state):
         call.out.note(warning)
 
 
@@ -388,8 +407,14 @@ def _report_outcome(
         [format_experiment(state).removesuffix(f": {shown}"), *format_ignored_fields(state)],
         line.versions if line else (),
     )
+    lines += format_promotion(state, line)
+    if state.promotion and line and line.production:
+        summary["production_model"] = line.production.topic
     newest = next((version for version in versions if version.topic == state.model_topic), None)
     best = best_version(line, state) if line else None
+    if best is not None:
+        summary |= {"best_model": best.topic, "best_evaluation": best.test or best.evaluation}
+        best = best if may_recommend(state, best.topic, line) else None
     if newest is not None and (breakdown := epsilon_breakdown(newest, state)):
         lines.append(breakdown)
     if newest is not None and newest.evaluation:
@@ -398,7 +423,6 @@ def _report_outcome(
             held_out = format_held_out(is_noisy=newest.privacy is not None)
             lines.append(f"{newest.topic}: {format_evaluation(newest.evaluation)} {held_out}")
     if line is not None and best is not None:
-        summary |= {"best_model": best.topic, "best_evaluation": best.test or best.evaluation}
         lines.append(format_best_version(best, line, state))
         if line.best is None or line.best.topic != best.topic:
             name = (MODEL.match(best.topic) or {}).get("name")
@@ -408,8 +432,6 @@ def _report_outcome(
             )
     if state.result and state.result.note:
         lines.append(state.result.note)
-    if state.promotion is not None:
-        lines.append(state.promotion.text)
     if line is not None and (state.order or {}).get("local_baselines"):
         record = Experiment(state.experiment_id, lambda: nullcontext(connection)).results()
         summary["sites"] = [site.model_dump(mode="json") for site in record.sites]

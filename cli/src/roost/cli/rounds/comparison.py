@@ -4,15 +4,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from roost.client import experiments
 from roost.client.requests.idempotency import original_request_fields
+from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.state.device_rows import Row
 from roost.protocol.round.majority_baseline import BASELINE
 from roost.protocol.round.messages import ExperimentState
-from roost.protocol.round.objective import ExperimentResult, Split, metric_of
+from roost.protocol.round.objective import DEFAULT_OBJECTIVES, ExperimentResult, Split, metric_of
 
 # Request fields that contain nested settings, and the prefixes of their column names.
 _NESTED_FIELDS = {"hyperparams": "", "strategy_settings": "strategy ", "until": "until "}
-# Quality metrics in order of preference, and whether higher is better.
-_QUALITY_METRICS = {"test accuracy": True, "accuracy": True, "test loss": False, "loss": False}
 
 
 def comparison_rows(
@@ -28,13 +27,11 @@ def comparison_rows(
     differing = [
         name for name in names if any(o.get(name) != requests[0].get(name) for o in requests)
     ]
-    measured = {name for _, curve in results for row in curve for name in row}
-    quality = next((metric for metric in _QUALITY_METRICS if metric in measured), None)
     return [
         {
             "experiment": state.experiment_id,
             **{name: request.get(name) for name in differing},
-            **(_verdict(state.result, curve) if state.result else _best_metric(curve, quality)),
+            **_verdict(resolve_result(state, _scored_versions(curve)), curve),
             "rounds": state.rounds_completed,
             "seconds": round(sum(float(row["seconds"] or 0) for row in curve), 1),
         }
@@ -74,13 +71,14 @@ def _settings(state: ExperimentState) -> Iterator[tuple[str, object]]:
             yield name, value
 
 
-def _best_metric(curve: Sequence[experiments.CurveRow], quality: str | None) -> Row:
-    """Return the best value and its round for an earlier release's experiment."""
-    measured = [(float(row[quality] or 0), row) for row in curve if quality and quality in row]
-    if quality is None or not measured:
-        return {}
-    sign = 1 if _QUALITY_METRICS[quality] else -1
-    best, row = max(measured, key=lambda pair: sign * pair[0])
-    baseline = row.get(quality.replace("accuracy", BASELINE)) if sign > 0 else None
-    baseline_column = {} if baseline is None else {"majority class": baseline}
-    return {f"best {quality}": best, **baseline_column, "in round": row["round"]}
+def _scored_versions(curve: Sequence[experiments.CurveRow]) -> list[ScoredVersion]:
+    """Return a curve's versions, newest first, so that the earliest round wins a tie."""
+
+    def read_metrics(row: experiments.CurveRow, prefix: str) -> dict[str, float]:
+        names = (*map(metric_of, DEFAULT_OBJECTIVES), BASELINE)
+        return {name: float(row[prefix + name] or 0) for name in names if prefix + name in row}
+
+    return [
+        ScoredVersion("", int(row["round"] or 0), read_metrics(row, ""), read_metrics(row, "test "))
+        for row in reversed(curve)
+    ]

@@ -1,29 +1,43 @@
-"""An experiment's final summary: its best version and privacy spending."""
+"""An experiment's final summary: its promotion, best version and privacy spending."""
 
 from roost.client.formatting.quantities import format_count
 from roost.client.requests.dp_calibration import privacy_cost
+from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.protocol.round.messages import ExperimentState, ModelLine, ModelVersion
 from roost.protocol.round.objective import Split
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
+from roost.protocol.round.topics import model_name
 from roost.protocol.task import accounting
 from roost.wire.ids import DERIVED_SEPARATOR
 
 
-def best_version(line: ModelLine, end: ExperimentState) -> ModelVersion | None:
-    """Return the coordinator's best version with its score; None if there is none in the index.
+def format_promotion(end: ExperimentState, line: ModelLine | None) -> list[str]:
+    """Return an experiment's last promotion decision, and the version that is now in production."""
+    if end.promotion is None:
+        return []
+    if line is None:
+        return [end.promotion.text]
+    if line.production is None:
+        return [end.promotion.text, "no version is in production"]
+    topic = line.production.topic
+    command = f"roost model pull production --name {model_name(topic)}"
+    return [end.promotion.text, f"in production: {topic}; fetch it with `{command}`"]
 
-    An experiment from an earlier release has no verdict, so the index ranks its versions.
-    """
-    if end.result is not None:
-        best = end.result.best
-        listed = next((v for v in line.versions if best and v.topic == best.topic), None)
-        if best is None or listed is None:
-            return None
-        field = "test" if best.population.split is Split.TEST else "evaluation"
-        return listed.model_copy(update={"test": {}, field: best.metrics})
-    own = tuple(version for version in line.versions if _is_round_of(version.publish_id, end))
+
+def best_version(line: ModelLine, end: ExperimentState) -> ModelVersion | None:
+    """Return an experiment's best version with its score; None if there is none in the index."""
+    own = [version for version in line.versions if _is_round_of(version.publish_id, end)]
     is_alone = all(version in own or version.version == 0 for version in line.versions)
-    return line.best if is_alone else line.model_copy(update={"versions": own}).best
+    scored = [
+        ScoredVersion(version.topic, 0, version.evaluation, version.test)
+        for version in (line.versions if is_alone else own)
+    ]
+    best = resolve_result(end, scored).best
+    listed = next((v for v in line.versions if best and v.topic == best.topic), None)
+    if best is None or listed is None:
+        return None
+    field = "test" if best.population.split is Split.TEST else "evaluation"
+    return listed.model_copy(update={"test": {}, field: best.metrics})
 
 
 def epsilon_breakdown(newest: ModelVersion, end: ExperimentState) -> str | None:

@@ -5,7 +5,8 @@ from typing import Annotated, Final
 
 from fastapi import APIRouter, Query, Response
 from pydantic import BaseModel, ConfigDict, Field
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
+from roost.client.requests.plan import ExperimentPlan
 from roost.client.schedules import pause_schedule, remove_schedule, schedule_state, set_schedule
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import WaitSeconds, created_response, entity_response
@@ -108,9 +109,11 @@ class CreatedModel(ModelVersion):
 
 
 class DisclosurePreview(BaseModel):
-    """Notices about the data that a request would leave unprotected."""
+    """An experiment's plan, and notices about the data that it would leave unprotected."""
 
     notes: tuple[str, ...]
+    plan: ExperimentPlan | None = Field(description="null if the request would be rejected now")
+    problem: str | None = Field(description="why it would be rejected")
 
 
 class RerunOptions(BaseModel):
@@ -153,16 +156,25 @@ def _start_experiment(
     return created_response(watch, EntityKind.EXPERIMENT, name, wait, notes=notes)
 
 
-@router.post("/previews", summary="Preview what an experiment would reveal")
+@router.post("/previews", summary="Preview an experiment's plan and what it would reveal")
 def _preview_experiment(watch: LiveModelDep, body: ExperimentBody) -> DisclosurePreview:
-    """List what secure aggregation and `epsilon` would not protect. No device is asked anything."""
-    from roost.client.requests import defaults, privacy_notices  # noqa: PLC0415 - load NumPy
+    """A dry run: no task runs, nothing is started, and no privacy budget is spent.
+
+    `plan` is the result of `roost experiment start --dry-run`. `notes` list what secure
+    aggregation and `epsilon` would not protect, even if the request cannot start yet.
+    """
+    from roost.client import dry_run, training_requests  # noqa: PLC0415 - load NumPy
+    from roost.client.requests import defaults, privacy_notices  # noqa: PLC0415
 
     with limit_concurrency_and_map_errors(), watch.sharing.roost().wire() as connection:
         fields = defaults.resolve_program(body.fields)
-        return DisclosurePreview(
-            notes=tuple(privacy_notices.preview_disclosures(connection, fields, body.data))
-        )
+        notes = tuple(privacy_notices.preview_disclosures(connection, fields, body.data))
+        try:
+            fields = training_requests.parse_request("experiment", body.fields)
+            plan = dry_run.plan_experiment(connection, fields, RESPONSE_TIMEOUT_S)
+        except RoostError as error:
+            return DisclosurePreview(notes=notes, plan=None, problem=str(error))
+    return DisclosurePreview(notes=notes, plan=plan, problem=None)
 
 
 @router.post(

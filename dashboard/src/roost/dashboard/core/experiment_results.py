@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Literal
 
 from roost.client.formatting.quantities import format_count, format_percent
+from roost.client.results.verdict import may_recommend
 from roost.client.state.accuracy_trend import (
     describe_metrics,
     describe_quality,
@@ -22,6 +23,7 @@ from roost.dashboard.core.model_version_history import (
     VersionRecord,
     experiment_version_history,
     model_name_from_topic,
+    version_number_from_topic,
 )
 from roost.dashboard.core.rankings import Ranking, experiment_ranking, index_ranking
 from roost.dashboard.core.response_models import BestVersion, Verdict
@@ -29,6 +31,7 @@ from roost.protocol.round.evaluation_rounds import is_local_baseline
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
+from roost.protocol.round.promotion import PromotionDecision, PromotionOutcome
 from roost.protocol.round.topics import EXPERIMENT_STATE
 
 _HEADLINES: Final = {
@@ -71,6 +74,7 @@ def compute_result_fields(site: ReadModel, state: ExperimentState) -> dict[str, 
     ran, cpu_s = site.cpu_usage(state.experiment_id)
     return {
         **fields,
+        "best": _respect_promotion(site, state, fields["best"]),
         "time_left_s": left.seconds if left else state.time_left_s and 0.0,
         "far": _progress_text(state, left),
         "verdict": assess_experiment(site, state),
@@ -114,6 +118,8 @@ def assess_experiment(site: ReadModel, state: ExperimentState) -> Verdict:
     verdict = site.cached_experiment_value(
         state.experiment_id, "verdict", lambda: _assess_model(site, state)
     )
+    if state.promotion is not None:
+        verdict = _lead_with_promotion(site, state, state.promotion, verdict)
     if state.state is not ExperimentStatus.FAILED:
         return verdict
     reason = (
@@ -127,6 +133,40 @@ def assess_experiment(site: ReadModel, state: ExperimentState) -> Verdict:
     return Verdict(
         tone="failed", headline=headline, detail=f"{reason.removesuffix('.')}.{model_detail}"
     )
+
+
+def _lead_with_promotion(
+    site: ReadModel, state: ExperimentState, decision: PromotionDecision, verdict: Verdict
+) -> Verdict:
+    """Put the latest promotion decision and the version in production before an assessment."""
+    line = site.index.models.get(model_name_from_topic(decision.candidate))
+    outcome, _, reason = decision.text.removeprefix(decision.candidate).partition(": ")
+    headline = f"Version {version_number_from_topic(decision.candidate)}{outcome}"
+    current = f"version {line.production.version}" if line and line.production else "none"
+    detail = f"{_sentence(reason)} In production: {current}."
+    best = experiment_ranking(site, state).best
+    if best is None or may_recommend(state, best.topic, line):
+        detail += f" {verdict.headline}. {verdict.detail}"
+    is_rejected = decision.outcome == PromotionOutcome.REJECTED
+    return Verdict(tone="worse" if is_rejected else verdict.tone, headline=headline, detail=detail)
+
+
+def _respect_promotion(
+    site: ReadModel, state: ExperimentState, best: BestVersion | None
+) -> BestVersion | None:
+    """Recommend the version in production instead of one that may have been rejected."""
+    line = site.index.models.get(best.model) if best else None
+    if best is None or may_recommend(state, best.topic, line):
+        return best
+    if line is None or (version := line.production) is None:
+        return None
+    steps = experiment_version_history(site, state.experiment_id)
+    metrics = version.test or version.evaluation
+    return BestVersion(
+        model=best.model, version=version.version, topic=version.topic,
+        round=next((step.number for step in steps if step.topic == version.topic), 0),
+        accuracy=metrics.get("accuracy"), loss=metrics.get("loss"),
+    )  # fmt: skip
 
 
 def _assess_model(site: ReadModel, state: ExperimentState) -> Verdict:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.state.read_model import ReadModel
 from roost.dashboard.core.model_version_history import (
     VersionRecord,
@@ -23,10 +24,10 @@ class Ranking(NamedTuple):
 
 
 def experiment_ranking(site: ReadModel, state: ExperimentState) -> Ranking:
-    """Return the coordinator's verdict on an experiment."""
-    steps, result = experiment_version_history(site, state.experiment_id), state.result
-    if result is None:
-        return index_ranking(steps)
+    """Return the verdict on an experiment."""
+    steps = experiment_version_history(site, state.experiment_id)
+    scored = [ScoredVersion(step.topic, step.number, step.evaluation, step.test) for step in steps]
+    result = resolve_result(state, scored)
     if (best := result.best) is None:
         return Ranking(result.objective, None, result.note)
     is_test = best.population.split is Split.TEST
@@ -49,7 +50,7 @@ def model_ranking(site: ReadModel, name: str, steps: Sequence[VersionRecord]) ->
 
 
 def index_ranking(steps: Sequence[VersionRecord], objective: str | None = None) -> Ranking:
-    """Apply the model index's rule to versions without a verdict, such as an earlier release's."""
+    """Apply the model index's rule to a model's versions, or to those that are still stored."""
     candidates = [Candidate(step.version, step.evaluation, step.test) for step in steps]
     number, objective = select_best(candidates, objective)
     return Ranking(objective, next((step for step in steps if step.version == number), None))

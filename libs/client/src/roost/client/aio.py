@@ -252,6 +252,7 @@ class Experiments(_AsyncWrapper[experiments.Experiments]):
 
     start = _wrap_and_convert(experiments.Experiments.start, Experiment)
     submit = _wrap_and_convert(experiments.Experiments.submit, Experiment)
+    plan = _wrap_method(experiments.Experiments.plan)
 
     @overload
     async def __call__(self) -> list[ExperimentState]: ...

@@ -90,9 +90,11 @@ class SubmissionDraft:
 
 
 def draft_submission(
-    wire: BrokerConnection, given: RequestFields, tell: Notify | None
+    wire: BrokerConnection, given: RequestFields, tell: Notify | None, *, is_dry_run: bool = False
 ) -> SubmissionDraft | None:
     """Plan a submission; return None if nothing must wait, or the coordinator cannot prepare it.
+
+    A dry run gets a draft from any coordinator, since the client would take the same steps.
 
     Raises:
         RoostError: If the request is invalid, or too few devices can run its code.
@@ -100,7 +102,7 @@ def draft_submission(
     has_project = isinstance(given.get("project"), Project)
     if not has_project and PROGRAM_SCHEME not in str(given.get("task_wasm_image")):
         return None
-    if wire.retained(INITIAL_MODEL_CREATOR.template) is None:
+    if not is_dry_run and wire.retained(INITIAL_MODEL_CREATOR.template) is None:
         return None
     if not has_project and find_model_creator(wire, resolve_labels(wire, given)) is None:
         return None

@@ -79,7 +79,7 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     return fields if kind == "round" else save_device_selector(parse_sample_size(fields))
 
 
-def _resolve_alias(connection: BrokerConnection, given: RequestFields) -> RequestFields:
+def resolve_alias(connection: BrokerConnection, given: RequestFields) -> RequestFields:
     """Replace a production alias with its version, so that all devices get the same base model."""
     if (name := production_alias_name(str(given.get("model_uri")))) is None:
         return given
@@ -94,6 +94,7 @@ def complete_fields(
     extra: Features = frozenset(),
     *,
     is_deferred: bool = False,
+    is_dry_run: bool = False,
 ) -> RequestFields:
     """Select a request's devices, prepare the model for its dataset, and apply all defaults.
 
@@ -104,6 +105,7 @@ def complete_fields(
         tell: Receives notes and warnings. None logs them, or issues them as Python warnings.
         extra: Features that the fields do not show, such as tuning.
         is_deferred: Whether the coordinator completes the request; see `apply_defaults`.
+        is_dry_run: Whether to leave the devices' tables unchecked and a missing model unbuilt.
 
     Raises:
         RoostError: If the request is invalid or bound to fail.
@@ -111,12 +113,14 @@ def complete_fields(
     note = tell or log_notice
     if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
         note(f"warning: ignoring model_type {model_type!r}; use 'F32' or 'I8'")
-    given = deliver_for_training(wire, _resolve_alias(wire, given), tell)
+    given = deliver_for_training(wire, resolve_alias(wire, given), tell)
     warn_offline_devices(note, wire, given)
     fields = {"rounds": DEFAULT_ROUNDS, **given} if "experiment_id" in given else dict(given)
     if (data := fields.pop("data", None)) is not None:
         context = QueryContext(wire, timeout_s, note)
-        fields = prepare_tabular_request(context, data, resolve_labels(wire, fields))
+        fields = prepare_tabular_request(
+            context, data, resolve_labels(wire, fields), is_dry_run=is_dry_run
+        )
     return apply_defaults(
         wire,
         fields,
@@ -144,18 +148,25 @@ def prepare_experiment(
 ) -> ExperimentStart:
     """Build an experiment request, whose id may be that of an identical one that still waits."""
     note = NoticeRecorder(tell, log_notice)
-    with sample_large_fleet(wire, _resolve_alias(wire, given), note) as fields:
+    with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
         if (draft := draft_submission(wire, fields, note)) is None:
             request = build_request(ExperimentStart, complete_fields(wire, fields, timeout_s, note))
         else:
             filled = complete_fields(wire, draft.fields, timeout_s, note, is_deferred=True)
             request = draft.finish(wire, filled)
+    report_experiment_notes(note, wire, request, given)
+    return request.with_notices(note.notices)
+
+
+def report_experiment_notes(
+    note: NoticeRecorder, wire: BrokerConnection, request: ExperimentStart, given: RequestFields
+) -> None:
+    """Report the warnings about a completed experiment request."""
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
     for problem in filter(None, problems):
         note(f"warning: {problem}")
     report_secure_sum_requirements(note, request, given)
     report_outdated_sum_devices(note, wire, request)
-    return request.with_notices(note.notices)
 
 
 def find_accuracy_error(fields: RequestFields) -> str | None:

@@ -10,9 +10,10 @@ from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.secure_aggregation import apply_secure_aggregation_policies
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
+from roost.protocol.round.base_version import select_base_topic
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
 from roost.protocol.round.privacy import format_epsilon
-from roost.protocol.round.topics import MODEL, unquantized_topic
+from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
@@ -89,7 +90,8 @@ def preview_disclosures(
     name = str(request.get("model_uri", mount or DEFAULT_MODEL_NAME))
     index = model_index(wire)
     if index is not None and name in index.models:
-        name = MODEL.format(name=name, version=index.models[name].latest)
+        is_fresh, promote = bool(request.get("fresh")), bool(request.get("promote"))
+        name = select_base_topic(name, index.models[name], is_fresh=is_fresh, promote=promote)
     is_new = mount is not None and "/" not in name
     if not is_new:
         cards = list_retained(wire, PRESENCE, Presence)

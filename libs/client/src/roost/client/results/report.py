@@ -11,6 +11,7 @@ from roost.client.formatting.text_table import escape_control_characters, format
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.results.record import ExperimentRecord
 from roost.client.results.summary import describe_effects
+from roost.client.results.verdict import may_recommend
 from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
 from roost.protocol.round.objective import Split, sign_of
 from roost.protocol.round.privacy import format_epsilon
@@ -18,6 +19,7 @@ from roost.protocol.round.result_table import MAX_LISTED_DEVICES
 from roost.protocol.round.update import NUM_SAMPLES
 
 _MAX_DEVICE_CURVES: Final = 7
+_MODEL_PREFIX: Final = "fl/models/"
 _MAX_PLOTTED: Final = 1e100
 _NOT_PLOTTED: Final = (BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE)
 _SPLITS: Final = {Split.TRAINING: "training", Split.HELD_OUT: "held-out", Split.TEST: "test"}
@@ -59,7 +61,10 @@ def _outcome(record: ExperimentRecord) -> Iterator[str]:
     state, result = record.state, record.state.result
     progress = f"{state.state.capitalize()}, {state.rounds_completed} of {state.rounds} rounds"
     yield _paragraph(": ".join(filter(None, (progress, state.message))))
-    if result and result.objective and (best := result.best):
+    if state.promotion is not None:
+        yield _paragraph(f"{state.promotion.text.removeprefix(_MODEL_PREFIX)}.")
+    best = result.best if result else None
+    if result and result.objective and best and may_recommend(state, best.topic, None):
         direction = "higher" if sign_of(result.objective) > 0 else "lower"
         yield _paragraph(
             f"The best version is {best.topic.rpartition('/')[2]}, from round {best.round}: "

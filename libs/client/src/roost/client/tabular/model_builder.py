@@ -36,7 +36,7 @@ from roost.client.tabular.dictionary_check import check_model_columns, fetch_com
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelFormat
-from roost.protocol.round.topics import unquantized_topic
+from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
@@ -56,6 +56,7 @@ __all__ = [
 ]
 
 HIDDEN_SIZES = (16,)
+_NOBODY_ONLINE = "no proplet is online and accepting tasks: start one, or undo a drain"
 
 
 def publish_tabular_model(
@@ -92,7 +93,7 @@ def publish_tabular_model(
     """
     names = participants or online_proplets(survey.wire, draining=False)
     if not names:
-        raise UsageError("no proplet is online and accepting tasks: start one, or undo a drain")
+        raise UsageError(_NOBODY_ONLINE)
     require_unused_name(survey.wire, name)
     builder = SchemaBuilder(survey, name, mount, protection, min_category_rows)
     schema, fitting = builder.build(names, test_on)
@@ -107,12 +108,13 @@ def publish_tabular_model(
 
 
 def prepare_tabular_request(
-    survey: QueryContext, mount: str, given: dict[str, Any]
+    survey: QueryContext, mount: str, given: dict[str, Any], *, is_dry_run: bool = False
 ) -> dict[str, Any]:
     """Fill in the dataset, model and participants of a training request on tabular data.
 
     If the model does not exist, build it from the devices' table schemas and publish it.
     A program brings its own model and data loader, so its request only gains the dataset name.
+    A dry run asks no device and publishes no model: it assumes that every table fits.
 
     Raises:
         RoostError: If no device has a compatible table in `mount`.
@@ -149,19 +151,36 @@ def prepare_tabular_request(
             check_model_columns(survey, presences, mount, schema_from_json(metadata["schema"]))
         if "participants" in request:
             return request
-        fitting = _find_compatible_devices(
-            survey, mount, name, metadata, PrivacyProtection.of(request)
+        protection = PrivacyProtection.of(request)
+        fitting = (
+            _assume_compatible(survey, mount, name, metadata)
+            if is_dry_run
+            else _find_compatible_devices(survey, mount, name, metadata, protection)
         )
         return (
             request
             if fitting is None
             else {**request, "participants": select_trainers(fitting, request)}
         )
+    return _with_new_model(survey, mount, request, is_dry_run=is_dry_run)
+
+
+def _with_new_model(
+    survey: QueryContext, mount: str, request: dict[str, Any], *, is_dry_run: bool
+) -> dict[str, Any]:
+    """Build a request's missing model, and restrict its participants to the tables that fit."""
+    wire, name = survey.wire, request["model_uri"]
     check_model_name(name)
-    named = [require_id("proplet", device) for device in given.get("participants", ())]
-    test = given.get("test_on")
+    named = [require_id("proplet", device) for device in request.get("participants", ())]
+    test = request.get("test_on")
     check_test_device(wire, test)
-    trainers = named or select_trainers(online_proplets(wire, draining=False), given)
+    trainers = named or select_trainers(online_proplets(wire, draining=False), request)
+    if is_dry_run:
+        if not trainers:
+            raise UsageError(_NOBODY_ONLINE)
+        trainers = _find_devices_with_data(survey, mount, trainers) or trainers
+        planned = {"model_uri": MODEL.format(name=name, version=0), "fresh": None}
+        return {**request, **planned, "participants": trainers}
     _, fitting = publish_tabular_model(
         survey,
         name,
@@ -233,6 +252,18 @@ def _find_compatible_devices(
     for device, reason in reasons.items():
         report_devices(survey.tell, f"{device} is left out: {reason}", [device])
     return fitting
+
+
+def _assume_compatible(
+    survey: QueryContext, mount: str, name: str, metadata: Mapping[str, Any] | None
+) -> list[str] | None:
+    """Predict `_find_compatible_devices` from the datasets that the devices announce."""
+    version = find_version(survey.wire, name, name if "/" in name else "latest")
+    if metadata is None:
+        metadata = fetch_header(survey.wire, version, survey.timeout_s).metadata
+    names = online_proplets(survey.wire, draining=False)
+    is_checked = version.architecture == GRAPH or "schema" in metadata
+    return _find_devices_with_data(survey, mount, names) if names and is_checked else None
 
 
 def _find_devices_with_data(

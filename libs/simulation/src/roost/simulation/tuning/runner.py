@@ -12,7 +12,7 @@ from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import RequestFields, build_request
 from roost.client.requests.guest_checks import InvalidHyperparamsError
 from roost.client.requests.validation import check_devices, check_feature_conflicts
-from roost.client.state.accuracy_trend import primary_metric
+from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.state.participant_failures import failed_participants
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import noop_notify
@@ -141,7 +141,7 @@ class Tuner:
         for entry in running:
             states = [self._await(run, number) for run in entry.experiments]
             entry.rows = [run.rows() for run in entry.experiments]
-            entry.results = [run.state().result or ExperimentResult() for run in entry.experiments]
+            entry.results = [self._read_result(run) for run in entry.experiments]
             for experiment, state in zip(entry.experiments, states, strict=True):
                 if state.state is ExperimentStatus.FAILED and entry.trial.stop_reason is None:
                     self._end(entry, entry.trial, f"failed: {_failure_reason(experiment, state)}")
@@ -162,6 +162,20 @@ class Tuner:
                     return state
         return experiment.state()
 
+    def _read_result(self, experiment: Experiment) -> ExperimentResult:
+        """Return the verdict on a trial, which an earlier coordinator leaves to the client."""
+        state = experiment.state()
+        if state.result is not None:
+            return state.result
+        with self.call.connect() as connection:
+            index = model_index(connection)
+        versions = [
+            ScoredVersion(version.topic, int(row["round"] or 0), version.evaluation, {})
+            for row in experiment.rows()
+            if index and (version := index.find(str(row["model"])))
+        ]
+        return resolve_result(state, versions)
+
     def _choose_metric(self) -> TuningMetric:
         results = [result for entry in self.entries for result in entry.results]
         if ranked := [(r.objective, r.best) for r in results if r.objective and r.best]:
@@ -170,20 +184,6 @@ class Tuner:
             return TuningMetric(ranked[0][0], samples, is_test)
         if note := next((result.note for result in results if result.note), None):
             raise RoostError(f"cannot compare settings: {note}")
-        # An earlier coordinator publishes no verdict.
-        made = {row["model"] for entry in self.entries for rows in entry.rows for row in rows}
-        with self.call.connect() as connection:
-            index = model_index(connection)
-        versions = (
-            version
-            for line in (index.models.values() if index else ())
-            for version in line.versions
-        )
-        measured = [v.evaluation for v in versions if v.topic in made and v.evaluation]
-        if (name := primary_metric(measured)) is not None:
-            return TuningMetric(
-                name, min(evaluation.get("num_samples", 1) for evaluation in measured)
-            )
         if not self._running():
             raise RoostError("tuning stopped: all hyperparameter settings failed")
         raise RoostError(_NOT_EVALUATED)
