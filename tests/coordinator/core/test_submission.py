@@ -15,10 +15,12 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.external_state import PropletCapabilities
 from roost.coordinator.core.submission import handlers
+from roost.protocol.round.base_version import ProjectRun, choose_model
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelLine, RefusedPublish
 from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.privacy import Gaussian, Spent
 from roost.protocol.round.promotion import Promotion
+from roost.protocol.round.provenance import ModelCode, Provenance
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -322,6 +324,35 @@ def test_changed_code_gets_a_model_only_if_its_shapes_differ():
     )
     changed.skip(0)
     assert changed.starts["e:0001"].model_uri == "fl/models/global_model-abababab_v0"
+
+
+def test_changed_settings_get_a_model_only_if_its_shapes_differ():
+    """EXP-063: the first experiment trained the same project with a width of 16."""
+
+    def restart_with(width, origin="initial-1"):
+        study = fleet("ready", versions=[version(0, publish_id=origin)])
+        study.submit(experiment_id="first", rounds=1, hyperparams={"width": 16, "holdout": 0})
+        study.train("first:0001")
+        code = ModelCode.combine({"a": Provenance(project=CODE)})
+        study.versions[1] = study.versions[1].model_copy(update={"code": code})
+        study.index()
+        return study.submit("fresh", hyperparams={"width": width, "holdout": 0})
+
+    for unchanged in (restart_with(16), restart_with(32, origin="pushed")):
+        assert unchanged.starts["e:0001"].model_uri == BASE
+    same, wider = restart_with(17), restart_with(32)
+    same.fetched(has_same_shapes=True)
+    assert same.starts["e:0001"].model_uri == BASE
+    wider.fetched(digest=WEIGHTS)
+    name = wider.effects_of(PublishModel)[-1].name
+    line = ModelLine(latest=0, versions=(version(0, name=name),))
+    index = ModelIndex(models={**wider.current_index().models, name: line})
+    wider.deliver_index(index)
+    wider.skip(0)
+    assert wider.starts["e:0001"].model_uri == f"fl/models/{name}_v0"
+    for width, model in ((32, name), (16, "global_model")):
+        project = ProjectRun(CODE, {"holdout": 0, "width": width})
+        assert choose_model(index, "global_model", is_fresh=False, project=project).model == model
 
 
 def test_request_is_validated_again_for_the_devices_that_remain():

@@ -19,7 +19,7 @@ from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.service_faults import Notify
-from roost.protocol.round.base_version import choose_model
+from roost.protocol.round.base_version import ProjectRun, choose_model
 from roost.protocol.round.dp_planning import TOO_FEW_ROWS
 from roost.protocol.round.messages import ExperimentState, ModelIndex
 from roost.protocol.round.notices import Notice
@@ -146,7 +146,7 @@ def _resolve_model(
         model_index(wire) or ModelIndex(),
         fields["model_uri"],
         is_fresh=bool(fields.get("fresh")),
-        project_digest=delivery.project.digest if delivery else None,
+        project=ProjectRun(delivery.project.digest, delivery.project.values) if delivery else None,
     )
     fields["model_uri"] = model
     if rule == "new":

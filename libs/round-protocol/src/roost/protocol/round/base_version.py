@@ -1,9 +1,13 @@
 """The choice of the version that a request trains, for clients and the coordinator (EXP-066)."""
 
+import hashlib
+import json
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.preparation import BaseRule, changed_model_name
+from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL, unquantized_topic
 
 
@@ -14,8 +18,22 @@ class ModelChoice(NamedTuple):
     rule: BaseRule
 
 
+class ProjectRun(NamedTuple):
+    """A project's digest and the hyperparameters that it runs with. Both can shape its model."""
+
+    digest: str
+    hyperparams: Mapping[str, object]
+
+    @property
+    def settings_digest(self) -> str:
+        """The digest of the code and of the hyperparameters, except those that Roost adds."""
+        own = {k: v for k, v in self.hyperparams.items() if k not in ("dataset", DP_SGD)}
+        text = json.dumps([self.digest, own], sort_keys=True, default=str)
+        return hashlib.sha256(text.encode()).hexdigest()
+
+
 def choose_model(
-    index: ModelIndex, model: str, *, is_fresh: bool, project_digest: str | None = None
+    index: ModelIndex, model: str, *, is_fresh: bool, project: ProjectRun | None = None
 ) -> ModelChoice:
     """Return the model that a request trains, which is a project's own if it has one (EXP-063).
 
@@ -23,12 +41,13 @@ def choose_model(
         index: The stored models.
         model: The name or the topic that the user specified.
         is_fresh: Whether the user asked to restart from version 0.
-        project_digest: The digest of the request's project; None if it has none.
+        project: The request's project; None if it has none.
     """
     if "/" in model:
         return ModelChoice(model, "exact")
-    if project_digest and (own := changed_model_name(model, project_digest)) in index.models:
-        return ModelChoice(own, "exact" if is_fresh else "latest")
+    for digest in (project.digest, project.settings_digest) if project else ():
+        if (own := changed_model_name(model, digest)) in index.models:
+            model = own
     if model not in index.models:
         return ModelChoice(model, "new")
     return ModelChoice(model, "fresh" if is_fresh else "latest")
