@@ -16,7 +16,7 @@ from roost.protocol.round.messages import EvaluationStart
 from roost.wire.spelling import check_fields
 
 from tests.coordinator.fleet import Fleet
-from tests.coordinator.world import BASE
+from tests.coordinator.world import BASE, version
 from tests.manager.world import IMAGE, bindings_of, make_world
 
 BINDING = (Path(__file__).parents[2] / "workloads/federated-learning.toml").read_text()
@@ -49,9 +49,10 @@ class _Site:
         for name in "abc":
             self.manager.presence(name)
 
-    def deliver(self, topic, payload):
+    def deliver(self, topic, payload, **flags):
         """Deliver a message to the coordinator alone, and return its effects."""
-        event = MessageDecoder(Mock())(ReceivedMessage(topic, payload), self.coordinator.now)
+        message = ReceivedMessage(topic, payload, **flags)
+        event = MessageDecoder(Mock())(message, self.coordinator.now)
         return [] if event is None else self.coordinator.handle(event)
 
     def relay(self, effects=()):
@@ -67,9 +68,20 @@ class _Site:
             elif any(topic.match(sent.topic) is not None for topic in SUBSCRIPTIONS):
                 self.relay(self.deliver(sent.topic, sent.payload))
 
-    def publish(self, payload, topic=START):
+    def publish(self, payload, topic=START, **flags):
         self.manager.receive(topic, payload)
-        self.relay(self.deliver(topic, payload))
+        self.relay(self.deliver(topic, payload, **flags))
+
+    def request_experiment(self, payload, **flags):
+        """Deliver an experiment's request, and then the start of its first round, if any."""
+        for effect in self.deliver("fl/experiments/start", payload, **flags):
+            if isinstance(effect, Publish) and effect.topic == START:
+                self.round_start = effect.payload
+                self.publish(effect.payload)
+
+    def publish_missing_model(self):
+        self.coordinator.versions.append(version(1, "ab" * 32, "uploaded"))
+        self.relay(self.coordinator.index())
 
 
 @pytest.mark.parametrize("topic", [START, "fl/rounds/evaluate"])
@@ -95,7 +107,7 @@ def test_rejected_round_reaches_no_device_and_leaves_its_id_free(topic, payload,
     site = _Site()
     site.publish(payload, topic)
     site.relay(site.coordinator.advance_time(11))
-    site.publish(payload, topic)  # A redelivery changes nothing.
+    site.publish(payload, topic, is_redelivery=True)
     assert explanation in site.coordinator.outcome().message
     assert "new id" not in site.coordinator.outcome().message
     assert (site.started, site.manager.all("held")) == ([], {})
@@ -103,6 +115,56 @@ def test_rejected_round_reaches_no_device_and_leaves_its_id_free(topic, payload,
     assert site.started == ["a", "b"]
     site.publish(request(k_of_n=1), topic)
     assert site.coordinator.state().refusals == {"round_reused": 1}
+
+
+def test_rejected_round_runs_when_it_is_repeated_after_the_fix():
+    """ROUND-004."""
+    site, payload = _Site(), request(model_uri="fl/models/global_model_v1")
+    site.publish(payload)
+    site.relay(site.coordinator.advance_time(11))
+    site.publish_missing_model()
+    site.publish(payload, is_redelivery=True)
+    assert (site.coordinator.outcome().reason, site.started) == ("unknown_model", [])
+    for _ in range(2):
+        site.publish(payload)
+        assert (site.coordinator.state().state, site.started) == ("open", ["a", "b"])
+
+
+def test_rejected_experiment_runs_when_it_is_repeated_after_the_fix():
+    """EXP-065."""
+    site = _Site()
+    payload = request(experiment_id="e", rounds=1, model_uri="fl/models/global_model_v1")
+    site.request_experiment(payload)
+    site.relay(site.coordinator.advance_time(11))
+    site.publish_missing_model()
+    site.request_experiment(payload, is_redelivery=True)
+    site.publish(site.round_start)  # The experiment's own resend.
+    assert (site.coordinator.experiment("e").state, site.started) == ("failed", [])
+    for _ in range(2):
+        site.request_experiment(payload)
+        assert (site.coordinator.experiment("e").state, site.started) == ("running", ["a", "b"])
+
+
+def test_experiment_that_opened_a_round_keeps_its_id():
+    """EXP-065."""
+    site, payload = _Site(), request(experiment_id="e", rounds=1, timeout_s=5)
+    site.request_experiment(payload)
+    site.coordinator.advance_time(6)
+    site.request_experiment(payload)
+    assert (site.coordinator.experiment("e").state, site.started) == ("failed", ["a", "b"])
+
+
+@pytest.mark.parametrize(("failures", "runs", "state"), [(2, 3, "dispatched"), (3, 3, "failed")])
+def test_coordinator_has_the_manager_retry_a_failed_task_twice(failures, runs, state):
+    """ROUND-151, BIND-034."""
+    site = _Site()
+    site.publish(request())
+    for attempt in range(1, failures + 1):
+        site.manager.report("a", "r:a", attempt, "failed", reason="exit_code", message="stale")
+        site.relay()
+        site.relay(site.coordinator.advance_time(21))
+    assert (site.started.count("a"), site.manager.state("r:a")["state"]) == (runs, state)
+    assert site.coordinator.state().state == ("failed" if state == "failed" else "open")
 
 
 def test_rejected_id_stays_free_after_its_round_is_evicted():

@@ -202,3 +202,28 @@ def test_binding_grants_a_topic_to_follow(invalid):
     assert topics_of(bindings_of(table.format("config/+"))).followed == ("config/+",)
     with pytest.raises(InvalidBindingsError):
         bindings_of(table.format(invalid))
+
+
+def test_content_gets_another_canary_if_the_first_goes_offline(world):
+    """TASK-312."""
+    publish(world, "2")
+    assert contents(world) == "21"
+    announce(world, "a", status="offline")
+    settle(world, "b", 200)
+    assert (contents(world), world.state("s")["update"]["state"]) == ("12", "completed")
+    announce(world, "a")
+    settle(world, "ab")
+    assert contents(world) == "22"
+
+
+def test_content_that_takes_two_canaries_offline_stays_rolled_back(world):
+    """TASK-312."""
+    announce(world, "c")
+    settle(world)
+    publish(world, "2")
+    announce(world, "a", status="offline")
+    settle(world, "bc", 105)
+    assert contents(world) == "121"
+    announce(world, "b", status="offline")
+    settle(world, "c", 300)
+    assert (contents(world), world.state("s")["update"]["state"]) == ("111", "rolled_back")

@@ -1,6 +1,7 @@
 """One task's machine: every state against every event."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import product
 from typing import Any
 
@@ -25,6 +26,7 @@ from roost.manager.core.task.model import (
     LeaseRenewed,
     ListedInPresence,
     PropletAssigned,
+    RetryRequested,
     ServiceVersionReplaced,
     StartResendDue,
     Task,
@@ -49,6 +51,7 @@ from tests.manager.world import IMAGE
 AT = 1000.0
 REQUEST = TaskRequest(task_id="t", image=IMAGE, proplet="p", deadline_s=100.0, env={"A": "b"})
 MOVABLE = TaskRequest(task_id="t", image=IMAGE, deadline_s=100.0)
+HELD_FAILURE: Any = {"is_failure_held": True, "proplet": "p", "attempt": 1, "reason": "trap"}
 
 
 def report(status: str, attempt: int = 1, **more: Any) -> Report:
@@ -98,6 +101,8 @@ def events(at: float) -> Iterator[TaskEvent]:
     yield CancelRequested(at, "why")
     yield ServiceVersionReplaced(at, REQUEST, None)
     yield DeadlinePassed(at)
+    yield RetryRequested(at, 1)
+    yield AttemptReported(at, "p", report("failed", reason=FailureReason.TRAP))
     yield GroupExpanded(at, 2)
     yield TooFewPropletsMatched(at, "nobody")
     for ended in (TaskStatus.SUCCEEDED, TaskStatus.EXPIRED):
@@ -146,7 +151,9 @@ def test_every_transition_is_reachable() -> None:
     group = apply_event(at_state(TaskStatus.QUEUED), GroupExpanded(AT, 2)).task
     tasks += [group, apply_event(group, MemberEnded(AT, "p", TaskStatus.SUCCEEDED, None)).task]
     retried = [at_state(status, REQUEST.model_copy(update={"retries": 1})) for status in going]
-    tasks += retried
+    launch = Launch(topic="t", sha256="0" * 64, key="t", retries=1)
+    holding = [replace(at_state(status), launch=launch) for status in going]
+    tasks += [*retried, *holding, replace(at_state(TaskStatus.QUEUED), **HELD_FAILURE)]
     steps = [(task.status, apply_event(task, event)) for task in tasks for event in events(AT + 1)]
     seen = {(status, result.trigger) for status, result in steps if result.moved}
     assert seen == {(row.source, row.trigger) for row in TRANSITIONS}

@@ -58,7 +58,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     )
     alerts = AlertChannels(settings.alert_command, settings.alert_url, clock, context.stopping.wait)
     return ServiceComponents(
-        core=CoordinatorCore(keep),
+        core=CoordinatorCore(keep, settings.retry_pause_s),
         decode=FleetPageDecoder(
             MessageDecoder(spool, settings.strategy_seed), context.session.publish, process
         ),

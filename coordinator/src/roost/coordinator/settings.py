@@ -4,6 +4,7 @@ from pathlib import Path
 
 from pydantic import Field
 from roost.chassis.settings import StatefulServiceSettings
+from roost.coordinator.core.retry_state import DEFAULT_RETRY_PAUSE_S
 
 
 class CoordinatorSettings(StatefulServiceSettings):
@@ -28,6 +29,13 @@ class CoordinatorSettings(StatefulServiceSettings):
         ge=0,
         description="disk space in MB for each of: updates, cached models and strategy states of "
         "finished rounds; the last round's are kept even if they are larger",
+    )
+    retry_pause_s: float = Field(
+        default=DEFAULT_RETRY_PAUSE_S,
+        ge=0,
+        le=3600,
+        description="seconds before a round retries a failed task; the second retry waits four "
+        "times as long",
     )
     strategies: Path | None = Field(
         default=None, description="directory of custom aggregation strategies"

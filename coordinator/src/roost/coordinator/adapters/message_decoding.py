@@ -341,7 +341,9 @@ def _round_start(
         return None
     secret = _strategy_secret(start, seed)
     start = start.with_notices(decode_notices(received.properties))
-    return RoundRequested(at, start, payload.decode(), sha256, received.requester, secret)
+    return RoundRequested(
+        at, start, payload.decode(), sha256, received.requester, secret, received.is_redelivery
+    )
 
 
 def _strategy_secret(start: RoundStart, seed: str | None) -> str:
@@ -384,7 +386,14 @@ def _experiment_start(received: ReceivedMessage, at: float) -> ExperimentRequest
     stored = payload if preparation is None else ExperimentStart.decode(payload).encode()
     order = order.with_notices(decode_notices(received.properties))
     return ExperimentRequested(
-        at, order, stored.decode(), _sha256(payload), received.requester, ignored, preparation
+        at,
+        order,
+        stored.decode(),
+        _sha256(payload),
+        received.requester,
+        ignored,
+        preparation,
+        received.is_redelivery,
     )
 
 
@@ -466,6 +475,9 @@ def _task_state(received: ReceivedMessage, at: float, task_id: str) -> TaskState
         run_time_s=_run_time_s(state),
         awaits_confirmation=state.state is TaskStatus.QUEUED
         and state.message_code == MessageCode.AWAITING_CONFIRMATION,
+        held_attempt=state.attempt
+        if state.message_code == MessageCode.AWAITING_RETRY_DECISION
+        else None,
         provenance=_provenance(state),
         # Exceed each limit by one, so that the notices show what was truncated.
         warnings=tuple(

@@ -35,6 +35,7 @@ class RoundRequested(Event):
     """A valid round start request arrived. ``payload`` is its original text.
 
     ``secret`` seeds the random numbers of a custom strategy, and is otherwise empty.
+    ``is_redelivery`` is set if the broker may have delivered the message before.
     """
 
     start: RoundStart
@@ -42,6 +43,7 @@ class RoundRequested(Event):
     sha256: str
     requester: Requester | None = None
     secret: str = field(default="", repr=False)
+    is_redelivery: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -299,7 +301,10 @@ class ModelAdoptionRequested(Event):
 
 @dataclass(frozen=True, slots=True)
 class ExperimentRequested(Event):
-    """An experiment was requested. ``payload`` is the original text of the request."""
+    """An experiment was requested. ``payload`` is the original text of the request.
+
+    ``is_redelivery`` is set if the broker may have delivered the message before.
+    """
 
     request: ExperimentStart
     payload: str
@@ -307,6 +312,7 @@ class ExperimentRequested(Event):
     requester: Requester | None = None
     ignored_fields: tuple[str, ...] = ()
     preparation: Preparation | None = None
+    is_redelivery: bool = False
 
 
 @dataclass(frozen=True, slots=True)

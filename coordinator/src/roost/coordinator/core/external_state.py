@@ -100,6 +100,7 @@ class TaskInfo:
         awaits_confirmation: Whether the manager holds it back until the round is accepted.
         provenance: The code that it ran, if it reported that as progress.
         warnings: The first warnings in its progress.
+        held_attempt: The attempt whose failure awaits a retry decision, or None.
     """
 
     task_id: str
@@ -112,6 +113,7 @@ class TaskInfo:
     awaits_confirmation: bool = False
     provenance: Provenance | None = None
     warnings: tuple[str, ...] = ()
+    held_attempt: int | None = None
 
     @property
     def name(self) -> str:

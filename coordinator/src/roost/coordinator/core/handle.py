@@ -15,7 +15,12 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import SetTimer, note
 from roost.coordinator.core import ancestry, kinds
-from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
+from roost.coordinator.core.dispatch import (
+    experiment_requests,
+    retained_messages,
+    round_dispatch,
+    round_requests,
+)
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
 from roost.coordinator.core.events import (
     AggregationFailed,
@@ -78,6 +83,7 @@ from roost.coordinator.core.participants import (
 )
 from roost.coordinator.core.planning.client_sampling import MAINS
 from roost.coordinator.core.planning.device_readiness import POWER, UNWRITABLE_UNTIL
+from roost.coordinator.core.retry_state import DEFAULT_RETRY_PAUSE_S
 from roost.coordinator.core.round import (
     admission,
     device_speeds,
@@ -196,13 +202,13 @@ class CoordinatorCore:
     volatile = _VOLATILE_KINDS
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
-    def __init__(self, keep: RetentionLimits) -> None:
-        """Initialize the core with the retention limits for finished rounds."""
-        self._keep = keep
+    def __init__(self, keep: RetentionLimits, retry_pause_s: float = DEFAULT_RETRY_PAUSE_S) -> None:
+        """Initialize the core with its retention limits and the pause before a task's retry."""
+        self._keep, self._retry_pause_s = keep, retry_pause_s
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that result from one event."""
-        changes = StateChanges(view, self._keep)
+        changes = StateChanges(view, self._keep, self._retry_pause_s)
         _HANDLERS[type(event)](changes, event)
         if isinstance(event, _SUBMISSION_INPUTS):
             submissions.check_soon(changes, event.at)
@@ -498,7 +504,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     DeadLettered: _set_aside,
     RollbackRequested: early_requests.on_requested,
     ModelAdoptionRequested: early_requests.on_requested,
-    ExperimentRequested: submissions.on_start_requested,
+    ExperimentRequested: experiment_requests.on_experiment_requested,
     ExperimentStopRequested: submissions.on_stop_requested,
     PreparationTaskChanged: submissions.on_task_changed,
     InitialModelArrived: submissions.on_model_arrived,

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from roost.chassis.pending_changes import Kind
+from roost.coordinator.core.retry_state import TaskRetry
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import Evaluation
@@ -172,6 +173,7 @@ class Participant:
         steps: Its assigned training steps, or 0 if the hyperparameters determine them.
         update_scale: The factor that it applies to its parameter changes. None means 1.
         refusal_detail: The explanation for `refused`.
+        retry: Its last failure that could be retried, or None.
     """
 
     accepted: AcceptedUpdate | None = None
@@ -186,6 +188,7 @@ class Participant:
     steps: int = 0
     update_scale: float | None = None
     refusal_detail: str | None = None
+    retry: TaskRetry | None = None
 
     @property
     def diverged(self) -> bool:

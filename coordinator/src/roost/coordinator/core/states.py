@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from roost.coordinator.core.ancestry import Ancestry
 from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
+from roost.coordinator.core.retry_state import RoundRetries
 from roost.coordinator.core.round_plan import Client
 from roost.coordinator.core.scores import Results
 from roost.coordinator.core.submission_state import Submission
@@ -272,6 +273,7 @@ class Round:
         frees_id: Whether its id can be used again if it never opens, because no task has run.
         notices: Its notes and warnings, which may still grow after it has finished.
         device_failures: The failures of its first participants, once it has finished.
+        retries: The failures that it may still retry.
     """
 
     round_id: str
@@ -321,6 +323,7 @@ class Round:
     notices: tuple[Notice, ...] = ()
     device_failures: tuple[DeviceFailure, ...] = ()
     objective: str | None = None
+    retries: RoundRetries = field(default_factory=RoundRetries)
 
     @property
     def is_id_free(self) -> bool:

@@ -1,6 +1,6 @@
 """The representation of an incoming MQTT message."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from roost.wire.refusal import BAD_TOPIC, RejectedError
 from roost.wire.requester import (
@@ -30,6 +30,7 @@ class ReceivedMessage:
         response_topic: MQTT 5 response topic, without the prefix.
         expiry_s: The remaining lifetime in seconds, or None if it does not expire.
         requester: The user who sent a request, once `resolve_requester` has found one.
+        is_redelivery: Whether the broker may have delivered it before (the DUP flag).
     """
 
     topic: str
@@ -41,6 +42,7 @@ class ReceivedMessage:
     response_topic: str | None = None
     expiry_s: float | None = None
     requester: Requester | None = None
+    is_redelivery: bool = field(default=False, compare=False)
 
     def property(self, name: str) -> str | None:
         """Return the value of the last user property with this name, or None."""

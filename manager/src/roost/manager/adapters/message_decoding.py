@@ -84,7 +84,7 @@ def _request(
         return ConsumerAnnounced(at, ids["consumer"], announcement)
     if CONSUMER_DECISION.match(received.topic) and not received.retain:
         decision = LaunchDecision.decode(received.payload)
-        return LaunchDecided(at, decision.sha256, decision.accepted)
+        return LaunchDecided(at, decision.sha256, decision.accepted, decision.retries)
     return RequestReceived(
         at,
         received.topic,

@@ -46,11 +46,15 @@ class ConsumerAnnounced:
 
 @dataclass(frozen=True, slots=True)
 class LaunchDecided:
-    """A consumer accepted or declined the launch message with this SHA-256."""
+    """A consumer accepted or declined the launch message with this SHA-256.
+
+    `retries` is the number of retries that it may request per task; None means none.
+    """
 
     at: float
     sha256: str
     accepted: bool
+    retries: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -113,6 +113,7 @@ class UpdateStep:
         to_update: The tasks to update now.
         failure: The reason to roll back; None to continue.
         failed: The task that caused the failure.
+        is_outage: Whether that task's device is merely offline, and reported no problem.
         done: Whether all devices have the new version.
         awaits: Whether all devices have it except unavailable ones.
         check_at: When to check again.
@@ -122,6 +123,7 @@ class UpdateStep:
     to_update: tuple[str, ...] = ()
     failure: str | None = None
     failed: str = ""
+    is_outage: bool = False
     done: bool = False
     awaits: bool = False
     check_at: float = inf
@@ -152,12 +154,16 @@ def plan_next_step(
         well_since = status.well_since
         if well_since is None and at >= max(status.at, heard_since) + policy.timeout_s:
             text = f"{device.name}: not healthy within {policy.timeout_s:g} s"
-            return UpdateStep(given, failure=text, failed=device.task)
+            return UpdateStep(
+                given, failure=text, failed=device.task, is_outage=device.is_unavailable
+            )
         if well_since is not None:
             proven_at = max(well_since, heard_since) + policy.monitor_s
             if at >= proven_at + policy.timeout_s:
                 text = f"{device.name}: no heartbeat since it received the new version"
-                return UpdateStep(given, failure=text, failed=device.task)
+                return UpdateStep(
+                    given, failure=text, failed=device.task, is_outage=device.is_unavailable
+                )
             look_at = min(look_at, max(proven_at, at + HEARTBEAT_CHECK_S))
         proving += 1
     pending = [device for device in devices if device.task not in given]

@@ -180,9 +180,15 @@ class TaskBlob:
 
 @dataclass(frozen=True, slots=True)
 class Follower:
-    """A service with followed inputs. It does not retry the digests in `tried` after a rollback."""
+    """A service with followed inputs.
+
+    Attributes:
+        tried: The digests of the last content rolled out, which a rollback does not retry.
+        retried: The digests of the last content that got a second rollout after an outage.
+    """
 
     tried: tuple[str | None, ...] = ()
+    retried: tuple[str | None, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ _COPY_EXPIRY_S = 60.0
 def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
     """Start a round, unless its id is already in use."""
     start, at = event.start, event.at
-    if _handle_duplicate(changes, start.round_id, event.sha256, at):
+    if _handle_duplicate(changes, start.round_id, event.sha256, at, is_new=not event.is_redelivery):
         return
     policy = replace(Policy.of(start), dp_sgd=dp_settings_of(start))
     status, base = RoundStatus.PREPARING, unquantized_topic(start.model_uri)
@@ -140,14 +140,17 @@ def on_invalid_request(changes: StateChanges, event: RoundRequestInvalid) -> Non
     publish_running_rounds(changes)
 
 
-def _handle_duplicate(changes: StateChanges, round_id: str, sha256: str, at: float) -> bool:
+def _handle_duplicate(
+    changes: StateChanges, round_id: str, sha256: str, at: float, *, is_new: bool = False
+) -> bool:
     """Return whether a start request reuses a round id, and respond to the duplicate if so.
 
-    The first request wins, unless it was rejected before any task was launched.
+    The first request wins, unless it was rejected before any task was launched. The same bytes
+    then run again if `is_new` is set, since the cause of the rejection may have been fixed.
     """
     round_ = changes.get(kinds.ROUND, round_id)
     past = changes.get(kinds.USED_ROUND_ID, round_id)
-    if round_ is not None and round_.is_id_free and round_.start_sha256 != sha256:
+    if round_ is not None and round_.is_id_free and (is_new or round_.start_sha256 != sha256):
         round_dispatch.forget_round(changes, round_id)
         return False
     if round_ is not None:

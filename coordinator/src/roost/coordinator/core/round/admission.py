@@ -4,6 +4,7 @@ from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
+from roost.coordinator.core.retry_state import MAX_RETRIES
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import RoundBindings
 from roost.protocol.round.messages import RoundStart
@@ -45,5 +46,6 @@ def decide(changes: StateChanges, sha256: str, *, accepted: bool) -> None:
     """Accept or decline the start request with this digest, if the manager waits for decisions."""
     if round_bindings(changes).confirmed_topics:
         topic = CONSUMER_DECISION.format(consumer=COORDINATOR)
-        payload = LaunchDecision(sha256=sha256, accepted=accepted).encode()
+        retries = MAX_RETRIES if accepted else None
+        payload = LaunchDecision(sha256=sha256, accepted=accepted, retries=retries).encode()
         changes.emit(Publish(topic, payload, expiry_s=_DECISION_EXPIRY_S, durable=False))

@@ -36,6 +36,7 @@ from roost.coordinator.core.round import (
     dropouts,
     frozen_downloads,
     reserve_participants,
+    retries,
     transfers,
     waiting,
 )
@@ -94,7 +95,7 @@ def begin(context: RoundContext) -> list[Transition]:
     for proplet_id in context.invited:
         # The manager may have received the start request much earlier.
         if (task := context.task(proplet_id)) is not None:
-            on_task_changed(context, TaskStateChanged(context.at, round_id, proplet_id, task))
+            _task_changed(context, TaskStateChanged(context.at, round_id, proplet_id, task))
     return _advance(context)
 
 
@@ -116,6 +117,11 @@ def step(context: RoundContext, event: Event) -> list[Transition]:
     if handler is not None:
         handler(context, event)
     return _advance(context)
+
+
+def _task_changed(context: RoundContext, event: TaskStateChanged) -> None:
+    on_task_changed(context, event)
+    retries.on_task_changed(context, event)
 
 
 def _arrived(context: RoundContext, event: UpdateArrived) -> None:
@@ -198,6 +204,7 @@ def _timer_fired(context: RoundContext, event: TimerFired) -> None:
         case "check" if round_.status is RoundStatus.OPEN:
             request_missing_data(context)
             reserve_participants.resend_reserve_requests(context)
+            retries.advance_retries(context)
             waiting.review(context)
         case "deadline" if round_.policy.waits and context.at < round_.deadline:
             context.set_deadline_timer()
@@ -317,7 +324,7 @@ _ANY_STATUS_HANDLERS: Final[_Handlers] = {
     SecureTotalManifestArrived: _total_offered,
     SecureSumFinished: _sum_ended,
     UpdateUnreadable: _unreadable,
-    TaskStateChanged: on_task_changed,
+    TaskStateChanged: _task_changed,
 }
 _RUNNING_HANDLERS: Final[_Handlers] = {
     Connected: _connected,
@@ -357,6 +364,9 @@ def _watch_quorum(context: RoundContext) -> None:
     if is_stuck and round_.policy.reserve:
         reserve_participants.invite_reserves_if_needed(context)
         is_stuck = is_quorum_unreachable(context.round) and has_all_device_states(context.changes)
+    if is_stuck:
+        retries.save_quorum(context)
+        is_stuck = is_quorum_unreachable(context.round)
     if is_stuck and since is None:
         context.update_round(unreachable_since=context.at)
         context.emit(SetTimer(timer, context.at + GRACE_S))

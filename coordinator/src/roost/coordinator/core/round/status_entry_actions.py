@@ -13,7 +13,7 @@ from roost.coordinator.core.effects import (
     SpooledUpdate,
 )
 from roost.coordinator.core.model import versioning
-from roost.coordinator.core.round import admission, privacy_accounting, transfers
+from roost.coordinator.core.round import admission, privacy_accounting, retries, transfers
 from roost.coordinator.core.round.completion_notices import record_warnings
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import declared_objective, experiment_of
@@ -140,6 +140,7 @@ def _close(context: RoundContext) -> None:
     """
     context.emit(*(ClearTimer(key) for key in _timers(context.round)))
     discard_updates(context)
+    retries.close(context)
     if not context.round.max_staleness:
         cancel_running_tasks(context)
         reject_held_updates(context)

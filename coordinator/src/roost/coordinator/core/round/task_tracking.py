@@ -57,17 +57,20 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
             # Its update may still be in transit. If it does not arrive, request a resend.
             schedule_missing_data_check_by(context, event.at + UPDATE_TRANSIT_S)
     elif participant.accepted is None and task.status.final:
-        reason = task.failure_text if round_.failures < MAX_DETAILED_FAILURES else task.name
-        record_failure(context, proplet_id, add_upgrade_hint(reason))
-        context.update_participant(
-            proplet_id, failed_by_numbers=mentions_divergence(task.failure_text)
-        )
+        record_task_failure(context, proplet_id, task)
     elif participant.accepted is None and (participant.failed or "").startswith(
         MODEL_TOO_LARGE.name
     ):
         context.emit(build_cancel_request(task, "the model does not fit on the device"))
     elif _may_confirm(round_, participant, task):
         context.emit(_build_resend_request(task))
+
+
+def record_task_failure(context: RoundContext, proplet_id: str, task: TaskInfo) -> None:
+    """Record that a participant's task ended, or awaits a retry, without an update."""
+    reason = task.failure_text if context.round.failures < MAX_DETAILED_FAILURES else task.name
+    record_failure(context, proplet_id, add_upgrade_hint(reason))
+    context.update_participant(proplet_id, failed_by_numbers=mentions_divergence(task.failure_text))
 
 
 def _may_confirm(round_: Round, participant: Participant, task: TaskInfo) -> bool:

@@ -160,4 +160,5 @@ def from_paho_message(message: paho.MQTTMessage, prefix: str) -> ReceivedMessage
         correlation=getattr(properties, "CorrelationData", None),
         response_topic=response.removeprefix(prefix) if response else None,
         expiry_s=getattr(properties, "MessageExpiryInterval", None),
+        is_redelivery=bool(message.dup),
     )

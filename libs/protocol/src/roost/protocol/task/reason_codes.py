@@ -21,6 +21,8 @@ class MessageCode(StrEnum):
     """A service was stopped on a device that its declaration no longer selects."""
     AWAITING_RETRY = "awaiting_retry"
     """An attempt failed or was lost, and another one follows."""
+    AWAITING_RETRY_DECISION = "awaiting_retry_decision"
+    """An attempt failed with this message, and the launch's consumer may still retry it."""
     AWAITING_CONFIRMATION = "awaiting_confirmation"
     """The task could spend a privacy budget, and its launcher has not confirmed it yet."""
     MANAGER_CONNECTING = "manager_connecting"

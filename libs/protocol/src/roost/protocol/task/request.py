@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal, Self
 from pydantic import AfterValidator, Field, StringConstraints, model_validator
 from pydantic.json_schema import SkipJsonSchema
 from roost.protocol.task.field_types import (
+    Attempt,
     BlobRef,
     EnvName,
     FileName,
@@ -494,6 +495,12 @@ class RerunTask(Message):
     """Request to run a task again under a new id."""
 
     task_id: Id = Field(description="id of the new task")
+
+
+class RetryTask(Message):
+    """Request to retry a task whose failure the manager holds for a decision."""
+
+    attempt: Attempt = Field(description="the failed attempt, as numbered in the task's state")
 
 
 class CancelTask(Message):

@@ -53,6 +53,9 @@ class Launch(MessagePart):
     ignored_fields: tuple[str, ...] | None = Field(
         default=None, description="first unknown fields of the request, which had no effect"
     )
+    retries: Count | None = Field(
+        default=None, description="maximum number of retries that its consumer may request per task"
+    )
 
 
 class FailedAttempt(MessagePart):

@@ -8,7 +8,7 @@ from roost.protocol.task.presence import FleetPace, Presence, Telemetry
 from roost.protocol.task.proplet_requests import DrainProplet, StartTask, StopTask
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.report import Report
-from roost.protocol.task.request import CancelTask, LaunchReply, RerunTask, TaskRequest
+from roost.protocol.task.request import CancelTask, LaunchReply, RerunTask, RetryTask, TaskRequest
 from roost.protocol.task.schedule import PauseSchedule, ScheduleState, SetSchedule
 from roost.protocol.task.state import TaskState, redact_task_state
 from roost.protocol.task.sums import (
@@ -58,10 +58,11 @@ CANCEL: Final = Topic(
 )
 RESEND: Final = Topic(
     "tasks/{task_id}/resend",
-    None,
+    RetryTask,
     (OPERATOR, LAUNCHER),
     (MANAGER,),
-    about="Resend the outputs of a succeeded task, or confirm a task that awaits confirmation.",
+    about="Without a payload: resend the outputs of a succeeded task, or confirm a task that "
+    "awaits confirmation. With one: retry a held failure.",
 )
 DISCARD: Final = Topic(
     "tasks/{task_id}/discard",

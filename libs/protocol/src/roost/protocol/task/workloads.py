@@ -110,6 +110,13 @@ class LaunchDecision(Message):
 
     sha256: Sha256 = Field(description="SHA-256 of the launch message")
     accepted: bool
+    retries: int | None = Field(
+        default=None,
+        ge=1,
+        le=20,
+        description="number of failures of each task that the manager holds, so that the consumer "
+        "can retry them",
+    )
 
 
 class ReloadWorkloads(Message):

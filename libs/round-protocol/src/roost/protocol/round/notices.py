@@ -36,6 +36,7 @@ class NoticeCode(StrEnum):
     NO_CONTRIBUTION = "no_contribution"
     NO_METRICS = "no_metrics"
     PROMOTION = "promotion"
+    RETRY = "retry"
     OMITTED = "omitted"
 
 

@@ -123,7 +123,7 @@ def _wait(changes: ManagerChanges, task: Task, at: float) -> Task:
 
 def try_dispatch(changes: ManagerChanges, task: Task, at: float) -> Task:
     """Dispatch a queued task if a proplet can take it; return the resulting task."""
-    is_due = task.status is TaskStatus.QUEUED and at >= (task.again_at or 0.0)
+    is_due = task.awaits_dispatch and at >= (task.again_at or 0.0)
     if not is_due or input_wait_reason(changes, task.request):
         return task
     if task.request.proplets is not None:
@@ -208,7 +208,7 @@ def _missing_capabilities(request: TaskRequest, presence: Presence) -> Iterator[
 def dispatch_or_report_waiting(changes: ManagerChanges, task: Task, at: float) -> None:
     """Dispatch a queued task, or publish the current reason that it is waiting."""
     after = try_dispatch(changes, task, at)
-    if after.status is TaskStatus.QUEUED:
+    if after.awaits_dispatch:
         _wait(changes, after, at)
 
 
@@ -413,7 +413,7 @@ def _reclaim_tasks(
         sent = task.status is TaskStatus.DISPATCHED and not task.accepted
         if sent and (task.id, task.number) not in held:
             _lose(changes, task, at, proplet.unavailable_reason)
-        elif task.status is TaskStatus.QUEUED and task.message != proplet.unavailable_reason:
+        elif task.awaits_dispatch and task.message != proplet.unavailable_reason:
             waiting = replace(
                 task,
                 message=proplet.unavailable_reason,
@@ -596,6 +596,8 @@ def _unwanted(task: Task | None, proplet_id: str, attempt: int) -> StopReason | 
         return StopReason.STALE
     if task.reason == FailureReason.LOST.value:
         return StopReason.STALE
+    if task.is_failure_held:
+        return None
     return {
         TaskStatus.QUEUED: StopReason.STALE,
         TaskStatus.CANCELLED: StopReason.CANCELLED,

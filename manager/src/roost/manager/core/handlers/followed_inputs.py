@@ -126,9 +126,9 @@ def _roll_out_latest(changes: ManagerChanges, service: Task | None, at: float) -
         return
     current = (update or service).request
     latest = pin_latest(changes, current)
-    follower = Follower(tuple(item.followed_sha256 for item in latest.followed_inputs))
-    if follower != changes.get(FOLLOWER, service.id):
-        changes.put(FOLLOWER, service.id, follower)
+    digests = tuple(item.followed_sha256 for item in latest.followed_inputs)
+    if digests != (follower := changes.require(FOLLOWER, service.id)).tried:
+        changes.put(FOLLOWER, service.id, replace(follower, tried=digests))
         if latest != current:
             start_update(changes, service, latest, service.launch, at)
 

@@ -31,6 +31,7 @@ from roost.manager.core.task.effects import discard_request, resend_request
 from roost.manager.core.task.model import (
     MAX_STORED_REQUEST_BYTES,
     CancelRequested,
+    RetryRequested,
     Task,
     is_id_reusable,
     request_for_rerun,
@@ -43,7 +44,7 @@ from roost.protocol.task.refusals import (
     REQUEST_GONE,
     UNKNOWN_TASK,
 )
-from roost.protocol.task.request import CancelTask, LaunchReply, RerunTask, TaskRequest
+from roost.protocol.task.request import CancelTask, LaunchReply, RerunTask, RetryTask, TaskRequest
 from roost.protocol.task.state import Launch, TaskStatus
 from roost.protocol.task.topics import (
     CANCEL,
@@ -93,7 +94,7 @@ def _execute(changes: ManagerChanges, order: RequestReceived) -> None:
     elif cancel_ids := CANCEL.match(order.topic):
         _cancel(changes, order, _require_task(changes, cancel_ids["task_id"]))
     elif ids := RESEND.match(order.topic):
-        _resend(changes, _require_task(changes, ids["task_id"]), order.at)
+        _resend(changes, order, _require_task(changes, ids["task_id"]))
     elif discard_ids := DISCARD.match(order.topic):
         task = _require_task(changes, discard_ids["task_id"])
         check_may_manage(order.requester, task, "discard the outputs of")
@@ -143,8 +144,14 @@ def cancel(changes: ManagerChanges, task: Task, reason: str, at: float) -> None:
         changes.advance_task(target, CancelRequested(at, reason))
 
 
-def _resend(changes: ManagerChanges, task: Task, at: float) -> None:
-    if task.status is TaskStatus.SUCCEEDED:
+def _resend(changes: ManagerChanges, order: RequestReceived, task: Task) -> None:
+    at = order.at
+    if task.is_failure_held and order.payload:
+        check_may_manage(order.requester, task, "retry")
+        attempt = decode_request(changes, RetryTask, order.payload).attempt
+        retried = changes.advance_task(task, RetryRequested(at, attempt))
+        dispatch_or_report_waiting(changes, retried, at)
+    elif task.status is TaskStatus.SUCCEEDED:
         if at >= task.deadline_at:
             text = (
                 f"the outputs of '{task.id}' have been deleted; devices store outputs only until "
@@ -155,7 +162,7 @@ def _resend(changes: ManagerChanges, task: Task, at: float) -> None:
             changes.emit(
                 resend_request(part), note("task.resend_passed_on", "info", task_id=part.id)
             )
-    elif task.status is TaskStatus.QUEUED and task.unconfirmed:
+    elif task.awaits_dispatch and task.unconfirmed:
         dispatch_or_report_waiting(changes, replace(task, unconfirmed=False), at)
     else:
         changes.emit(note("resend.ignored", "info", task.status.value, task_id=task.id))
@@ -239,7 +246,7 @@ def on_launch_decided(changes: ManagerChanges, event: LaunchDecided) -> None:
         message = read_launch_message(rule, held.payload)
         requests = expand_launch_message(rule, message)
         order = RequestReceived(event.at, held.topic, held.payload, requester=held.requester)
-        launch(changes, order, rule.topic, message.key, requests)
+        launch(changes, order, rule.topic, message.key, requests, retries=event.retries)
     except RejectedError as error:
         record_rejected_launch(changes, error, held.topic, event.sha256, event.at)
 
@@ -305,6 +312,8 @@ def launch(
     key: str,
     requests: Iterable[TaskRequest],
     ignored: tuple[str, ...] = (),
+    *,
+    retries: int | None = None,
 ) -> None:
     """Launch the tasks of a request, unless its idempotency key shows that it is a repeat.
 
@@ -317,6 +326,7 @@ def launch(
         key: The launch's idempotency key.
         requests: The tasks. Not consumed for a repeat, so that repeating a large launch is cheap.
         ignored: The unknown fields of the message.
+        retries: The number of retries that its consumer may request per task; None means none.
 
     Raises:
         RejectedError: If the key was used with different content (launch_key_reused).
@@ -330,6 +340,7 @@ def launch(
         key=key,
         requested_by=name_of(order.requester),
         ignored_fields=ignored or None,
+        retries=retries,
     )
     log_ignored_launch_fields(changes, key, ignored)
     is_same = before is not None and before.sha256 == digest

@@ -39,7 +39,15 @@ from roost.manager.core.services.selection import (
     placement_of,
     select_for_update,
 )
-from roost.manager.core.states import DECLARATION, INACTIVE_MEMBER, TASK, UPDATE, DigestLookup
+from roost.manager.core.states import (
+    DECLARATION,
+    FOLLOWER,
+    INACTIVE_MEMBER,
+    TASK,
+    UPDATE,
+    DigestLookup,
+    Follower,
+)
 from roost.manager.core.task.model import ServiceVersionReplaced, Task
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.health import Health, strip_restart_prefix
@@ -220,12 +228,24 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
     update = replace(update, given=next_step.given)
     if next_step.failure is not None:
         _roll_back(changes, update, next_step.failure, at)
+        if next_step.is_outage:
+            _allow_second_rollout(changes, id_)
     elif next_step.done or next_step.awaits or update.awaits:
         _complete(changes, before, replace(update, awaits=True), next_step, at)
     else:
         changes.put(UPDATE, id_, update)
         changes.emit(SetTimer(TIMER + id_, next_step.check_at))
         _publish_status(changes, id_, update, UpdateState.UPDATING, at)
+
+
+def _allow_second_rollout(changes: ManagerChanges, service_id: str) -> None:
+    """Let a service's followed content be rolled out again, since an outage says little about it.
+
+    This happens only once per content, because bad content can also take a device offline.
+    """
+    follower = changes.get(FOLLOWER, service_id)
+    if follower is not None and follower.retried != follower.tried:
+        changes.put(FOLLOWER, service_id, Follower(retried=follower.tried))
 
 
 def _has_run_out(step: UpdateStep) -> bool:

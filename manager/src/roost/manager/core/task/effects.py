@@ -11,6 +11,7 @@ from roost.manager.core.task.transitions import TransitionResult, apply_event, i
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
+from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import Report
 from roost.protocol.task.request import TaskStream
 from roost.protocol.task.state import Durations, TaskState, TaskStatus
@@ -32,6 +33,8 @@ _PUBLISHED_TRIGGERS: Final = frozenset(
         TransitionTrigger.SUCCEEDED,
         TransitionTrigger.FAILED,
         TransitionTrigger.RETRIED,
+        TransitionTrigger.FAILURE_HELD,
+        TransitionTrigger.FAILURE_STANDS,
         TransitionTrigger.LOST,
         TransitionTrigger.GIVEN_UP,
         TransitionTrigger.CANCELLED,
@@ -47,6 +50,7 @@ _STOPS: Final = {
     TransitionTrigger.SUCCEEDED: StopReason.RECORDED,
     TransitionTrigger.FAILED: StopReason.RECORDED,
     TransitionTrigger.RETRIED: StopReason.RECORDED,
+    TransitionTrigger.FAILURE_HELD: StopReason.RECORDED,
     TransitionTrigger.LOST: StopReason.STALE,
     TransitionTrigger.GIVEN_UP: StopReason.STALE,
     TransitionTrigger.CANCELLED: StopReason.CANCELLED,
@@ -106,7 +110,7 @@ def _ignored_event_effects(
 def _answer(task: Task, proplet: str, report: Report) -> StopReason | None:
     if not is_current_attempt(task, proplet, report.attempt):
         return StopReason.STALE
-    if not task.status.final:
+    if not (task.status.final or task.is_failure_held):
         return None
     if report.status.final:
         return StopReason.RECORDED
@@ -189,7 +193,9 @@ def _state_message(task: Task, at: float, steps: ClockSteps) -> TaskState:
         failures=task.failures or None,
         reason=task.reason,
         message=None if task.message is None else task.message[:MAX_TEXT_CHARS],
-        message_code=task.message_code,
+        message_code=MessageCode.AWAITING_RETRY_DECISION
+        if task.is_failure_held
+        else task.message_code,
         exit_code=task.exit_code,
         stderr_tail=task.stderr_tail,
         stdout_tail=task.stdout_tail,

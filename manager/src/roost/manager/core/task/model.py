@@ -54,6 +54,9 @@ class TransitionTrigger(StrEnum):
     MEMBERS_SUCCEEDED = "members_succeeded"
     MEMBERS_FAILED = "members_failed"
     RETRIED = "retried"
+    FAILURE_HELD = "failure_held"
+    RETRY_REQUESTED = "retry_requested"
+    FAILURE_STANDS = "failure_stands"
     REPLACED = "replaced"
 
 
@@ -85,6 +88,8 @@ TRANSITIONS: Final = (
     Transition(_Q, TransitionTrigger.SPREAD, _R, "group's proplets selected"),
     Transition(_Q, TransitionTrigger.UNMATCHED, _BAD, "no proplets match"),
     Transition(_Q, TransitionTrigger.REPLACED, _Q, "new version"),
+    Transition(_Q, TransitionTrigger.RETRY_REQUESTED, _Q, "held failure retried"),
+    Transition(_Q, TransitionTrigger.FAILURE_STANDS, _BAD, "held failure not retried"),
     Transition(_Q, TransitionTrigger.CANCELLED, _OFF, "cancelled"),
     Transition(_Q, TransitionTrigger.DEADLINE, _LATE, "deadline"),
     Transition(_D, TransitionTrigger.IMAGE_KNOWN, _D, "fallback image digest resolved"),
@@ -95,6 +100,7 @@ TRANSITIONS: Final = (
     Transition(_D, TransitionTrigger.SUCCEEDED, _OK, "succeeded"),
     Transition(_D, TransitionTrigger.FAILED, _BAD, "failed"),
     Transition(_D, TransitionTrigger.RETRIED, _Q, "failed: retry"),
+    Transition(_D, TransitionTrigger.FAILURE_HELD, _Q, "failure held"),
     Transition(_D, TransitionTrigger.MISSING, _D, "absent from its proplet's presence"),
     Transition(_D, TransitionTrigger.SIGHTED, _D, "in its proplet's presence"),
     Transition(_D, TransitionTrigger.LEASE_KEPT, _D, "lease renewed"),
@@ -109,6 +115,7 @@ TRANSITIONS: Final = (
     Transition(_R, TransitionTrigger.SUCCEEDED, _OK, "succeeded"),
     Transition(_R, TransitionTrigger.FAILED, _BAD, "failed"),
     Transition(_R, TransitionTrigger.RETRIED, _Q, "failed: retry"),
+    Transition(_R, TransitionTrigger.FAILURE_HELD, _Q, "failure held"),
     Transition(_R, TransitionTrigger.MISSING, _R, "absent from its proplet's presence"),
     Transition(_R, TransitionTrigger.SIGHTED, _R, "in its proplet's presence"),
     Transition(_R, TransitionTrigger.LEASE_KEPT, _R, "lease renewed"),
@@ -166,6 +173,8 @@ class Task:
         unconfirmed: Whether it needs a confirmation to run on a device with a privacy budget.
         deployment: For a service, its device counts as last published.
         replaced_inputs: The followed inputs of the version that last ran before an update.
+        is_failure_held: Whether its last attempt failed, and its launch's consumer has yet to
+            decide on a retry. The task is then queued, and its other fields describe the failure.
     """
 
     request: TaskRequest
@@ -206,6 +215,7 @@ class Task:
     unconfirmed: bool = False
     deployment: Deployment | None = None
     replaced_inputs: tuple[TaskInput, ...] = ()
+    is_failure_held: bool = False
 
     @property
     def number(self) -> int:
@@ -221,6 +231,11 @@ class Task:
     def pinned(self) -> bool:
         """Whether the task may run on one specific proplet only."""
         return self.request.proplet is not None
+
+    @property
+    def awaits_dispatch(self) -> bool:
+        """Whether the task is queued for a proplet, rather than for a retry decision."""
+        return self.status is TaskStatus.QUEUED and not self.is_failure_held
 
     @property
     def inputs(self) -> tuple[TaskInput, ...]:
@@ -350,6 +365,14 @@ class CancelRequested:
 
 
 @dataclass(frozen=True, slots=True)
+class RetryRequested:
+    """A retry of the held failure of this attempt was requested."""
+
+    at: float
+    attempt: int
+
+
+@dataclass(frozen=True, slots=True)
 class ServiceVersionReplaced:
     """A long-running task switches to another version, as a new attempt on the same proplet.
 
@@ -381,6 +404,7 @@ TaskEvent = (
     | LeaseRenewed
     | AttemptLost
     | CancelRequested
+    | RetryRequested
     | ServiceVersionReplaced
     | DeadlinePassed
     | GroupExpanded

@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Final
 
 from roost.manager.core.task.guest_fallback import may_try_another_guest
-from roost.manager.core.task.model import AttemptReported, Task
+from roost.manager.core.task.model import AttemptReported, RetryRequested, Task
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import FailedAttempt
@@ -14,6 +14,10 @@ RETRY_BACKOFF_S: Final = (2.0, 60.0)
 _TRANSIENT_REASONS: Final = frozenset(
     {FailureReason.EXIT_CODE, FailureReason.TIME_LIMIT, FailureReason.IMAGE_UNAVAILABLE,
      FailureReason.INPUT_UNAVAILABLE, FailureReason.INTERNAL}
+)  # fmt: skip
+_HELD_REASONS: Final = frozenset(
+    {FailureReason.EXIT_CODE, FailureReason.TRAP, FailureReason.MEMORY_LIMIT,
+     FailureReason.IMAGE_UNAVAILABLE, FailureReason.INPUT_UNAVAILABLE, FailureReason.INTERNAL}
 )  # fmt: skip
 _DEVICE_SPECIFIC_REASONS: Final = frozenset(
     {FailureReason.MOUNT_UNKNOWN, FailureReason.DATA_REFUSED}
@@ -33,6 +37,41 @@ def may_retry(task: Task, event: AttemptReported) -> bool:
         reason in _DEVICE_SPECIFIC_REASONS and not task.pinned
     )
     return is_transient and event.at + _pause_s(task) < task.deadline_at
+
+
+def may_hold_failure(task: Task, event: AttemptReported) -> bool:
+    """Return whether a reported failure awaits a retry decision by the launch's consumer."""
+    retries = (task.launch and task.launch.retries) or 0
+    is_single_run = task.pinned and task.group is None and not task.request.is_service
+    return (
+        event.report.status is ReportStatus.FAILED
+        and event.report.reason in _HELD_REASONS
+        and is_single_run
+        and len(task.failures) < retries
+    )
+
+
+def retry_held_failure(task: Task, _event: RetryRequested) -> Task:
+    """Record a held failure as a failed attempt, and return the task, ready for the next one."""
+    assert task.proplet is not None  # it failed there
+    assert task.reason is not None
+    failure = FailedAttempt(
+        attempt=task.attempt,
+        proplet=task.proplet,
+        reason=FailureReason(task.reason),
+        message=task.message and task.message[:_MAX_MESSAGE_CHARS],
+    )
+    return replace(
+        task,
+        is_failure_held=False,
+        failures=(*task.failures, failure),
+        reason=None,
+        message=f"failed on {task.proplet} ({task.reason}); retrying",
+        message_code=MessageCode.AWAITING_RETRY,
+        exit_code=None,
+        stderr_tail=None,
+        stdout_tail=None,
+    )
 
 
 def _pause_s(task: Task) -> float:

@@ -22,13 +22,19 @@ from roost.manager.core.task.model import (
     LeaseRenewed,
     ListedInPresence,
     PropletAssigned,
+    RetryRequested,
     ServiceVersionReplaced,
     StartResendDue,
     Task,
     TaskEvent,
     TransitionTrigger,
 )
-from roost.manager.core.task.retries import may_retry, prepare_retry
+from roost.manager.core.task.retries import (
+    may_hold_failure,
+    may_retry,
+    prepare_retry,
+    retry_held_failure,
+)
 from roost.protocol.task.health import CRASH_LOOP_WINDOW_S
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
@@ -48,6 +54,7 @@ _PLAIN: Final = {
     CancelRequested: TransitionTrigger.CANCELLED,
     ServiceVersionReplaced: TransitionTrigger.REPLACED,
     DeadlinePassed: TransitionTrigger.DEADLINE,
+    RetryRequested: TransitionTrigger.STALE,
     GroupExpanded: TransitionTrigger.SPREAD,
     TooFewPropletsMatched: TransitionTrigger.UNMATCHED,
 }
@@ -79,6 +86,23 @@ def apply_event(task: Task, event: TaskEvent) -> TransitionResult:
 
 def classify_event(task: Task, event: TaskEvent) -> TransitionTrigger:
     """Return which trigger of the task transition table an event represents for this task."""
+    if task.is_failure_held:
+        return _classify_during_hold(task, event)
+    return _classify_ordinary(task, event)
+
+
+def _classify_during_hold(task: Task, event: TaskEvent) -> TransitionTrigger:
+    """Classify an event for a held failure, which can only be retried or become final."""
+    if isinstance(event, CancelRequested | DeadlinePassed):
+        return TransitionTrigger.FAILURE_STANDS
+    if isinstance(event, RetryRequested) and event.attempt == task.attempt:
+        return TransitionTrigger.RETRY_REQUESTED
+    if isinstance(event, ImageDigestResolved):
+        return TransitionTrigger.IMAGE_KNOWN
+    return TransitionTrigger.STALE
+
+
+def _classify_ordinary(task: Task, event: TaskEvent) -> TransitionTrigger:
     match event:
         case AttemptReported():
             return _classify_report(task, event)
@@ -97,9 +121,8 @@ def classify_event(task: Task, event: TaskEvent) -> TransitionTrigger:
 
 def is_current_attempt(task: Task, proplet: str, attempt: int) -> bool:
     """Return whether the proplet and attempt number are those of the task's current attempt."""
-    return (
-        task.status is not TaskStatus.QUEUED and task.proplet == proplet and task.number == attempt
-    )
+    is_assigned = task.status is not TaskStatus.QUEUED or task.is_failure_held
+    return is_assigned and task.proplet == proplet and task.number == attempt
 
 
 def _classify_report(task: Task, event: AttemptReported) -> TransitionTrigger:
@@ -107,6 +130,8 @@ def _classify_report(task: Task, event: AttemptReported) -> TransitionTrigger:
         return TransitionTrigger.STALE
     if not task.status.final and may_retry(task, event):
         return TransitionTrigger.RETRIED
+    if not task.status.final and may_hold_failure(task, event):
+        return TransitionTrigger.FAILURE_HELD
     return TransitionTrigger(event.report.status.value)
 
 
@@ -222,6 +247,14 @@ def _reported(task: Task, event: AttemptReported) -> Task:
         stderr_tail=report.stderr_tail,
         stdout_tail=report.stdout_tail,
     )
+
+
+def _failure_held(task: Task, event: AttemptReported) -> Task:
+    return replace(_reported(task, event), is_failure_held=True, accepted=False)
+
+
+def _failure_stands(task: Task, _event: CancelRequested | DeadlinePassed) -> Task:
+    return replace(task, is_failure_held=False)
 
 
 def _missing(task: Task, event: ListedInPresence) -> Task:
@@ -357,6 +390,9 @@ _CHANGES: Final[Mapping[TransitionTrigger, Callable[[Task, Any], Task]]] = {
     TransitionTrigger.SUCCEEDED: _reported,
     TransitionTrigger.FAILED: _reported,
     TransitionTrigger.RETRIED: prepare_retry,
+    TransitionTrigger.FAILURE_HELD: _failure_held,
+    TransitionTrigger.RETRY_REQUESTED: retry_held_failure,
+    TransitionTrigger.FAILURE_STANDS: _failure_stands,
     TransitionTrigger.MISSING: _missing,
     TransitionTrigger.SIGHTED: _sighted,
     TransitionTrigger.LEASE_KEPT: _lease_kept,

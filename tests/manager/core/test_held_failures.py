@@ -1,0 +1,135 @@
+"""Failures that wait for a retry decision by their launch's consumer."""
+
+import json
+from hashlib import sha256
+
+import pytest
+from roost.wire.requester import Requester
+
+from tests.manager.world import IMAGE, World, make_world, starts, stops
+
+BINDING = f"""\
+[[launch]]
+topic = "jobs/start"
+key = "{{id}}"
+for_each = "devices"
+confirm_charges = true
+[launch.task]
+proplet = "{{each}}"
+image = "{IMAGE}"
+deadline_s = 100
+"""
+TASK = "j:a"
+
+
+def launch(**decision) -> World:
+    world = make_world(BINDING)
+    world.presence("a")
+    world.receive("workloads/consumers/c", {"confirms": ["jobs/start"]})
+    payload = json.dumps({"id": "j", "devices": ["a"]}).encode()
+    world.receive("jobs/start", payload)
+    digest = sha256(payload).hexdigest()
+    world.receive(
+        "workloads/consumers/c/decision", {"sha256": digest, "accepted": True, **decision}
+    )
+    assert starts(world) == [("a", 1)]
+    return world
+
+
+def fail(world, attempt, reason="exit_code"):
+    details = {"message": "stale handle", "exit_code": 1, "stderr_tail": "OSError"}
+    world.report("a", TASK, attempt, "failed", reason=reason, **details)
+
+
+def retry(world, attempt, **more):
+    world.receive(f"tasks/{TASK}/resend", {"attempt": attempt}, **more)
+
+
+def describe(world):
+    state = world.state(TASK)
+    names = ("state", "message_code", "reason", "message", "stderr_tail")
+    return tuple(state.get(name) for name in names)
+
+
+HELD = ("queued", "awaiting_retry_decision", "exit_code", "stale handle", "OSError")
+FAILED = ("failed", None, *HELD[2:])
+
+
+@pytest.fixture
+def world():
+    world = launch(retries=2)
+    fail(world, 1)
+    assert stops(world) == [("a", 1, "recorded")]
+    return world
+
+
+def test_consumer_retries_up_to_its_limit(world):
+    """BIND-034, BIND-035."""
+    for attempt in (1, 2):
+        assert describe(world) == HELD
+        retry(world, attempt)
+        assert starts(world) == [("a", attempt + 1)]
+        assert describe(world) == ("dispatched", None, None, None, None)
+        fail(world, attempt + 1)
+    assert describe(world) == FAILED
+    assert [failure["message"] for failure in world.state(TASK)["failures"]] == ["stale handle"] * 2
+
+
+def test_nothing_else_dispatches_a_held_failure_or_changes_its_message(world):
+    """BIND-034."""
+    world.restart()
+    world.connect()
+    world.presence("a", "offline")
+    world.presence("a", draining=True)
+    world.presence("a", boot_id="b2", running=[{"task_id": TASK, "attempt": 1}])
+    world.receive(f"tasks/{TASK}/resend")
+    fail(world, 1)
+    world.wait(90)
+    assert (starts(world), describe(world)) == ([], HELD)
+    assert stops(world) == [("a", 1, "recorded")]
+
+
+def test_repeated_request_does_not_retry_the_next_failure(world):
+    """BIND-035."""
+    retry(world, 1)
+    retry(world, 1)
+    fail(world, 2)
+    retry(world, 1)
+    assert (starts(world), describe(world)) == ([("a", 2)], HELD)
+
+
+def test_retry_waits_for_an_offline_device(world):
+    world.presence("a", "offline")
+    retry(world, 1)
+    assert (starts(world), world.state(TASK)["message_code"]) == ([], "proplet_offline")
+    world.presence("a")
+    assert starts(world) == [("a", 2)]
+
+
+def test_analyst_cannot_retry_another_users_task(world):
+    retry(world, 1, requester=Requester.parse("analyst/eve"))
+    assert (starts(world), describe(world)) == ([], HELD)
+
+
+@pytest.mark.parametrize(
+    "end", [lambda world: world.receive(f"tasks/{TASK}/cancel"), lambda world: world.wait(101)]
+)
+def test_cancellation_or_deadline_makes_the_failure_final(world, end):
+    """BIND-035."""
+    end(world)
+    retry(world, 1)
+    assert (starts(world), stops(world), describe(world)) == ([], [], FAILED)
+
+
+@pytest.mark.parametrize(
+    ("decision", "reason"),
+    [
+        ({}, "exit_code"),
+        *(({"retries": 2}, reason) for reason in ("data_refused", "output_refused", "time_limit")),
+    ],
+)
+def test_refusals_and_launches_without_retries_fail_immediately(decision, reason):
+    """BIND-034."""
+    world = launch(**decision)
+    fail(world, 1, reason)
+    assert world.state(TASK)["state"] == "failed"
