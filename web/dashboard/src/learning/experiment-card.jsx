@@ -110,7 +110,8 @@ function Details({ experiment, names, work, Heading }) {
   const isOver = ended !== null;
   const { data: shape } = useSignature(isOver ? experiment.best : null);
   if (isOver && done === 0) return null;
-  const [title, metrics] = isOver && result?.best ? ["Best version", result.best.metrics] : ["Latest evaluation", experiment.metrics];
+  const isRecommended = !experiment.promotion || experiment.best?.topic === result?.best?.topic;
+  const [title, metrics] = isOver && result?.best && isRecommended ? ["Best version", result.best.metrics] : ["Latest evaluation", experiment.metrics];
   const shown = names.filter((name) => Object.hasOwn(metrics, name)).slice(0, MAX_METRICS_SHOWN);
   return (
     <div>
