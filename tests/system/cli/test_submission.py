@@ -45,6 +45,20 @@ for _ in fl.rounds(model, samples=10):
     model["w"] += site
     model["b"] += 1
 """
+TUNABLE = """
+import argparse
+import numpy as np
+import roost.train as fl
+
+parser = argparse.ArgumentParser()
+parser.add_argument("--step", type=float, default=0)
+parser.add_argument("--width", type=int, default=16)
+args = parser.parse_args()
+model = {"w": np.zeros(args.width, np.float32)}
+fl.evaluate(lambda: {"loss": abs(float(model["w"][0]) - 1)}, samples=10)
+with fl.round(model, samples=10):
+    model["w"] += args.step
+"""
 PRIVATE = """
 import torch, roost.train as fl
 
@@ -120,8 +134,8 @@ def site(tmp_path_factory):
 
 @pytest.fixture
 def run(site, roost):
-    def run(line, code=0):
-        result = roost(*line.split(), *site.at)
+    def run(line, code=0, at=site.at):
+        result = roost(*line.split(), *at)
         assert result.code == code, result
         return result
 
@@ -192,6 +206,29 @@ def test_changed_code_starts_from_its_own_model(site, run):
     name = changed["model_topic"].removeprefix("fl/models/").removesuffix("_v1")
     assert f"--model {name}" in changed["notices"][-1]["text"]
     assert site.client.models.pull(name=name)["w"].sum() == 500_000
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("trusting")
+def test_project_continues_from_production_and_restarts_with_another_width(site, run):
+    """EXP-063, EXP-066, EXP-067. The best weight is 1, and each round adds the step."""
+    start = f"{write_project('tuned', script=TUNABLE)} --on north --rounds 1"
+    vary = '[tool.roost.vary]\n"--step" = "number"\n"--width" = [16, 32]\n'
+    Path("tuned/pyproject.toml").write_text(f'[project]\nname = "tuned"\nversion = "1"\n{vary}')
+
+    def train(options, arguments):
+        return run(f"{start} --state {site.at[1]} {options} -- {arguments}", at=()).out
+
+    assert "tuned_v1 was promoted" in train("--promote", "--step 0.5")
+    spoiled = train("--promote", "--step 100")
+    assert "in production: fl/models/tuned_v1" in spoiled
+    assert "best version" not in spoiled
+    assert "tuned_v1, the version in production" in train("--promote --dry-run", "--step 0.5")
+    assert "tuned_v3 was promoted: loss 0 " in train("--promote", "--step 0.5")
+    for options, number in (("--fresh", 1), ("", 2)):
+        end = json.loads(train(f"{options} --json", "--width 32").splitlines()[-1])
+        name = end["model_topic"].removeprefix("fl/models/").removesuffix(f"_v{number}")
+        assert site.client.models.pull(name=name)["w"].shape == (32,)
 
 
 @pytest.mark.thorough
