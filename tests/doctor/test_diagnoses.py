@@ -1,6 +1,6 @@
 """Each fault is made, and `roost doctor` names board, cause, since when, and a command that helps.
 
-One more fault is one more row of `SITE` or `BOARD`.
+One more fault is one more row of `site_faults` or `device_faults`.
 """
 
 from __future__ import annotations
@@ -70,11 +70,29 @@ from tests.support.ports import free_port
 from tests.support.secured_broker import SecuredBroker, make_site, running_broker
 from tests.support.success_messages import breaks
 
-SINCE = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=20)
-MOMENT = SINCE.isoformat()
-EARLIER = (SINCE - timedelta(days=1)).isoformat()
-LATER = (SINCE + timedelta(minutes=1)).isoformat()
-TOMORROW = SINCE + timedelta(days=1)
+
+class FaultClock:
+    """The times at which the faults are dated. The doctor looks back an hour from the real time."""
+
+    def __init__(self) -> None:
+        self.set(datetime.now(UTC))
+
+    def set(self, now: datetime) -> None:
+        """Date the faults 20 minutes before `now`."""
+        self.since = now.replace(microsecond=0) - timedelta(minutes=20)
+        self.moment = self.since.isoformat()
+        self.earlier = (self.since - timedelta(days=1)).isoformat()
+        self.later = (self.since + timedelta(minutes=1)).isoformat()
+        self.tomorrow = self.since + timedelta(days=1)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _date_faults() -> None:
+    """Date the faults when their tests start, which may be long after they were collected."""
+    AT.set(datetime.now(UTC))
+
+
+AT = FaultClock()
 FULL = "cannot write to /var/lib/roost/state (disk full; 0 MB are free): make room there"
 NOWHERE = "203.0.113.9"
 GONE = "[warning  ] broker.disconnected reason='connection lost'"
@@ -85,19 +103,21 @@ class Fault(NamedTuple):
     """A row: how a fault is made, and what the doctor has to say.
 
     The line is about `what`, and has `cause` and `command`, and since when, unless `since` is None.
+    An empty `since` stands for the usual moment.
     """
 
     seed: Callable[[Any], object]
     what: str
     cause: str
     command: str
-    since: str | None = format_local_time(MOMENT)
+    since: str | None = ""
 
 
 def check(told: Sequence[dict[str, str]], fault: Fault) -> None:
     """See that one line says all of it."""
     lines = [each["found"] for each in told if each["what"] == fault.what and each["level"] != "ok"]
-    wanted = [fault.cause, fault.command, *([fault.since] if fault.since else [])]
+    since = [] if fault.since is None else [fault.since or format_local_time(AT.moment)]
+    wanted = [fault.cause, fault.command, *since]
     assert any(all(text in line for text in wanted) for line in lines), (wanted, lines or told)
 
 
@@ -128,7 +148,7 @@ def written(file: Path, content: str = "") -> Path:
     """A file that was written long ago."""
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(content)
-    os.utime(file, (SINCE.timestamp(),) * 2)
+    os.utime(file, (AT.since.timestamp(),) * 2)
     return file
 
 
@@ -193,7 +213,7 @@ def board(name: str, status: PresenceStatus = ONLINE, **more: Any) -> Callable[[
         draining=drain,
         slots=more.pop("slots", None),
     )
-    known = PropletState(proplet_id=name, status=status, card=card, **{"since": MOMENT, **more})
+    known = PropletState(proplet_id=name, status=status, card=card, **{"since": AT.moment, **more})
     feels = Telemetry(trouble=more.get("trouble"))
     return told(
         (PRESENCE.format(proplet_id=name), card),
@@ -234,7 +254,7 @@ def older_passwords(site: Site) -> None:
 
 def task(name: str, status: TaskStatus, **more: Any) -> Callable[[Site], None]:
     """How a task stands."""
-    state = TaskState(task_id=name, state=status, **{"since": MOMENT, **more})
+    state = TaskState(task_id=name, state=status, **{"since": AT.moment, **more})
     return told((STATE.format(task_id=name), state))
 
 
@@ -294,11 +314,11 @@ MENDED = BACKUP.model_copy(update={"schedule_id": "mended", "image": "program:ri
 
 
 def runs(
-    topic: str, image: str, *outcomes: TaskStatus, since: str = MOMENT
+    topic: str, image: str, *outcomes: TaskStatus, since: str | None = None
 ) -> Callable[[Site], None]:
     """How the tasks that one order, or one person, launched on a board have ended."""
     more: dict[str, Any] = {"image": image, "proplet": "attic", "reason": "exit_code"}
-    more["since"] = since
+    more["since"] = since or AT.moment
     more["launch"] = Launch(topic=topic, sha256="0" * 64, key="k")
     tasks = {f"{image[8:]}-{n}": status for n, status in enumerate(outcomes)}
 
@@ -319,7 +339,7 @@ def went_back(
     name: str, why: str, state: UpdateState = UpdateState.ROLLED_BACK
 ) -> Callable[[Site], None]:
     """A service of which a new version failed, everywhere or on one board."""
-    update = UpdateStatus(state=state, devices=3, updated=2, message=why, since=MOMENT)
+    update = UpdateStatus(state=state, devices=3, updated=2, message=why, since=AT.moment)
     return task(name, TaskStatus.RUNNING, update=update)
 
 
@@ -351,7 +371,7 @@ def ended_certificate(site: Site) -> None:
     authority = certificates.CertificateAuthority(
         paths.ca_file.read_bytes(), paths.ca_key.read_bytes()
     )
-    began = SINCE - timedelta(days=certificates.SERVER_DAYS)
+    began = AT.since - timedelta(days=certificates.SERVER_DAYS)
     paths.certificate.write_bytes(certificates.issue_certificate(authority, ["hub"], began)[0])
 
 
@@ -361,14 +381,16 @@ def starting(site: Site) -> None:
     (site.state.service("coordinator")).mkdir()
     (site.state.service("coordinator") / "lock").touch()
     why = "service=coordinator why='the thread ended'"
-    line = f"{SINCE:%Y-%m-%dT%H:%M:%S.000000Z} [error    ] service.failed {why}\n"
+    line = f"{AT.since:%Y-%m-%dT%H:%M:%S.000000Z} [error    ] service.failed {why}\n"
     written(site.state.logs / "coordinator.log", line)
 
 
 def stopped_manager(site: Site) -> None:
     """It has told its state, and does not answer."""
     site.tell((WORKLOADS_STATE.template, WorkloadsState()))
-    written(site.state.logs / "manager.log", f"{SINCE:%Y-%m-%dT%H:%M:%S.000000Z} [info     ] a\n")
+    written(
+        site.state.logs / "manager.log", f"{AT.since:%Y-%m-%dT%H:%M:%S.000000Z} [info     ] a\n"
+    )
     freeze(site.state.service("manager"), site.kept)
 
 
@@ -387,7 +409,7 @@ def failing_participants(site: Site) -> None:
         )
     for n in range(3):
         more: dict[str, Any] = {"image": "program:of-revoked", "proplet": "revoked"}
-        task(f"revoked-{n}", TaskStatus.FAILED, reason="exit_code", since=EARLIER, **more)(site)
+        task(f"revoked-{n}", TaskStatus.FAILED, reason="exit_code", since=AT.earlier, **more)(site)
 
 
 def lossy_link(site: Site) -> None:
@@ -397,271 +419,284 @@ def lossy_link(site: Site) -> None:
         site.tell((TELEMETRY.format(proplet_id=name), Telemetry(packet_loss=loss)))
 
 
-SITE = {
-    "a device loses packets": Fault(lossy_link, "proplet orchard", "50%", "`ping", None),
-    "a device has lost its data": Fault(
-        board("emptied", lost={"mount train": MOMENT}),
-        "proplet emptied", "is missing its dataset train", "roost data import",
-    ),
-    "the manager is stopped": Fault(
-        stopped_manager, "manager", "is suspended", "kill -CONT"
-    ),
-    "a board lost power": Fault(
-        board("roof", OFFLINE, why="it went without a goodbye"),
-        "proplet roof", "is offline", "roost proplet revoke roof",
-    ),
-    "a board's disk was full when it restarted": Fault(
-        board("shed", OFFLINE, why="it went without a goodbye", trouble=FULL),
-        "proplet shed", "last error: cannot write to", "roost doctor",
-    ),
-    "two boards have one name": Fault(
-        board("cellar", rivals_at=MOMENT),
-        "proplet cellar", "two devices use the name", "roost proplet invite",
-    ),
-    "a board's disk is full": Fault(
-        board("attic", trouble=FULL, trouble_since=MOMENT),
-        "proplet attic", "0 MB are free", "roost doctor",
-    ),
-    "a board is shut out without a last will": Fault(
-        lambda site: (
-            feels("mute", ago_s=200)(site),
-            feels("just-back", ago_s=200, since=datetime.now(UTC).isoformat())(site),
+def site_faults() -> dict[str, Fault]:
+    """Return the faults of a server, dated by `AT`."""
+    return {
+        "a device loses packets": Fault(lossy_link, "proplet orchard", "50%", "`ping", None),
+        "a device has lost its data": Fault(
+            board("emptied", lost={"mount train": AT.moment}),
+            "proplet emptied", "is missing its dataset train", "roost data import",
         ),
-        "proplet mute", "no heartbeat since", "roost doctor", None,
-    ),
-    "a board's clock is wrong": Fault(
-        lambda site: (feels("punctual")(site), feels("late", 0, -18_000, clock_since=MOMENT)(site)),
-        "proplet late", "5 hours behind this machine's", "timedatectl",
-    ),
-    "a board has lost a label": Fault(
-        lambda site: (
-            board("typo", lost={"label room=hall": MOMENT})(site),
-            board("tidied", lost={"label room=hall": EARLIER, "program old": EARLIER})(site),
+        "the manager is stopped": Fault(
+            stopped_manager, "manager", "is suspended", "kill -CONT"
         ),
-        "proplet typo", "is missing its label room=hall", "ROOST_LABELS",
-    ),
-    "a board has long lost the label that a schedule wants": Fault(
-        board("moved", lost={"label room=attik": EARLIER}),
-        "proplet moved", "is missing its label", "ROOST_LABELS", format_local_time(EARLIER),
-    ),
-    "the broker's passwords are an older copy": Fault(
-        older_passwords, "broker", "and locks out newest", "roost broker setup"
-    ),
-    "one participant failed, and the round went on": Fault(
-        failed_just_now,
-        "task r-1:pond", "fails on pond since", "mtu 1280", None,
-    ),
-    "a board's Roost is too new": Fault(
-        board("future", speaks=9), "proplet future", "uses version 9", "roost up"
-    ),
-    "a board's owner refuses data": Fault(
-        task(
-            "t-data", TaskStatus.FAILED, proplet="attic", reason="data_refused",
-            message="data_refused (209): 'fruit' is not for it. Ask the owner: `roost data allow`.",
+        "a board lost power": Fault(
+            board("roof", OFFLINE, why="it went without a goodbye"),
+            "proplet roof", "is offline", "roost proplet revoke roof",
         ),
-        "proplet attic", "'fruit' is not for it", "roost data allow",
-    ),
-    "a board's owner has not allowed a program": Fault(
-        task(
-            "t-program", TaskStatus.QUEUED, proplet="attic",
-            message="cannot run program:disk: its owner allows it with `roost program allow`",
+        "a board's disk was full when it restarted": Fault(
+            board("shed", OFFLINE, why="it went without a goodbye", trouble=FULL),
+            "proplet shed", "last error: cannot write to", "roost doctor",
         ),
-        "proplet attic", "cannot run program:disk", "roost program allow",
-    ),
-    "a new version of a service failed": Fault(
-        went_back("display", "attic: exit code 3"),
-        "service display", "attic: exit code 3", "roost task show display",
-    ),
-    "a new version of a service failed on one board": Fault(
-        went_back("lamp", "attic: exit code 3: it has the version before", UpdateState.COMPLETED),
-        "service lamp", "on 2 of 3 devices since", "roost task show lamp",
-    ),
-    "a new version of Roost failed": Fault(
-        went_back("roost-update", "attic: 0.3.0 ended 5 times"),
-        "Roost on boards", "attic: 0.3.0 ended 5 times", "roost proplet update",
-    ),
-    "a proplet of the server itself is stopped": Fault(
-        lambda site: freeze(site.state.proplet("loft") / "state", site.kept),
-        "proplet loft", "is suspended", "kill -CONT", None,
-    ),
-    "somebody forgot a drained board": Fault(
-        lambda site: (
-            board("porch", drain=True, drained_since=MOMENT)(site),
-            task("t-porch", TaskStatus.QUEUED, proplet="porch", message="is being drained")(site),
+        "two boards have one name": Fault(
+            board("cellar", rivals_at=AT.moment),
+            "proplet cellar", "two devices use the name", "roost proplet invite",
         ),
-        "proplet porch", "it keeps 1 task waiting: t-porch", "--undo",
-    ),
-    "a task waits for a board that is away": Fault(
-        lambda site: (
-            board("gate", OFFLINE, why="it went without a goodbye")(site),
-            task("t-gate", TaskStatus.QUEUED, proplet="gate", message="is not online")(site),
-            task("u-gate", TaskStatus.DISPATCHED, proplet="gate", message="is not online")(site),
+        "a board's disk is full": Fault(
+            board("attic", trouble=FULL, trouble_since=AT.moment),
+            "proplet attic", "0 MB are free", "roost doctor",
         ),
-        "proplet gate", "it keeps 2 tasks waiting: t-gate, u-gate", "roost proplet revoke gate",
-    ),
-    "a firewall shuts all boards out": Fault(
-        lambda _site: None, "3 boards", "gate, roof, shed", "nft list ruleset"
-    ),
-    "a task is for a board that nobody has": Fault(
-        task(
-            "t-ghost", TaskStatus.QUEUED, proplet="ghost",
-            message="proplet 'ghost' was never seen; known: attic",
-        ),
-        "proplet ghost", "was never seen; known: attic", "roost task cancel t-ghost",
-    ),
-    "a task is for labels that no board has": Fault(
-        task("t-room", TaskStatus.QUEUED, message="no proplet is online with room=attik"),
-        "task t-room", "no proplet is online with room=attik", "roost task cancel t-room",
-    ),
-    "a schedule is for a board that nobody has": Fault(
-        schedule("report", proplet="proplet2"),
-        "schedule report", "proplet2 was never seen; known: attic, ", "roost schedule add report",
-        None,
-    ),
-    "a schedule is for a label that no board has": Fault(
-        lambda site: (
-            schedule("lights", selector={"room": "attik"})(site),
-            runs("tasks/schedules/lights/set", "program:lights", TaskStatus.QUEUED)(site),
-        ),
-        "schedule lights", "it needs room=attik", "roost schedule add lights", None,
-    ),
-    "a schedule's run hangs": Fault(
-        lambda site: (
-            *(
-                schedule(
-                    name,
-                    last_run=ScheduledRun(planned=MOMENT, task_id=f"{name}:1"),
-                    last_skipped=SkippedRun(
-                        planned=LATER, reason=f"task '{name}:1', had not ended"
-                    ),
-                )(site)
-                for name in ("mirror", "held")
+        "a board is shut out without a last will": Fault(
+            lambda site: (
+                feels("mute", ago_s=200)(site),
+                feels("just-back", ago_s=200, since=datetime.now(UTC).isoformat())(site),
             ),
-            run_of("held", "held:1", TaskStatus.QUEUED, proplet="roof", message="is away")(site),
-            run_of(
-                "mirror", "mirror:1:a", TaskStatus.RUNNING, proplet="a", group="mirror:1",
-                since=LATER,
-            )(site),
-            run_of("mirror", "mirror:1:b", TaskStatus.SUCCEEDED, proplet="b", group="mirror:1")(
-                site
+            "proplet mute", "no heartbeat since", "roost doctor", None,
+        ),
+        "a board's clock is wrong": Fault(
+            lambda site: (feels("punctual")(site), feels("late", 0, -18_000,
+                clock_since=AT.moment)(site)),
+            "proplet late", "5 hours behind this machine's", "timedatectl",
+        ),
+        "a board has lost a label": Fault(
+            lambda site: (
+                board("typo", lost={"label room=hall": AT.moment})(site),
+                board("tidied", lost={"label room=hall": AT.earlier,
+                    "program old": AT.earlier})(site),
             ),
+            "proplet typo", "is missing its label room=hall", "ROOST_LABELS",
         ),
-        "schedule mirror", "has not finished on a since", "roost task cancel mirror:1",
-    ),
-    "a schedule did not run while its manager was away": Fault(
-        lambda site: (
-            *(
-                schedule(
-                    name,
-                    last_run=ScheduledRun(
-                        planned=EARLIER, task_id="n:1", outcome=TaskStatus.SUCCEEDED
-                    ),
-                    last_skipped=SkippedRun(
-                        planned=MOMENT, reason="the manager was not running then"
-                    ),
-                )(site)
-                for name in ("nightly", "made-up")
-            ),
-            runs("tasks/schedules/made-up/run", "program:late", TaskStatus.SUCCEEDED)(site),
+        "a board has long lost the label that a schedule wants": Fault(
+            board("moved", lost={"label room=attik": AT.earlier}),
+            "proplet moved", "is missing its label", "ROOST_LABELS", format_local_time(AT.earlier),
         ),
-        "schedule nightly", "the manager was not running then", "roost schedule run nightly",
-    ),
-    "somebody forgot a paused schedule": Fault(
-        schedule("rest", paused=True, paused_since=MOMENT), "schedule rest", "is paused", "--off"
-    ),
-    "a schedule cannot be planned": Fault(
-        schedule("never", problem="there is no 30 February"),
-        "schedule never", "there is no 30 February", "roost schedule add never", None,
-    ),
-    "the last round of a model failed": Fault(
-        lambda site: (
-            finished(site, "fruit:0001", "fruit"),
-            finished(site, "fruit:0002", "fruit", "gate: exit_code: cannot open /data/fruit/a"),
-            finished(site, "well:0001", "well", "gate: exit_code: no room"),
-            finished(site, "well:0002", "well"),
-            finished(site, "stale:0000", "stale", "gate: exit_code: a day ago"),
+        "the broker's passwords are an older copy": Fault(
+            older_passwords, "broker", "and locks out newest", "roost broker setup"
         ),
-        "model fruit", "round fruit:0002 failed", "roost data import", None
-    ),
-    "a model became much worse": Fault(
-        lambda site: [
-            trained(site, f"{name}:{n}", loss, n - 1 if loss > 50 else None)
-            for name, losses in (("grams", (0.2, 300, 9000, 40)), ("healed", (0.2, 300, 0.3)))
-            for n, loss in enumerate(losses, 1)
-        ],
-        "model grams", "round grams:2", "roost model rollback 1", None,
-    ),
-    "tasks that hang take all slots of a board": Fault(
-        lambda site: (
-            board("barrow", slots=1)(site),
-            task("wedged", TaskStatus.RUNNING, proplet="barrow")(site),
-            task("r-1:barrow", TaskStatus.EXPIRED, proplet="barrow", since=LATER)(site),
-            board("working", slots=1)(site),
-            task("goes-on", TaskStatus.RUNNING, proplet="working", since=LATER)(site),
-            task("r-1:working", TaskStatus.EXPIRED, proplet="working")(site),
+        "one participant failed, and the round went on": Fault(
+            failed_just_now,
+            "task r-1:pond", "fails on pond since", "mtu 1280", None,
         ),
-        "proplet barrow", "r-1:barrow never started", "roost task cancel wedged",
-    ),
-    "a participant gives no updates": Fault(
-        failing_participants,
-        "proplet barn", "no update in the last 2 rounds", "`lsblk`", None
-    ),
-    "an experiment could not go on": Fault(
-        experiment("tune", "round tune:0002: the model is gone"),
-        "model tune", "the model is gone", "roost experiment watch tune", None
-    ),
-    "a schedule's task failed": Fault(
-        lambda site: (
-            site.tell((SCHEDULE_STATE.format(schedule_id="backup"), BACKUP)),
-            runs("tasks/schedules/backup/set", "program:backup", TaskStatus.FAILED)(site),
-            runs("tasks/schedules/removed/set", "program:removed", TaskStatus.FAILED)(site),
-            site.tell((SCHEDULE_STATE.format(schedule_id="mended"), MENDED)),
-            runs("tasks/schedules/mended/set", "program:typo", TaskStatus.EXPIRED)(site),
-            runs(
-                "tasks/schedules/mended/run", "program:right", TaskStatus.SUCCEEDED, since=LATER
-            )(site),
+        "a board's Roost is too new": Fault(
+            board("future", speaks=9), "proplet future", "uses version 9", "roost up"
         ),
-        "schedule backup", "exit_code: no such file", "roost task show backup-0",
-    ),
-    "a program fails again and again": Fault(
-        runs("tasks/launch", "program:lint", *[TaskStatus.FAILED] * 3),
-        "program:lint", "fails on attic, 3 times in a row", "roost task show lint-",
-    ),
-    "a service ends again and again": Fault(
-        lambda site: [
+        "a board's owner refuses data": Fault(
             task(
-                name, TaskStatus.RUNNING, proplet="attic", service=ServiceStatus(restarts=7),
-                message="started again 64 s after its last end: exit_code: no camera",
-                since=LATER, ends=(MOMENT, last),
-            )(site)
-            for name, last in (("camera", datetime.now(UTC).isoformat()), ("steady", LATER))
-        ],
-        "service camera", "exited 7 times on attic", "roost task logs camera",
-    ),
-    "a task that hangs keeps others waiting": Fault(
-        lambda site: (
-            task("stuck", TaskStatus.RUNNING, proplet="attic")(site),
-            task("next", TaskStatus.QUEUED, message="all proplets that can run it are busy")(site),
+                "t-data", TaskStatus.FAILED, proplet="attic", reason="data_refused",
+                message="data_refused (209): 'fruit' is not for it. "
+                "Ask the owner: `roost data allow`.",
+            ),
+            "proplet attic", "'fruit' is not for it", "roost data allow",
         ),
-        "task next", "are busy", "roost task cancel stuck",
-    ),
-    "the broker's disk is full": Fault(
-        full_store, "broker's store", "cannot be saved", "df -h"
-    ),
-    "a program's disk is full": Fault(
-        full_usb, "program:dump", "0 of 0 MB are free", "df -h"
-    ),
-    "the server has another address": Fault(
-        moved, "invitations", NOWHERE, "roost broker setup --host"
-    ),
-    "the broker's certificate has ended": Fault(
-        ended_certificate, "server certificate", "expired", "roost broker renew",
-        f"{SINCE:%Y-%m-%d}"
-    ),
-    "a service has ended": Fault(
-        starting, "coordinator", "is not running", "`tail "
-    ),
-}  # fmt: skip
+        "a board's owner has not allowed a program": Fault(
+            task(
+                "t-program", TaskStatus.QUEUED, proplet="attic",
+                message="cannot run program:disk: its owner allows it with `roost program allow`",
+            ),
+            "proplet attic", "cannot run program:disk", "roost program allow",
+        ),
+        "a new version of a service failed": Fault(
+            went_back("display", "attic: exit code 3"),
+            "service display", "attic: exit code 3", "roost task show display",
+        ),
+        "a new version of a service failed on one board": Fault(
+            went_back("lamp", "attic: exit code 3: it has the version before",
+                UpdateState.COMPLETED),
+            "service lamp", "on 2 of 3 devices since", "roost task show lamp",
+        ),
+        "a new version of Roost failed": Fault(
+            went_back("roost-update", "attic: 0.3.0 ended 5 times"),
+            "Roost on boards", "attic: 0.3.0 ended 5 times", "roost proplet update",
+        ),
+        "a proplet of the server itself is stopped": Fault(
+            lambda site: freeze(site.state.proplet("loft") / "state", site.kept),
+            "proplet loft", "is suspended", "kill -CONT", None,
+        ),
+        "somebody forgot a drained board": Fault(
+            lambda site: (
+                board("porch", drain=True, drained_since=AT.moment)(site),
+                task("t-porch", TaskStatus.QUEUED, proplet="porch",
+                    message="is being drained")(site),
+            ),
+            "proplet porch", "it keeps 1 task waiting: t-porch", "--undo",
+        ),
+        "a task waits for a board that is away": Fault(
+            lambda site: (
+                board("gate", OFFLINE, why="it went without a goodbye")(site),
+                task("t-gate", TaskStatus.QUEUED, proplet="gate", message="is not online")(site),
+                task("u-gate", TaskStatus.DISPATCHED, proplet="gate",
+                    message="is not online")(site),
+            ),
+            "proplet gate", "it keeps 2 tasks waiting: t-gate, u-gate", "roost proplet revoke gate",
+        ),
+        "a firewall shuts all boards out": Fault(
+            lambda _site: None, "3 boards", "gate, roof, shed", "nft list ruleset"
+        ),
+        "a task is for a board that nobody has": Fault(
+            task(
+                "t-ghost", TaskStatus.QUEUED, proplet="ghost",
+                message="proplet 'ghost' was never seen; known: attic",
+            ),
+            "proplet ghost", "was never seen; known: attic", "roost task cancel t-ghost",
+        ),
+        "a task is for labels that no board has": Fault(
+            task("t-room", TaskStatus.QUEUED, message="no proplet is online with room=attik"),
+            "task t-room", "no proplet is online with room=attik", "roost task cancel t-room",
+        ),
+        "a schedule is for a board that nobody has": Fault(
+            schedule("report", proplet="proplet2"),
+            "schedule report", "proplet2 was never seen; known: attic, ",
+            "roost schedule add report",
+            None,
+        ),
+        "a schedule is for a label that no board has": Fault(
+            lambda site: (
+                schedule("lights", selector={"room": "attik"})(site),
+                runs("tasks/schedules/lights/set", "program:lights", TaskStatus.QUEUED)(site),
+            ),
+            "schedule lights", "it needs room=attik", "roost schedule add lights", None,
+        ),
+        "a schedule's run hangs": Fault(
+            lambda site: (
+                *(
+                    schedule(
+                        name,
+                        last_run=ScheduledRun(planned=AT.moment, task_id=f"{name}:1"),
+                        last_skipped=SkippedRun(
+                            planned=AT.later, reason=f"task '{name}:1', had not ended"
+                        ),
+                    )(site)
+                    for name in ("mirror", "held")
+                ),
+                run_of("held", "held:1", TaskStatus.QUEUED, proplet="roof",
+                    message="is away")(site),
+                run_of(
+                    "mirror", "mirror:1:a", TaskStatus.RUNNING, proplet="a", group="mirror:1",
+                    since=AT.later,
+                )(site),
+                run_of("mirror", "mirror:1:b", TaskStatus.SUCCEEDED, proplet="b", group="mirror:1")(
+                    site
+                ),
+            ),
+            "schedule mirror", "has not finished on a since", "roost task cancel mirror:1",
+        ),
+        "a schedule did not run while its manager was away": Fault(
+            lambda site: (
+                *(
+                    schedule(
+                        name,
+                        last_run=ScheduledRun(
+                            planned=AT.earlier, task_id="n:1", outcome=TaskStatus.SUCCEEDED
+                        ),
+                        last_skipped=SkippedRun(
+                            planned=AT.moment, reason="the manager was not running then"
+                        ),
+                    )(site)
+                    for name in ("nightly", "made-up")
+                ),
+                runs("tasks/schedules/made-up/run", "program:late", TaskStatus.SUCCEEDED)(site),
+            ),
+            "schedule nightly", "the manager was not running then", "roost schedule run nightly",
+        ),
+        "somebody forgot a paused schedule": Fault(
+            schedule("rest", paused=True, paused_since=AT.moment), "schedule rest", "is paused",
+            "--off"
+        ),
+        "a schedule cannot be planned": Fault(
+            schedule("never", problem="there is no 30 February"),
+            "schedule never", "there is no 30 February", "roost schedule add never", None,
+        ),
+        "the last round of a model failed": Fault(
+            lambda site: (
+                finished(site, "fruit:0001", "fruit"),
+                finished(site, "fruit:0002", "fruit", "gate: exit_code: cannot open /data/fruit/a"),
+                finished(site, "well:0001", "well", "gate: exit_code: no room"),
+                finished(site, "well:0002", "well"),
+                finished(site, "stale:0000", "stale", "gate: exit_code: a day ago"),
+            ),
+            "model fruit", "round fruit:0002 failed", "roost data import", None
+        ),
+        "a model became much worse": Fault(
+            lambda site: [
+                trained(site, f"{name}:{n}", loss, n - 1 if loss > 50 else None)
+                for name, losses in (("grams", (0.2, 300, 9000, 40)), ("healed", (0.2, 300, 0.3)))
+                for n, loss in enumerate(losses, 1)
+            ],
+            "model grams", "round grams:2", "roost model rollback 1", None,
+        ),
+        "tasks that hang take all slots of a board": Fault(
+            lambda site: (
+                board("barrow", slots=1)(site),
+                task("wedged", TaskStatus.RUNNING, proplet="barrow")(site),
+                task("r-1:barrow", TaskStatus.EXPIRED, proplet="barrow", since=AT.later)(site),
+                board("working", slots=1)(site),
+                task("goes-on", TaskStatus.RUNNING, proplet="working", since=AT.later)(site),
+                task("r-1:working", TaskStatus.EXPIRED, proplet="working")(site),
+            ),
+            "proplet barrow", "r-1:barrow never started", "roost task cancel wedged",
+        ),
+        "a participant gives no updates": Fault(
+            failing_participants,
+            "proplet barn", "no update in the last 2 rounds", "`lsblk`", None
+        ),
+        "an experiment could not go on": Fault(
+            experiment("tune", "round tune:0002: the model is gone"),
+            "model tune", "the model is gone", "roost experiment watch tune", None
+        ),
+        "a schedule's task failed": Fault(
+            lambda site: (
+                site.tell((SCHEDULE_STATE.format(schedule_id="backup"), BACKUP)),
+                runs("tasks/schedules/backup/set", "program:backup", TaskStatus.FAILED)(site),
+                runs("tasks/schedules/removed/set", "program:removed", TaskStatus.FAILED)(site),
+                site.tell((SCHEDULE_STATE.format(schedule_id="mended"), MENDED)),
+                runs("tasks/schedules/mended/set", "program:typo", TaskStatus.EXPIRED)(site),
+                runs(
+                    "tasks/schedules/mended/run", "program:right", TaskStatus.SUCCEEDED,
+                    since=AT.later
+                )(site),
+            ),
+            "schedule backup", "exit_code: no such file", "roost task show backup-0",
+        ),
+        "a program fails again and again": Fault(
+            runs("tasks/launch", "program:lint", *[TaskStatus.FAILED] * 3),
+            "program:lint", "fails on attic, 3 times in a row", "roost task show lint-",
+        ),
+        "a service ends again and again": Fault(
+            lambda site: [
+                task(
+                    name, TaskStatus.RUNNING, proplet="attic", service=ServiceStatus(restarts=7),
+                    message="started again 64 s after its last end: exit_code: no camera",
+                    since=AT.later, ends=(AT.moment, last),
+                )(site)
+                for name, last in (("camera", datetime.now(UTC).isoformat()), ("steady", AT.later))
+            ],
+            "service camera", "exited 7 times on attic", "roost task logs camera",
+        ),
+        "a task that hangs keeps others waiting": Fault(
+            lambda site: (
+                task("stuck", TaskStatus.RUNNING, proplet="attic")(site),
+                task("next", TaskStatus.QUEUED,
+                    message="all proplets that can run it are busy")(site),
+            ),
+            "task next", "are busy", "roost task cancel stuck",
+        ),
+        "the broker's disk is full": Fault(
+            full_store, "broker's store", "cannot be saved", "df -h"
+        ),
+        "a program's disk is full": Fault(
+            full_usb, "program:dump", "0 of 0 MB are free", "df -h"
+        ),
+        "the server has another address": Fault(
+            moved, "invitations", NOWHERE, "roost broker setup --host"
+        ),
+        "the broker's certificate has ended": Fault(
+            ended_certificate, "server certificate", "expired", "roost broker renew",
+            f"{AT.since:%Y-%m-%d}"
+        ),
+        "a service has ended": Fault(
+            starting, "coordinator", "is not running", "`tail "
+        ),
+    }  # fmt: skip
 
 
 @pytest.fixture(scope="module")
@@ -670,7 +705,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, st
     root = tmp_path_factory.mktemp("site")
     with running_broker(root, make_site(root)) as broker, ExitStack() as kept:
         found = Site(broker, StateDir.at(root), kept)
-        for fault in SITE.values():
+        for fault in site_faults().values():
             fault.seed(found)
         url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
         with pytest.MonkeyPatch.context() as patch:
@@ -682,11 +717,11 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, st
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", SITE)
+@pytest.mark.parametrize("name", site_faults())
 def test_doctor_on_the_server_diagnoses_each_site_fault(
     name: str, site: list[dict[str, str]]
 ) -> None:
-    check(site, SITE[name])
+    check(site, site_faults()[name])
 
 
 @pytest.mark.parametrize("kind", ["mosquitto", "external"])
@@ -778,7 +813,7 @@ class Joined:
     def say(self, *lines: str) -> None:
         """Let its proplet have logged this, the first of it long ago."""
         text = "".join(
-            f"{SINCE + timedelta(seconds=n):%Y-%m-%dT%H:%M:%S.000000Z} {line}\n"
+            f"{AT.since + timedelta(seconds=n):%Y-%m-%dT%H:%M:%S.000000Z} {line}\n"
             for n, line in enumerate(lines)
         )
         written(
@@ -829,7 +864,7 @@ def cut_off_data(board: Joined) -> None:
     for name in ("a", "x"):
         np.save(folder / name, np.zeros((5, 3), np.float32))
     os.truncate(folder / "x.npy", (folder / "x.npy").stat().st_size - 1)
-    os.utime(folder / "x.npy", (SINCE.timestamp(),) * 2)
+    os.utime(folder / "x.npy", (AT.since.timestamp(),) * 2)
 
 
 def failed_tasks(board: Joined) -> None:
@@ -931,7 +966,7 @@ def ended_there(board: Joined, days_ago: int = 0) -> None:
     authority = certificates.CertificateAuthority(
         paths.ca_file.read_bytes(), paths.ca_key.read_bytes()
     )
-    began = SINCE - timedelta(days=certificates.SERVER_DAYS + days_ago)
+    began = AT.since - timedelta(days=certificates.SERVER_DAYS + days_ago)
     names = [board.hub.site.name, "127.0.0.1"]
     shown = written(board.board.root / "old.pem", "")
     shown.write_bytes(b"".join(certificates.issue_certificate(authority, names, began)))
@@ -981,130 +1016,137 @@ def open_programs(board: Joined) -> None:
 
 WHAT = "proplet attic"
 AGAIN = "roost proplet invite --name attic"
-BOARD = {
-    "its disk is full": Fault(full_disk, WHAT, "No space left on device", "df -h"),
-    "its disk is read-only": Fault(
-        lambda board: full_disk(board, "ro"), WHAT, "Read-only file system", "remount,rw"
-    ),
-    "its disk has no inodes left": Fault(
-        no_inodes, WHAT, "out of inodes", "du --inodes"
-    ),
-    "its data's disk is not mounted": Fault(
-        empty_mount, WHAT, "has no data in its dataset train", "lsblk", None
-    ),
-    "its data was cut off": Fault(
-        cut_off_data, WHAT, "train/x.npy is truncated", "Copy it again"
-    ),
-    "its last tasks of one program failed": Fault(
-        failed_tasks, WHAT, "has failed 2 tasks of one program", "roost task show t3", None
-    ),
-    "its authority's file is half written": Fault(
-        lambda board: (board.set(labels="room=attic"), written(board.board.ca_file, "-----")),
-        WHAT, "cannot verify its broker", f"{AGAIN} --label room=attic",
-    ),
-    "its program is gone": Fault(
-        lost_program, WHAT, "/gone/python is missing", "Reinstall Roost", None
-    ),
-    "its service is not enabled": Fault(
-        lost_program, WHAT, "will not start after a reboot", "sudo systemctl enable", None
-    ),
-    "its settings are empty": Fault(no_settings, WHAT, "it is empty or missing", AGAIN, None),
-    "its settings are gone": Fault(
-        lambda board: (no_settings(board), board.board.settings.unlink()),
-        WHAT, "it is empty or missing", AGAIN, None,
-    ),
-    "its clock is wrong": Fault(
-        lambda board: board.set(least_time=int(TOMORROW.timestamp())),
-        WHAT, "has a wrong clock", "timedatectl", format_local_time(TOMORROW.isoformat()),
-    ),
-    "its broker's name is not found": Fault(
-        cut(no_names), WHAT, "cannot resolve its broker", "getent hosts hub.example"
-    ),
-    "no broker runs there": Fault(
-        cut(lambda board: board.set(broker=f"mqtts://127.0.0.1:{free_port()}")),
-        WHAT, "Connection refused", "roost up --listen",
-    ),
-    "the broker is another one": Fault(cut(stranger), WHAT, "does not trust its broker", AGAIN),
-    "the broker's certificate has ended": Fault(
-        cut(ended_there), WHAT, "whose certificate has expired", "roost broker renew"
-    ),
-    "its clock is years ahead": Fault(
-        cut(lambda board: ended_there(board, 700)), WHAT, "its own clock is wrong", "timedatectl"
-    ),
-    "it was revoked": Fault(
-        cut(lambda board: board.set(password="x" * 43)), WHAT, "is rejected by", AGAIN
-    ),
-    "its password was changed by hand": Fault(
-        cut(lambda board: board.set(password="x" * 43)), WHAT, "was changed after", "previous value"
-    ),
-    "a full disk cut a line of its log off": Fault(
-        lambda board: board.say(
-            "[error    ] state.unwritable why='cannot write: ma2026-01-01T00:00:00.000000Z "
-            "[info     ] state.writable_again", "[error    ] service.failed why='a thread en",
+
+
+def device_faults() -> dict[str, Fault]:
+    """Return the faults of a device, dated by `AT`."""
+    return {
+        "its disk is full": Fault(full_disk, WHAT, "No space left on device", "df -h"),
+        "its disk is read-only": Fault(
+            lambda board: full_disk(board, "ro"), WHAT, "Read-only file system", "remount,rw"
         ),
-        WHAT, "last error: a thread en", "roost.updater", None,
-    ),
-    "its data folder is misspelt": Fault(
-        lambda board: board.set(data_dir="/no/dat"), WHAT, "/no/dat, does not exist", "Correct",
-        None
-    ),
-    "its script was renamed": Fault(
-        renamed_script, "program:report", "report.sh is missing", "report-old.sh ", None
-    ),
-    "its line passes no certificate": Fault(
-        cut(no_certificate), WHAT, "sends no certificate", "ping -M do"
-    ),
-    "it has no address": Fault(
-        cut(no_network), WHAT, "has no address or no route", "sudo dhclient"
-    ),
-    "a service of its ends again and again": Fault(
-        ending_service, "service sensor", "exited 3 times", "roost task logs sensor", None
-    ),
-    "its proplet has ended": Fault(
-        lambda board: board.say("[error    ] service.failed why='a thread ended'"),
-        WHAT, "is not running", "roost.updater",
-    ),
-    "its proplet has ended, after a task failed": Fault(
-        lambda board: board.say(
-            "[error    ] service.failed why='a thread ended'", "[info     ] task.failed reason=trap"
+        "its disk has no inodes left": Fault(
+            no_inodes, WHAT, "out of inodes", "du --inodes"
         ),
-        WHAT, "last error: a thread ended", "roost.updater",
-    ),
-    "its proplet is stopped": Fault(frozen, WHAT, "is suspended", "kill -CONT"),
-    "its connection comes and goes": Fault(
-        bad_line, WHAT, "lost its connection 6 times", "`ping`"
-    ),
-    "its card was copied": Fault(
-        lambda board: board.say(
-            '[error    ] service.failed why="another process connected with this client id"'
+        "its data's disk is not mounted": Fault(
+            empty_mount, WHAT, "has no data in its dataset train", "lsblk", None
         ),
-        WHAT, "shares its name with another device", "roost proplet invite --name OTHER",
-    ),
-    "its card was copied, and the broker is an old one": Fault(
-        lambda board: board.say(*("[info     ] broker.connected", GONE) * 6),
-        WHAT, "shares its name with another device", "roost proplet invite --name OTHER",
-        format_local_time((SINCE + timedelta(seconds=1)).isoformat()),
-    ),
-    "nothing shuts its programs in": Fault(
-        open_programs, "programs", "bubblewrap is not installed", "apt install bubblewrap", None
-    ),
-    "a program's disk is read-only": Fault(
-        read_only_usb, "program:dump", "Read-only file system", "remount,rw"
-    ),
-    "a script may not be run": Fault(
-        plain_script, "program:clean", "clean.sh is not executable", "chmod +x", None
-    ),
-    "a firewall drops its broker's port": Fault(
-        cut(firewall), WHAT, "but not its broker", "A firewall there"
-    ),
-    "a program's disk is not there": Fault(
-        lambda board: may_write(board.programs, board.board.root / "usb"),
-        "program:dump", "it does not exist", "lsblk", None,
-    ),
-    "a new version of Roost failed": Fault(
-        failed_version, WHAT, "0.3.0 ended 5 times", "roost proplet update"
-    ),
-}  # fmt: skip
+        "its data was cut off": Fault(
+            cut_off_data, WHAT, "train/x.npy is truncated", "Copy it again"
+        ),
+        "its last tasks of one program failed": Fault(
+            failed_tasks, WHAT, "has failed 2 tasks of one program", "roost task show t3", None
+        ),
+        "its authority's file is half written": Fault(
+            lambda board: (board.set(labels="room=attic"), written(board.board.ca_file, "-----")),
+            WHAT, "cannot verify its broker", f"{AGAIN} --label room=attic",
+        ),
+        "its program is gone": Fault(
+            lost_program, WHAT, "/gone/python is missing", "Reinstall Roost", None
+        ),
+        "its service is not enabled": Fault(
+            lost_program, WHAT, "will not start after a reboot", "sudo systemctl enable", None
+        ),
+        "its settings are empty": Fault(no_settings, WHAT, "it is empty or missing", AGAIN, None),
+        "its settings are gone": Fault(
+            lambda board: (no_settings(board), board.board.settings.unlink()),
+            WHAT, "it is empty or missing", AGAIN, None,
+        ),
+        "its clock is wrong": Fault(
+            lambda board: board.set(least_time=int(AT.tomorrow.timestamp())),
+            WHAT, "has a wrong clock", "timedatectl", format_local_time(AT.tomorrow.isoformat()),
+        ),
+        "its broker's name is not found": Fault(
+            cut(no_names), WHAT, "cannot resolve its broker", "getent hosts hub.example"
+        ),
+        "no broker runs there": Fault(
+            cut(lambda board: board.set(broker=f"mqtts://127.0.0.1:{free_port()}")),
+            WHAT, "Connection refused", "roost up --listen",
+        ),
+        "the broker is another one": Fault(cut(stranger), WHAT, "does not trust its broker", AGAIN),
+        "the broker's certificate has ended": Fault(
+            cut(ended_there), WHAT, "whose certificate has expired", "roost broker renew"
+        ),
+        "its clock is years ahead": Fault(
+            cut(lambda board: ended_there(board, 700)), WHAT, "its own clock is wrong",
+            "timedatectl"
+        ),
+        "it was revoked": Fault(
+            cut(lambda board: board.set(password="x" * 43)), WHAT, "is rejected by", AGAIN
+        ),
+        "its password was changed by hand": Fault(
+            cut(lambda board: board.set(password="x" * 43)), WHAT, "was changed after",
+            "previous value"
+        ),
+        "a full disk cut a line of its log off": Fault(
+            lambda board: board.say(
+                "[error    ] state.unwritable why='cannot write: ma2026-01-01T00:00:00.000000Z "
+                "[info     ] state.writable_again", "[error    ] service.failed why='a thread en",
+            ),
+            WHAT, "last error: a thread en", "roost.updater", None,
+        ),
+        "its data folder is misspelt": Fault(
+            lambda board: board.set(data_dir="/no/dat"), WHAT, "/no/dat, does not exist", "Correct",
+            None
+        ),
+        "its script was renamed": Fault(
+            renamed_script, "program:report", "report.sh is missing", "report-old.sh ", None
+        ),
+        "its line passes no certificate": Fault(
+            cut(no_certificate), WHAT, "sends no certificate", "ping -M do"
+        ),
+        "it has no address": Fault(
+            cut(no_network), WHAT, "has no address or no route", "sudo dhclient"
+        ),
+        "a service of its ends again and again": Fault(
+            ending_service, "service sensor", "exited 3 times", "roost task logs sensor", None
+        ),
+        "its proplet has ended": Fault(
+            lambda board: board.say("[error    ] service.failed why='a thread ended'"),
+            WHAT, "is not running", "roost.updater",
+        ),
+        "its proplet has ended, after a task failed": Fault(
+            lambda board: board.say(
+                "[error    ] service.failed why='a thread ended'",
+                "[info     ] task.failed reason=trap"
+            ),
+            WHAT, "last error: a thread ended", "roost.updater",
+        ),
+        "its proplet is stopped": Fault(frozen, WHAT, "is suspended", "kill -CONT"),
+        "its connection comes and goes": Fault(
+            bad_line, WHAT, "lost its connection 6 times", "`ping`"
+        ),
+        "its card was copied": Fault(
+            lambda board: board.say(
+                '[error    ] service.failed why="another process connected with this client id"'
+            ),
+            WHAT, "shares its name with another device", "roost proplet invite --name OTHER",
+        ),
+        "its card was copied, and the broker is an old one": Fault(
+            lambda board: board.say(*("[info     ] broker.connected", GONE) * 6),
+            WHAT, "shares its name with another device", "roost proplet invite --name OTHER",
+            format_local_time((AT.since + timedelta(seconds=1)).isoformat()),
+        ),
+        "nothing shuts its programs in": Fault(
+            open_programs, "programs", "bubblewrap is not installed", "apt install bubblewrap", None
+        ),
+        "a program's disk is read-only": Fault(
+            read_only_usb, "program:dump", "Read-only file system", "remount,rw"
+        ),
+        "a script may not be run": Fault(
+            plain_script, "program:clean", "clean.sh is not executable", "chmod +x", None
+        ),
+        "a firewall drops its broker's port": Fault(
+            cut(firewall), WHAT, "but not its broker", "A firewall there"
+        ),
+        "a program's disk is not there": Fault(
+            lambda board: may_write(board.programs, board.board.root / "usb"),
+            "program:dump", "it does not exist", "lsblk", None,
+        ),
+        "a new version of Roost failed": Fault(
+            failed_version, WHAT, "0.3.0 ended 5 times", "roost proplet update"
+        ),
+    }  # fmt: skip
 
 
 @pytest.fixture(scope="module")
@@ -1129,13 +1171,14 @@ def joined(hub: SecuredBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", BOARD)
+@pytest.mark.parametrize("name", device_faults())
 def test_doctor_on_a_device_diagnoses_each_local_fault(
     name: str, joined: Joined, roost: Roost
 ) -> None:
-    BOARD[name].seed(joined)
+    fault = device_faults()[name]
+    fault.seed(joined)
     doctor = roost("doctor", "--json")
-    check(doctor.json, BOARD[name])
+    check(doctor.json, fault)
     assert "instance" not in [each["what"] for each in doctor.json]
 
 
@@ -1318,11 +1361,11 @@ def test_log_parser_round_trips_quoted_messages_among_other_lines(
 @pytest.mark.parametrize(
     ("printed", "why"),
     [
-        (f"{SINCE:%Y-%m-%dT%H:%M:%S.000000Z} [error    ] service.failed why='no room'", "no room"),
+        ("{:%Y-%m-%dT%H:%M:%S.000000Z} [error    ] service.failed why='no room'", "no room"),
         ("Traceback (most recent call last):\nImportError: no x\n", "ImportError: no x"),
         ("ROOST_PUBLIC_SEEDS: Input should be a valid boolean", "ROOST_PUBLIC_SEEDS: Input"),
     ],
-    ids=["logged", "traceback", "setting"],  # Without the time, which differs between workers.
+    ids=["logged", "traceback", "setting"],
 )
 def test_failure_reason_is_read_from_the_systemd_journal(
     printed: str, why: str, joined: Joined, roost: Roost, tmp_path: Path
@@ -1330,7 +1373,7 @@ def test_failure_reason_is_read_from_the_systemd_journal(
     """The proplet may have failed before it could write its own log."""
     (tmp_path / "units").mkdir()
     (tmp_path / "units" / board_checks.UNIT).touch()
-    (tmp_path / "journalctl").write_text(f'#!/bin/sh\necho "{printed}"\n')
+    (tmp_path / "journalctl").write_text(f'#!/bin/sh\necho "{printed.format(AT.since)}"\n')
     (tmp_path / "journalctl").chmod(0o755)
     joined.patch.setattr(board_checks, "SYSTEMD_UNIT_DIR", tmp_path / "units")
     joined.patch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")

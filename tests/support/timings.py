@@ -4,7 +4,6 @@ All tests of a file run in one worker, so a long file that starts last delays th
 `--slowest-files=N` prints lines in the format of tests/slowest.txt, by which files are sorted.
 """
 
-import math
 import os
 from collections import Counter
 from collections.abc import Generator
@@ -15,8 +14,6 @@ import pytest
 from tests.support.site_sharing import group_of
 
 RECORDED = Path(__file__).parents[1] / "slowest.txt"
-#: This file's faults are dated at collection, and the doctor's processes look back only an hour.
-_ALWAYS_FIRST = {"tests/doctor/test_diagnoses.py": math.inf}
 _CPU_AT_SETUP = pytest.StashKey[float]()
 
 
@@ -68,7 +65,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    seconds = recorded_seconds() | _ALWAYS_FIRST
+    seconds = recorded_seconds()
 
     def position(item: pytest.Item) -> tuple[float, int]:
         group = group_of(item.nodeid)
