@@ -320,3 +320,12 @@ def test_completed_round_has_its_ignored_fields_and_last_refusal() -> None:
     round_ = build_entity_response(site, EntityKind.ROUND, "r")
     assert isinstance(round_, RoundDetail)
     assert (round_.ignored_fields, round_.last_refusal) == (("ticket",), "p: bad_update")
+
+
+@pytest.mark.parametrize("expiry_s", [None, 60.0])
+def test_end_times_are_read_from_retained_messages_whatever_their_expiry(expiry_s) -> None:
+    site, ended = ReadModel(), "2026-01-06T02:00:00+00:00"
+    for message in (task("t", "succeeded", since=ended), round_outcome("r", end_time=ended)):
+        site.apply(replace(message, retain=True, expiry_s=expiry_s), 1_800_000_000.0)
+    for kind, name in ((EntityKind.TASK, "t"), (EntityKind.ROUND, "r")):
+        assert site.summaries(kind)[name].ended_at == 1_767_664_800

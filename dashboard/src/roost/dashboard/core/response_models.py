@@ -22,8 +22,8 @@ from roost.wire.transfers import TransferDirection, TransferProgress
 Timestamp = Annotated[
     float | None,
     Field(
-        description="Unix seconds; null if it was before the dashboard started. Earlier end "
-        "times are estimated from the message's remaining expiry interval"
+        description="Unix seconds; null if it was before the dashboard started. End times are "
+        "those that the services state, or for earlier releases estimates"
     ),
 ]
 CachedTraffic = Annotated[

@@ -33,6 +33,7 @@ from roost.protocol.round.notices import DeviceFailure
 from roost.protocol.round.refusals import LATE, NO_SUM, TIMED_OUT, UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE, quantized_topic
 from roost.protocol.round.update import NUM_SAMPLES
+from roost.protocol.task.cron import format_time
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.blob import INLINE_LIMIT
@@ -277,6 +278,7 @@ def make_outcome(
     round_ = context.round
     completed = round_.status is RoundStatus.COMPLETED
     publication, averaging = round_.publication, round_.policy.averaging
+    ended_at = round_.ended_at or context.at
     outcome = RoundComplete(
         round_id=round_.round_id,
         outcome=round_.status,
@@ -284,6 +286,7 @@ def make_outcome(
         message=round_.message,
         notices=round_.notices,
         device_failures=round_.device_failures,
+        end_time=format_time(context.changes.clock_steps.wall_time(ended_at), "UTC"),
         worse_than=round_.worse_than,
         model_version=round_.version,
         model_topic=round_.model_topic,

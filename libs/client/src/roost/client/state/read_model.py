@@ -8,6 +8,7 @@ Messages are stored as raw bytes, the most faithful and compact form. Each objec
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -531,11 +532,7 @@ class ReadModel:
         line, last, stated_end = sketch
         return replace(
             line,
-            ended_at=unix_seconds(stated_end)
-            if stated_end
-            else self._estimate_end(
-                last, RETENTION_S if kind is EntityKind.TASK else self._retention_s
-            ),
+            ended_at=self._find_end(kind, last, stated_end),
             began_at=happened if before is None else before.began_at,
             since=line.since
             or (before.since if before and before.status == line.status else happened),
@@ -547,7 +544,8 @@ class ReadModel:
             return _DraftSummary(self._device_summary(id_, presence))
         if kind is EntityKind.TASK and (task := self.read(tasks.STATE, TaskState, id_)):
             last = format_topic(tasks.STATE, id_) if task.state.final else None
-            return _DraftSummary(EntitySummary.of_task(id_, task), last)
+            end = self._stated_end(last, task.since)
+            return _DraftSummary(EntitySummary.of_task(id_, task), last, end)
         if kind is EntityKind.SCHEDULE and (
             schedule := self.read(tasks.SCHEDULE_STATE, ScheduleState, id_)
         ):
@@ -578,17 +576,23 @@ class ReadModel:
     def _draft_round(self, id_: str) -> _DraftSummary | None:
         if outcome := self.read(round_topics.ROUND_COMPLETE, RoundComplete, id_):
             last = format_topic(round_topics.ROUND_COMPLETE, id_)
-            return _DraftSummary(
-                EntitySummary(id_, outcome.outcome, result=RoundResult.of(outcome)), last
-            )
+            summary = EntitySummary(id_, outcome.outcome, result=RoundResult.of(outcome))
+            return _DraftSummary(summary, last, self._stated_end(last, outcome.end_time))
         state = self.read(round_topics.ROUND_STATE, RoundState, id_)
         if state is None:
             return None
         last_state = format_topic(round_topics.ROUND_STATE, id_) if state.state.final else None
         return _DraftSummary(EntitySummary(id_, state.state), last_state)
 
-    def _estimate_end(self, last: str | None, kept_s: float) -> float:
-        """Estimate when an entity ended, given that its final message expires `kept_s` later."""
+    def _stated_end(self, last: str | None, stated: str | None) -> str | None:
+        """Return a final message's own end time, unless its live arrival is more precise."""
+        return None if last is None or self._retained[last].is_live else stated
+
+    def _find_end(self, kind: EntityKind, last: str | None, stated: str | None) -> float:
+        """Return an entity's stated end time, or else estimate it from its message's expiry."""
+        with suppress(ValueError):
+            return unix_seconds(stated or "")
+        kept_s = RETENTION_S if kind is EntityKind.TASK else self._retention_s
         if last is None:
             return inf
         retained = self._retained[last]

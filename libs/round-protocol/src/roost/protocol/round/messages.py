@@ -490,6 +490,9 @@ class RoundComplete(Message):
         "'(uninvited)' counts the others",
     )
     duration_s: Seconds = 0.0
+    end_time: str | None = Field(
+        default=None, description="when it ended, in ISO 8601; omitted by earlier releases"
+    )
     strategy: str | None = Field(
         default=None, description="aggregation strategy, if the request specified one"
     )
