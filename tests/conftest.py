@@ -32,6 +32,8 @@ DEADLINE_S = 60.0
 
 # Each `roost up` of the tests would start a dashboard; those that look at it ask for one.
 os.environ.setdefault("ROOST_DASHBOARD_PORT", "off")
+# A task that always fails is retried twice, and the default pauses would add 25 s to its test.
+os.environ.setdefault("ROOST_RETRY_PAUSE_S", "0.05")
 
 choose_examples()
 

@@ -121,6 +121,6 @@ MACHINES: Final[Mapping[str, Callable[[], list[Row]]]] = {
     "a task": lambda: _of_rows("roost.manager.core.task.model"),
     "a held task": _of_proplet,
     "a round": lambda: _of_mapping("roost.coordinator.core.round.lifecycle"),
-    "an experiment": lambda: _of_mapping("roost.coordinator.core.experiment.lifecycle"),
+    "an experiment": lambda: _of_mapping("roost.coordinator.core.experiment.phases"),
 }
 """State machines by diagram name."""

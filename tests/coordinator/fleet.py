@@ -5,12 +5,11 @@ from datetime import datetime
 from typing import Any
 
 from roost.chassis.effects import Publish
-from roost.coordinator.core.effects import ReadClock
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.coordinator.core.events import (
     ExperimentRequested,
     PropletPresenceReceived,
     TelemetryReceived,
-    WallClockRead,
 )
 from roost.coordinator.core.external_state import PropletCapabilities
 from roost.coordinator.core.planning.client_sampling import PowerState
@@ -32,15 +31,12 @@ _STARTS: dict[str, type[RoundStart]] = {
 
 @dataclass
 class Fleet(World):
-    """A world in which starts arrive and launch tasks, and the wall clock is read."""
+    """A world in which starts arrive and launch tasks."""
 
-    ahead_s: float = 0.0
     starts: dict[str, RoundStart] = field(default_factory=dict)
     launches: bool = True
 
     def _answer(self, effect: Any) -> list[Any]:
-        if isinstance(effect, ReadClock):
-            return self.handle(WallClockRead(self.now, self.now + self.ahead_s))
         if not (isinstance(effect, Publish) and effect.topic in _STARTS and self.launches):
             return super()._answer(effect)
         start = _STARTS[effect.topic].decode(effect.payload)
@@ -78,7 +74,8 @@ class Fleet(World):
 
     def set_clock(self, time: str) -> None:
         """Set the wall clock."""
-        self.ahead_s = datetime.fromisoformat(time).timestamp() - self.now
+        lead_s = datetime.fromisoformat(time).timestamp() - self.now
+        self.states.put(STATE_KEY, ClockSteps(((0, lead_s),)))
 
     def start_experiment(self, **more: Any) -> None:
         """Request the experiment `e` of three rounds, by default on all ready devices."""

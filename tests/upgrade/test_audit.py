@@ -31,6 +31,7 @@ from tests.coordinator.core.test_experiments import connected_world
 from tests.coordinator.world import sha
 from tests.manager.world import IMAGE, make_world
 from tests.support.audit import ADA, open_trail
+from tests.upgrade.test_waiting_states import migrate
 
 FOLDER = Path(__file__).parent / "audit"
 PEOPLE = Path(__file__).parent / "people"
@@ -78,7 +79,7 @@ def test_recorded_formats_are_read(file: Path, tmp_path: Path) -> None:
     """An entry of an earlier process still gets its outcome (AUDIT-005, AUDIT-022, WIRE-045)."""
     recorded = json.loads(file.read_text())
     states = {
-        kind: SERIALIZER.load_state(kind, json.dumps(body).encode())
+        kind: SERIALIZER.load_state(kind, json.dumps(migrate(kind, body)).encode())
         for kind, body in recorded["states"].items()
     }
     assert states.pop("task").launch.requested_by == "ada"

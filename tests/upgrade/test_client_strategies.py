@@ -1,8 +1,13 @@
 """Client histories and round secrets that an earlier release stored stay usable."""
 
+import json
+
 from pydantic import TypeAdapter
-from roost.coordinator.core.states import Experiment, StrategyConfig
+from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.states import StrategyConfig
 from roost.coordinator.core.strategies import Block, Client
+
+from tests.upgrade.test_waiting_states import migrate
 
 # Never change these records.
 EXPERIMENT = """{"experiment_id": "e", "order_sha256": "", "order": "{}", "rounds": 3,
@@ -13,9 +18,11 @@ STRATEGY = '{"strategy": "mine", "settings": {}, "secret": "00ff"}'
 
 
 def test_stored_client_history_is_read():
-    experiment = TypeAdapter(Experiment).validate_json(EXPERIMENT)
-    assert experiment.clients == {"a": Client("a", 1, 1, 9, {"loss": 0.5}, {"loss": 2.0})}
-    assert repr(experiment.client_hyperparams) == "{'a': {'epochs': 2}}"
+    experiment = TypeAdapter(Experiment).validate_python(
+        migrate("experiment", json.loads(EXPERIMENT))
+    )
+    assert experiment.devices.clients == {"a": Client("a", 1, 1, 9, {"loss": 0.5}, {"loss": 2.0})}
+    assert repr(experiment.phase.client_hyperparams) == "{'a': {'epochs': 2}}"
 
 
 def test_stored_secret_gives_the_same_random_numbers():

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from roost.coordinator.core.experiment_state import Diagnostics
 from roost.coordinator.core.handle import CoordinatorCore
 
 from tests.coordinator.core.test_experiments import (
@@ -47,7 +48,7 @@ def test_recorded_notices_reach_the_final_state(path):
 def test_no_device_is_named_if_an_earlier_release_ran_the_first_rounds():
     world = in_second_round(has_faults=False)
     world.states.put(
-        ("experiment", "e"), replace(world.states.get("experiment", "e"), contributed={})
+        ("experiment", "e"), replace(world.states.get("experiment", "e"), diagnostics=Diagnostics())
     )
     crash(world, "a", "e:0002")
     send_update(world, "b", "e:0002")

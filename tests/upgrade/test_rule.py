@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.storage.serialization import Serializer
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.protocol.round.messages import RoundStart
 
 from tests.coordinator.fleet import Fleet
+from tests.upgrade.test_waiting_states import load
 
 FOLDER = Path(__file__).parent / "rule"
 BODIES = Serializer(CoordinatorCore.kinds, ())
@@ -30,7 +32,12 @@ def record(file: Path) -> None:
         for kind in CoordinatorCore.kinds
         for id_, state in fleet.states.all(kind).items()
     ]
-    kept = {"now": fleet.now, "ahead_s": fleet.ahead_s, "timers": fleet.timers, "states": states}
+    kept = {
+        "now": fleet.now,
+        "ahead_s": fleet.states.get(*STATE_KEY).wall_time(fleet.now) - fleet.now,
+        "timers": fleet.timers,
+        "states": states,
+    }
     file.parent.mkdir(exist_ok=True)
     file.write_text(json.dumps({**kept, "spools": fleet.spools}, indent=1) + "\n")
 
@@ -39,10 +46,11 @@ def record(file: Path) -> None:
 def test_recorded_experiment_counts_its_reserve_and_resumes_its_schedule(recorded: Path) -> None:
     """The reserve request is resent with its original bytes (RULE-011, WIRE-045)."""
     kept = json.loads(recorded.read_text())
-    states = kept.pop("states")
+    states, lead_s = kept.pop("states"), kept.pop("ahead_s")
     fleet = Fleet(**kept)
-    for kind, id_, body in states:
-        fleet.states.put((kind, id_), BODIES.load_state(kind, json.dumps(body).encode()))
+    fleet.states.put(STATE_KEY, ClockSteps(((0, lead_s),)))
+    for kind, id_, state in load(CoordinatorCore, states):
+        fleet.states.put((kind, id_), state)
     fleet.starts["e:0001"] = RoundStart.decode(fleet.states.get("start", "e:0001").payload.encode())
     fleet.connect_and_sync("a", "b", "x")
     fleet.advance_time(5.0)

@@ -11,6 +11,8 @@ from roost.model_server.core.handle import ModelServerCore
 from roost.protocol.round.model import ModelFormat
 from roost.protocol.round.model_label import read_label
 
+from tests.upgrade.test_waiting_states import migrate
+
 #: The first round of a second experiment with noise, and its version. Recorded files stay for ever.
 KEPT = sorted((Path(__file__).parent / "spent").glob("*.json"))
 
@@ -22,7 +24,8 @@ def test_recorded_privacy_spend_is_consistent_and_recomputable(recorded: Path) -
     said = read_label(ModelFormat.SAFETENSORS, kept.pop("label")).dp_spent
     bodies = Serializer({**ModelServerCore.kinds, **CoordinatorCore.kinds}, ())
     states = {
-        kind: bodies.load_state(kind, json.dumps(body).encode()) for kind, body in kept.items()
+        kind: bodies.load_state(kind, json.dumps(migrate(kind, body)).encode())
+        for kind, body in kept.items()
     }
     assert said is not None
     assert said == states["round"].privacy == states["version"].privacy

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.storage.serialization import Serializer
 from roost.coordinator.core.handle import CoordinatorCore
+from roost.coordinator.core.migrations import MIGRATIONS
 from roost.manager.core.handle import ManagerCore
 
 from tests.coordinator import test_admission as admission
@@ -29,10 +30,16 @@ def dump(core, states):
     ]
 
 
+def migrate(kind, body):
+    """Return a recorded state in today's format."""
+    is_first_format = kind == "experiment" and "phase" not in body
+    return MIGRATIONS[0].states[kind](body) if is_first_format else body
+
+
 def load(core, states):
     serializer = Serializer(core.kinds, ())
     for kind, id_, body in states:
-        yield kind, id_, serializer.load_state(kind, json.dumps(body).encode())
+        yield kind, id_, serializer.load_state(kind, json.dumps(migrate(kind, body)).encode())
 
 
 def record():

@@ -89,7 +89,7 @@ def test_strategy_sees_each_clients_history_after_a_restart(start):
     }
     complete(world, third)
     assert world.experiment("e").state is ExperimentStatus.COMPLETED
-    assert world.states.get("experiment", "e").clients is None
+    assert world.states.get("experiment", "e").devices.clients is None
 
 
 def test_evaluation_round_updates_the_clients_that_did_not_train(start):
@@ -100,7 +100,9 @@ def test_evaluation_round_updates_the_clients_that_did_not_train(start):
     result = {"loss": 3.0, "num_samples": 5}
     for name in "dcba":
         world.handle(EvaluationArrived(world.now, request.round_id, name, result))
-    assert world.states.get("experiment", "e").clients["d"] == Client("d", evaluation=result)
+    assert world.states.get("experiment", "e").devices.clients["d"] == Client(
+        "d", evaluation=result
+    )
 
 
 def test_random_selection_follows_the_seed(start):

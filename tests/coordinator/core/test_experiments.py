@@ -17,7 +17,6 @@ from roost.coordinator.core.events import (
     RollbackRequested,
     TelemetryReceived,
 )
-from roost.coordinator.core.experiment.lifecycle import TRANSITIONS
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.planning.client_sampling import PowerState, sample_uniformly
 from roost.protocol.round.messages import (
@@ -381,13 +380,6 @@ def test_only_the_latest_100_finished_experiments_are_retained() -> None:
     kept = world.states.all("experiment")
     assert len(kept) == 100
     assert "e0" not in kept
-
-
-def test_transition_table_covers_all_states_and_final_states_have_no_exits() -> None:
-    assert set(TRANSITIONS) == set(ExperimentStatus)
-    assert [each for each, row in TRANSITIONS.items() if not row] == [
-        each for each in ExperimentStatus if each.final
-    ]
 
 
 def roll_back(world: World, number: int, **more: Any) -> list[Any]:

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 from roost.coordinator.core.events import EvaluationArrived
-from roost.coordinator.core.experiment.lifecycle import build_start_payload
+from roost.coordinator.core.experiment.start_requests import build_start_payload
+from roost.coordinator.core.experiment_state import Patience
 from roost.coordinator.core.round.training_warnings import describe_degradation
 from roost.coordinator.core.scores import Results, Score, improvement
 from roost.protocol.round.messages import EvaluationStart, RoundStart
@@ -171,7 +172,9 @@ def test_much_worse_follows_the_direction(direction, before, tolerated, much_wor
 def test_experiment_from_an_earlier_release_keeps_its_patience():
     world = connected_world()
     start_experiment(world, k_of_n=2, until={"patience": 2})
-    stored = replace(world.states.get("experiment", "e"), results=Results(), best=0.9, in_vain=1)
+    stored = replace(
+        world.states.get("experiment", "e"), results=Results(), patience=Patience(0.9, 1)
+    )
     world.states.put(("experiment", "e"), stored)
     run_round(world, PEAK, "accuracy")
     state = world.experiment("e")

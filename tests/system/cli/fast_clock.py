@@ -1,4 +1,4 @@
-"""Run `roost` with a coordinator whose wall clock advances one minute each time it is read.
+"""Run `roost` with a coordinator whose wall clock advances one minute at each schedule check.
 
 Every reading falls just before a full minute, so `--at '* * * * *'` starts a round immediately.
 The services inherit the clock, because `roost up` forks them from this process.
@@ -8,9 +8,9 @@ import itertools
 import sys
 
 from roost.cli.app import main
-from roost.coordinator.adapters.wall_clock import make_clock_reader
+from roost.coordinator.core.planning import schedule
 
 if __name__ == "__main__":
-    readings = itertools.count(1_800_000_000 - 0.05, 60)
-    make_clock_reader.__defaults__ = (lambda: next(readings),)
+    readings, advance = itertools.count(1_800_000_000 - 0.05, 60), schedule.advance_schedule
+    schedule.advance_schedule = lambda table, request, _: advance(table, request, next(readings))
     sys.exit(main(sys.argv[1:]))

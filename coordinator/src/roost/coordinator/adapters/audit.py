@@ -25,8 +25,9 @@ from roost.coordinator.core.events import (
     RoundRequested,
     RoundRequestInvalid,
 )
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.model import early_requests
-from roost.coordinator.core.states import Experiment, Round
+from roost.coordinator.core.states import Round
 from roost.protocol.round import topics
 from roost.wire.refusal import sanitize_text
 
@@ -57,12 +58,14 @@ def audit(
     for (kind, id_), state in decision.puts.items():
         if isinstance(state, Round | Experiment) and state.status.final:
             earlier = before.get(kind, id_)
-            if earlier is None or (earlier.status, earlier.started_at) != (
-                state.status,
-                state.started_at,
-            ):
+            if earlier is None or _run_of(earlier) != _run_of(state):
                 records.append(AuditOutcome(f"{kind} {id_}", state.status.value, _detail(state)))
     return records
+
+
+def _run_of(state: Round | Experiment) -> tuple[str, float]:
+    """Return the status and start time, which tell a new outcome from one already recorded."""
+    return state.status, (state if isinstance(state, Round) else state.timing).started_at
 
 
 def _subject(event: Any) -> tuple[str | None, str] | None:

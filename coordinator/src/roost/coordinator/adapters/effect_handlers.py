@@ -15,7 +15,6 @@ from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.model_publisher import ModelPublisher
 from roost.coordinator.adapters.update_downloader import UpdateDownloader
 from roost.coordinator.adapters.update_spool import UpdateSpool
-from roost.coordinator.adapters.wall_clock import make_clock_reader
 from roost.coordinator.core.effects import (
     Average,
     CancelFetches,
@@ -27,7 +26,6 @@ from roost.coordinator.core.effects import (
     FetchUpdate,
     FindLost,
     PublishModel,
-    ReadClock,
     Tidy,
 )
 from roost.coordinator.core.errors import StrategyError
@@ -85,7 +83,6 @@ class EffectHandlers:
             DropOutgoing: self._publisher.drop_outgoing,
             DropSpools: self.drop_spools,
             Tidy: self.tidy,
-            ReadClock: make_clock_reader(self._clock),
         }
 
     def fetch_model(self, effect: FetchModel) -> Iterable[Any]:

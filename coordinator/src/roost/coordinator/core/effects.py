@@ -203,13 +203,6 @@ class Tidy:
 
 
 @dataclass(frozen=True, slots=True)
-class ReadClock:
-    """Read the wall clock, to check whether an experiment's scheduled round is due."""
-
-    lane = "clock"
-
-
-@dataclass(frozen=True, slots=True)
 class SendAlert:
     """Send a line of text to the alert command and webhook, if any are configured."""
 
@@ -231,5 +224,4 @@ SERVICE_EFFECTS = (
     DropOutgoing,
     DropSpools,
     Tidy,
-    ReadClock,
 )

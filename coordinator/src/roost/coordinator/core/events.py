@@ -209,13 +209,6 @@ class ServiceFaultReported(Event):
 
 
 @dataclass(frozen=True, slots=True)
-class WallClockRead(Event):
-    """The result of `ReadClock`: the wall-clock time in Unix seconds."""
-
-    wall: float
-
-
-@dataclass(frozen=True, slots=True)
 class ModelIndexReceived(Event):
     """The model index arrived on the current connection."""
 

@@ -54,7 +54,6 @@ from roost.coordinator.core.events import (
     UpdateFetchFinished,
     UpdateManifestArrived,
     UpdateUnreadable,
-    WallClockRead,
 )
 from roost.coordinator.core.experiment import (
     event_handlers,
@@ -64,12 +63,14 @@ from roost.coordinator.core.experiment import (
     retention,
     storage_faults,
 )
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.external_state import (
     PropletInfo,
     RejectedRoundStartRequest,
     RetentionLimits,
     TaskInfo,
 )
+from roost.coordinator.core.migrations import MIGRATIONS
 from roost.coordinator.core.model import deletion, early_requests, ownership, rollbacks
 from roost.coordinator.core.participants import (
     INVITED,
@@ -98,7 +99,6 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import (
     CompletedRollback,
     CoordinatorStatus,
-    Experiment,
     LearningCurveChunk,
     OwnedModel,
     PublishedRoundOutcome,
@@ -194,12 +194,14 @@ class CoordinatorCore:
     Attributes:
         kinds: The kinds of persistent state and their types.
         volatile: The kinds of state that are rebuilt after a reconnect and are not stored.
+        migrations: The upgrades of states that earlier releases stored.
         effects: The effect types that the adapters perform.
     """
 
     kinds = _STORED_KINDS
     cold = _ON_DISK_ONLY
     volatile = _VOLATILE_KINDS
+    migrations = MIGRATIONS
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def __init__(self, keep: RetentionLimits, retry_pause_s: float = DEFAULT_RETRY_PAUSE_S) -> None:
@@ -482,7 +484,6 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     PropletPresenceCleared: _proplet_gone,
     TelemetryReceived: _telemetry_received,
     ServiceFaultReported: storage_faults.record_service_fault,
-    WallClockRead: event_handlers.on_wall_clock_read,
     RoundStartsRejected: _starts_rejected,
     TaskStateChanged: _task_changed,
     UpdateArrived: _update,

@@ -8,6 +8,7 @@ from typing import Final
 
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import states
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.external_state import (
     BrokerConnectionState,
     PropletInfo,
@@ -18,7 +19,7 @@ from roost.coordinator.core.tensor_shapes import BaseModelShapes
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.task.request import Limits
 
-EXPERIMENT: Final[Kind[states.Experiment]] = Kind("experiment")
+EXPERIMENT: Final[Kind[Experiment]] = Kind("experiment")
 ROUND: Final[Kind[states.Round]] = Kind("round")
 START_PAYLOAD: Final[Kind[states.RoundStartPayload]] = Kind("start")
 SHAPES: Final[Kind[BaseModelShapes]] = Kind("shapes")

@@ -86,7 +86,6 @@ class LocalBaselines:
         version: That version's number.
         round: The round that produced that version.
         step: The round that is being repeated.
-        request: The current step's request, or empty during federated training.
     """
 
     sites: Mapping[str, LocalSite] = field(default_factory=dict)
@@ -94,7 +93,6 @@ class LocalBaselines:
     version: int = 0
     round: int = 0
     step: int = 0
-    request: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,11 +134,6 @@ class Results:
     has_versions: bool = False
     baselines: LocalBaselines | None = None
     ended_at: float | None = None
-
-    @property
-    def running_baselines(self) -> LocalBaselines | None:
-        """The local baselines while devices are training alone, otherwise None."""
-        return self.baselines if self.baselines and self.baselines.request else None
 
 
 def improvement(old: Score | None, new: Score) -> float | None:

@@ -1,24 +1,18 @@
 """The coordinator's persistent state: immutable, stored as JSON, with digests instead of arrays.
 
 A round holds only counters. Per-participant state is in `participants`, so the cost of handling an
-update does not depend on the number of participants.
+update does not depend on the number of participants. Experiments are in `experiment_state`.
 """
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from roost.coordinator.core.ancestry import Ancestry
-from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.retry_state import RoundRetries
-from roost.coordinator.core.round_plan import Client
-from roost.coordinator.core.scores import Results
-from roost.coordinator.core.submission_state import Submission
-from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import (
     Evaluation,
     EvaluationStart,
-    ExperimentStatus,
     MeasureOn,
     OnTimeout,
     OnWorse,
@@ -425,145 +419,6 @@ class UsedRoundIdRecord:
 
     start_sha256: str
     outcome: str
-
-
-@dataclass(frozen=True, slots=True)
-class ScheduleState:
-    """The scheduling state of an experiment.
-
-    Attributes:
-        served: The wall-clock time up to which all scheduled rounds were run or skipped.
-        next_at: The next scheduled time, formatted for display.
-        hindrance: The reason why a round that is due has not started.
-        left_out: The scheduled time that was skipped since the last round, and the reason.
-    """
-
-    served: float | None = None
-    next_at: str | None = None
-    hindrance: str | None = None
-    left_out: str | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Experiment:
-    """A sequence of rounds that share one policy.
-
-    Attributes:
-        experiment_id: The experiment's id.
-        order_sha256: The digest of the accepted request's bytes.
-        order: The request as JSON, from which each round's start request is built.
-        rounds: The requested number of rounds, plus those repeated after a storage fault.
-        completed: The number of completed rounds.
-        status: The current status.
-        current_round: The id of the running or most recent round.
-        model_uri: The base model of the current round.
-        message: A human-readable reason why it finished or is waiting.
-        started_at: When it was requested, in epoch seconds, or 0 if an earlier release stored it.
-        best: The best score so far, as ``until`` compares it, or None if there is none yet.
-        in_vain: The number of consecutive rounds without improvement.
-        invited: The participants of the current round. Empty if they follow from the request and
-            the round id.
-        turns: The number of times each participant was invited, if selection depends on it.
-        max_staleness: The maximum number of rounds by which an update may be stale.
-        busy: The participants that are still training for an earlier round.
-        in_use: The model versions that those participants are training from.
-        unmeasurable: Whether no participant had evaluation samples. If so, none is asked again.
-        traffic: The total bytes transferred for its rounds.
-        measured: The kinds of evaluation round already run on the latest version.
-        measuring: Whether it has finished but its final version is still being evaluated.
-        measurers: The participants that evaluate that version. Empty means all of them.
-        within_s: The timeout of that evaluation, or 0 for the usual round timeout.
-        continues: The publish id of its initial version, or None if that is the model's first.
-        round_ended_at: When its last round finished, or 0 if none has or an earlier release
-            stored it.
-        lasted: The durations of its most recent rounds, in seconds.
-        steps: Each participant's training steps in the current round, if it has a time budget.
-        privacy: The privacy spend as of its last round that added noise.
-        ready: With `at_least`, the participants that were ready when its last round started.
-        quorum: With `at_least`, the number of updates that closes that round.
-        timetable: With `cron`, the scheduling state.
-        failed: The number of failed rounds that it continued after.
-        requester: The user who started it, or None if the request named nobody.
-        ignored_fields: The unknown fields of its request.
-        notices: The notes and warnings from its preparation and its finished rounds.
-        device_failures: The latest failure of each device and cause, newest first.
-        contributed: For each device that delivered or failed in a completed training round,
-            whether any of those rounds used its update.
-        has_metrics: Whether a round had metrics, or may have withheld them for privacy.
-        sampling_seed: The seed of client sampling, or None if that follows from the round ids.
-        awaits_storage: The devices and services whose storage faults its next round waits out.
-        clients: Each client's results, or None unless its strategy selects or configures clients.
-        client_hyperparams: That strategy's overrides for the current round, by participant.
-        wide_devices: The participants known to support secure aggregation's wide encoding, each
-            with the round that first showed it.
-        submission: Its preparation, or None if it needed none or has started its rounds.
-        fingerprint: The digest of its submission's options, or None.
-        restored_uri: The version that a user's rollback created, from which the next round starts.
-            None if there was no rollback since the last round was requested.
-        results: Its objective and scores.
-        comparison: The running comparison with the version in production, or None.
-        promotion: The progress of its automatic promotions.
-    """
-
-    experiment_id: str
-    order_sha256: str
-    order: str
-    rounds: int
-    status: ExperimentStatus
-    model_uri: str
-    completed: int = 0
-    current_round: str | None = None
-    message: str | None = None
-    started_at: float = 0.0
-    best: float | None = None
-    in_vain: int = 0
-    invited: tuple[str, ...] = ()
-    turns: Mapping[str, int] = field(default_factory=dict)
-    max_staleness: int = 0
-    busy: tuple[str, ...] = ()
-    in_use: tuple[str, ...] = ()
-    unmeasurable: bool = False
-    traffic: int = 0
-    measured: tuple[EvaluationKind, ...] = ()
-    measuring: bool = False
-    measurers: tuple[str, ...] = ()
-    within_s: float = 0.0
-    continues: str | None = None
-    round_ended_at: float = 0.0
-    lasted: tuple[float, ...] = ()
-    steps: Mapping[str, int] = field(default_factory=dict)
-    privacy: Spent | None = None
-    ready: tuple[str, ...] = ()
-    quorum: int = 0
-    timetable: ScheduleState | None = None
-    failed: int = 0
-    requester: Requester | None = None
-    ignored_fields: tuple[str, ...] = ()
-    notices: tuple[Notice, ...] = ()
-    device_failures: tuple[DeviceFailure, ...] = ()
-    contributed: Mapping[str, bool] = field(default_factory=dict)
-    has_metrics: bool = False
-    sampling_seed: int | None = None
-    awaits_storage: tuple[str, ...] = ()
-    clients: Mapping[str, Client] | None = None
-    client_hyperparams: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    wide_devices: Mapping[str, str] = field(default_factory=dict)
-    submission: Submission | None = None
-    fingerprint: str | None = None
-    restored_uri: str | None = None
-    results: Results = field(default_factory=Results)
-    comparison: Comparison | None = None
-    promotion: PromotionProgress = field(default_factory=PromotionProgress)
-
-    @property
-    def is_preparing(self) -> bool:
-        """Whether it still waits for approvals, its initial model or a row count."""
-        return self.submission is not None and not self.status.final
-
-    @property
-    def rounds_ended(self) -> int:
-        """The number of the experiment's rounds that completed, or failed without ending it."""
-        return self.completed + self.failed
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,8 @@
 from roost.coordinator.core import kinds
 from roost.coordinator.core.dispatch.round_dispatch import forget_round
 from roost.coordinator.core.events import ExperimentRequested
-from roost.coordinator.core.experiment import learning_curves, lifecycle, result_table
+from roost.coordinator.core.experiment import learning_curves, result_table
+from roost.coordinator.core.experiment.start_requests import experiment_id_of
 from roost.coordinator.core.round import admission
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.submission import handlers as submissions
@@ -26,14 +27,14 @@ def _forget_rejected_try(changes: StateChanges, event: ExperimentRequested) -> N
         or known.status is not ExperimentStatus.FAILED
         or known.rounds_ended
         or name_of(known.requester) != name_of(event.requester)
-        or (event.is_redelivery and known.order_sha256 == event.sha256)
+        or (event.is_redelivery and known.origin.sha256 == event.sha256)
         or changes.get(kinds.USED_ROUND_ID, known.current_round or "") is not None
     ):
         return
     rounds = [
         round_
         for round_ in changes.all(kinds.ROUND).values()
-        if lifecycle.experiment_id_of(round_.round_id) == name
+        if experiment_id_of(round_.round_id) == name
     ]
     # A manager that does not wait for decisions launches tasks even if their round never opens.
     is_held = bool(admission.round_bindings(changes).confirmed_topics)

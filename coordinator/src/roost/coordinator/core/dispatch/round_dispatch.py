@@ -269,11 +269,7 @@ def clean_up_files(
     models = [round_.base.digest for round_ in open_ if round_.base]
     models += [training.digest for training in changes.all(TRAINING).values()]
     models += [publication.digest for publication in active_publications(changes)]
-    waiting = (
-        run.submission
-        for run in changes.all(kinds.EXPERIMENT).values()
-        if run.submission and run.is_preparing
-    )
+    waiting = (run.submission for run in changes.all(kinds.EXPERIMENT).values() if run.submission)
     models += [step.creation.digest for step in waiting if step.creation and step.creation.digest]
     published = _newest_that_fit(changes, ended[:_MODELS_KEPT], _model_bytes)
     models += [round_.publication.digest for round_ in published if round_.publication]

@@ -11,12 +11,18 @@ import numpy as np
 from roost.chassis.effects import Publish
 from roost.coordinator.core import kinds
 from roost.coordinator.core.errors import StrategyError
-from roost.coordinator.core.experiment import lifecycle
+from roost.coordinator.core.experiment import conclusion, phases
+from roost.coordinator.core.experiment.start_requests import (
+    ExperimentChange,
+    build_start_payload,
+    idle_participants,
+    publish_round_start,
+)
+from roost.coordinator.core.experiment_state import Experiment, Training
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.candidate_pool import bound_history
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.coordinator.core.strategies import Client, ClientStrategy, RoundPlan
 from roost.coordinator.core.strategy_errors import wrap_strategy_errors
 from roost.coordinator.core.strategy_loader import load, private_attributes
@@ -39,9 +45,9 @@ _IGNORED_BY_BINDING: Final = (
 
 def record_client_results(experiment: Experiment, context: RoundContext) -> Experiment:
     """Add a finished round's results to the history that the experiment's strategy sees."""
-    if experiment.clients is None or context.round.status is not RoundStatus.COMPLETED:
+    if experiment.devices.clients is None or context.round.status is not RoundStatus.COMPLETED:
         return experiment
-    clients = dict(experiment.clients)
+    clients = dict(experiment.devices.clients)
     for name, participant in context.participants():
         if (update := participant.accepted) is None:
             continue
@@ -55,12 +61,10 @@ def record_client_results(experiment: Experiment, context: RoundContext) -> Expe
                 samples=update.num_samples,
                 metrics=update.metrics,
             )
-    return replace(experiment, clients=bound_history(clients))
+    return replace(experiment, devices=replace(experiment.devices, clients=bound_history(clients)))
 
 
-def plan_clients(
-    changes: StateChanges, change: lifecycle.ExperimentChange, at: float
-) -> lifecycle.ExperimentChange:
+def plan_clients(changes: StateChanges, change: ExperimentChange, at: float) -> ExperimentChange:
     """Let the strategy select and configure the clients of a round that is being requested.
 
     Its decisions are stored in the experiment, so that a resent request is identical.
@@ -68,32 +72,35 @@ def plan_clients(
     experiment, effects = change
     topic = attributed_topic(experiment.requester, ROUND_START.template)
     starts = [e.payload for e in effects if isinstance(e, Publish) and e.topic == topic]
-    if experiment.clients is None or not starts:
+    if experiment.devices.clients is None or not starts:
         return change
     try:
         planned = _plan(experiment, RoundStart.decode(starts[0]).participants)
     except (StrategyError, RejectedError) as error:
-        return lifecycle.fail(experiment, sanitize_text(str(error)))
-    if planned.client_hyperparams and changes.get(kinds.UNBOUND, CLIENT_HYPERPARAMS) is not None:
-        return lifecycle.fail(experiment, _IGNORED_BY_BINDING)
-    return planned, lifecycle.publish_round_start(planned, at)
+        return conclusion.fail(experiment, sanitize_text(str(error)))
+    has_overrides = bool(phases.expect(planned, Training).client_hyperparams)
+    if has_overrides and changes.get(kinds.UNBOUND, CLIENT_HYPERPARAMS) is not None:
+        return conclusion.fail(experiment, _IGNORED_BY_BINDING)
+    return planned, publish_round_start(planned, at)
 
 
 def _plan(experiment: Experiment, sample: tuple[str, ...]) -> Experiment:
-    request = lifecycle.decode_experiment_request(experiment)
+    request = experiment.request
     strategy = load(request.strategy, request.strategy_settings)
     if not isinstance(strategy, ClientStrategy):
         raise StrategyError(f"strategy '{strategy.name}' is no longer a ClientStrategy")
-    history = experiment.clients or {}
+    history = experiment.devices.clients or {}
 
     def clients(names: tuple[str, ...]) -> tuple[Client, ...]:
         """Return copies, so that a strategy cannot change the stored history."""
         return tuple(deepcopy(history[name]) if name in history else Client(name) for name in names)
 
-    draw = client_sampling.sampling_id(experiment.current_round or "", experiment.sampling_seed)
+    draw = client_sampling.sampling_id(
+        experiment.current_round or "", experiment.devices.sampling_seed
+    )
     plan = RoundPlan(
         experiment.rounds_ended + 1,
-        clients(lifecycle.idle_participants(experiment, request)),
+        clients(idle_participants(experiment, request)),
         clients(sample),
         deepcopy(request.hyperparams),
         np.random.default_rng(int.from_bytes(client_sampling.random_sort_key(draw, "strategy"))),
@@ -113,14 +120,14 @@ def _plan(experiment: Experiment, sample: tuple[str, ...]) -> Experiment:
                 "instance; use `plan.number` and the history in `plan.clients`"
             )
         # A round that would have waited for Roost's whole sample waits for the whole selection.
-        quorum = experiment.quorum if request.at_least else request.k_of_n
+        quorum = phases.expect(experiment, Training).quorum if request.at_least else request.k_of_n
         added = len(invited) - len(sample)
-        busy = len(experiment.busy)
+        busy = len(experiment.devices.stragglers)
         quorum = (
             quorum + added if quorum >= len(sample) + busy else min(quorum, len(invited) + busy)
         )
-        planned = replace(experiment, invited=invited, quorum=quorum, client_hyperparams=overrides)
-        RoundStart.decode(lifecycle.build_start_payload(planned))  # It may be too large or deep.
+        planned = phases.update(experiment, Training(invited, quorum, client_hyperparams=overrides))
+        RoundStart.decode(build_start_payload(planned))  # It may be too large or deep.
     return planned
 
 

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
+from roost.coordinator.core.experiment_state import Experiment, Patience
 from roost.coordinator.core.scores import Score, improvement
-from roost.coordinator.core.states import Experiment
-from roost.protocol.round.messages import ExperimentStart, Until
+from roost.protocol.round.messages import Until
 from roost.protocol.round.objective import metric_of, sign_of
 
 
@@ -21,7 +21,7 @@ def check_stopping_criteria(
         metrics: The metrics of the most recently evaluated version.
         at: The current time in epoch seconds.
     """
-    until = ExperimentStart.decode(experiment.order.encode()).until
+    until = experiment.request.until
     if until is None:
         return experiment, None
     if metrics and (score := experiment.results.latest):
@@ -32,13 +32,16 @@ def check_stopping_criteria(
 def _track_patience(experiment: Experiment, score: Score) -> Experiment:
     """Count a round without improvement, or restart the count. Ignore an incomparable score."""
     results, signed = experiment.results, sign_of(score.objective) * score.value
-    if experiment.best is not None and results.last_gain is None:  # from an earlier release
-        gain: float | None = signed - experiment.best
+    if (
+        experiment.patience.best is not None and results.last_gain is None
+    ):  # from an earlier release
+        gain: float | None = signed - experiment.patience.best
     else:
-        gain = improvement(None if experiment.best is None else results.last_gain, score)
+        gain = improvement(None if experiment.patience.best is None else results.last_gain, score)
     if gain is None or gain <= 0:
-        return replace(experiment, in_vain=experiment.in_vain + (gain is not None))
-    return replace(experiment, best=signed, in_vain=0, results=replace(results, last_gain=score))
+        count = experiment.patience.rounds_without_gain + (gain is not None)
+        return replace(experiment, patience=Patience(experiment.patience.best, count))
+    return replace(experiment, patience=Patience(signed), results=replace(results, last_gain=score))
 
 
 def _criteria_met(
@@ -46,7 +49,9 @@ def _criteria_met(
 ) -> Iterator[str]:
     """Yield a description of each stopping criterion that is met."""
     score, target = experiment.results.latest if metrics else None, until.target
-    is_leading = not experiment.in_vain and score == experiment.results.last_gain
+    is_leading = (
+        not experiment.patience.rounds_without_gain and score == experiment.results.last_gain
+    )
     if (
         score
         and is_leading
@@ -61,12 +66,12 @@ def _criteria_met(
         yield f"accuracy {accuracy:.4g} reached the target of {until.accuracy:g}"
     if loss is not None and until.loss is not None and loss <= until.loss:
         yield f"loss {loss:.4g} reached the target of {until.loss:g}"
-    if until.patience is not None and experiment.in_vain >= until.patience:
-        yield f"no improvement in {experiment.in_vain} consecutive rounds"
-    if until.seconds is not None and at - experiment.started_at >= until.seconds:
+    if until.patience is not None and experiment.patience.rounds_without_gain >= until.patience:
+        yield f"no improvement in {experiment.patience.rounds_without_gain} consecutive rounds"
+    if until.seconds is not None and at - experiment.timing.started_at >= until.seconds:
         yield f"reached the time limit of {until.seconds:g} s"
     if until.megabytes is not None and experiment.traffic >= until.megabytes * 1e6:
         yield f"reached the traffic limit of {until.megabytes:g} MB"
-    if experiment.best is None and experiment.completed == experiment.rounds:
+    if experiment.patience.best is None and experiment.completed == experiment.rounds:
         objective = experiment.results.objective
         yield f"no participant reported {metric_of(objective) if objective else 'accuracy or loss'}"

@@ -2,29 +2,49 @@
 
 from dataclasses import replace
 
-from roost.chassis.effects import SetTimer, note
+from roost.chassis.effects import note
 from roost.coordinator.core import kinds
-from roost.coordinator.core.effects import ReadClock
-from roost.coordinator.core.events import (
-    ExperimentRequested,
-    ExperimentStopRequested,
-    WallClockRead,
-)
+from roost.coordinator.core.events import ExperimentRequested, ExperimentStopRequested
 from roost.coordinator.core.experiment import (
+    conclusion,
     fedbuff,
     learning_curves,
     lifecycle,
     local_baselines,
+    phases,
     promotion,
     result_table,
     retention,
     storage_faults,
 )
 from roost.coordinator.core.experiment.client_strategies import plan_clients, record_client_results
+from roost.coordinator.core.experiment.next_round import request_next_round
 from roost.coordinator.core.experiment.notices import add_notices, record_round_notices
+from roost.coordinator.core.experiment.published_state import (
+    find_model_conflict,
+    published_status,
+    state_message,
+)
 from roost.coordinator.core.experiment.results import initial_results, record_round
+from roost.coordinator.core.experiment.start_requests import (
+    ExperimentChange,
+    experiment_id_of,
+    publish_round_start,
+)
 from roost.coordinator.core.experiment.sum_encoding import record_wide_support
 from roost.coordinator.core.experiment.training_steps import assign_steps
+from roost.coordinator.core.experiment_state import (
+    Baselines,
+    Comparing,
+    DeviceHistory,
+    Diagnostics,
+    Ended,
+    Experiment,
+    Origin,
+    Preparing,
+    Timing,
+    Waiting,
+)
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
@@ -35,15 +55,14 @@ from roost.coordinator.core.round.reports import (
     starting_model_evaluation,
 )
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment, Round
+from roost.coordinator.core.states import Round
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.strategy_loader import strategy_class
 from roost.coordinator.core.submission_state import Submission
-from roost.protocol.round.messages import ExperimentStatus, RoundStatus, UpdateType
+from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.refusals import BAD_EXPERIMENT
 from roost.protocol.round.request_validation import find_experiment_error
 from roost.protocol.round.submission import without_epsilon
-from roost.protocol.round.timeouts import default_timeout_fields, is_large_model
 from roost.protocol.round.topics import unquantized_topic
 from roost.wire.refusal import RejectedError
 from roost.wire.requester import name_of, require_owner
@@ -53,22 +72,19 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     """Start an experiment, unless its id is already in use or its request cannot be carried out."""
     order = event.request
     existing = changes.get(kinds.EXPERIMENT, order.experiment_id)
-    if existing is not None and not _may_replace(existing, event):
+    if existing is not None:
         _handle_duplicate(changes, existing, event)
         return
+    model_uri, preparation = unquantized_topic(order.model_uri), event.preparation
     experiment = Experiment(
         order.experiment_id,
-        event.sha256,
-        _with_default_timeout(changes, event),
+        event.payload,
+        Origin(event.sha256, None, event.ignored_fields, _publish_id_of(changes, model_uri)),
         order.rounds,
-        ExperimentStatus.RUNNING,
-        unquantized_topic(order.model_uri),
-        started_at=event.at,
-        max_staleness=order.max_staleness or 0,
-        continues=_publish_id_of(changes, unquantized_topic(order.model_uri)),
-        requester=event.requester,
-        notices=order.notices,
-        ignored_fields=event.ignored_fields,
+        model_uri,
+        event.requester,
+        timing=Timing(event.at),
+        diagnostics=Diagnostics(order.notices),
         results=initial_results(order),
     )
     if ignored := event.ignored_fields:
@@ -81,25 +97,22 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
             )
         )
     problem = find_experiment_error(
-        without_epsilon(order) if event.preparation else order, strategy_class
+        without_epsilon(order) if preparation else order, strategy_class
     )
     if problem is not None:
         detail = f"experiment '{order.experiment_id}': {problem}"
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)
-        transition = lifecycle.fail(experiment, problem)
+        transition = conclusion.fail(experiment, problem)
     elif (
-        conflict := lifecycle.find_model_conflict(
-            experiment, changes.all(kinds.EXPERIMENT).values()
-        )
+        conflict := find_model_conflict(experiment, changes.all(kinds.EXPERIMENT).values())
     ) is not None:
-        transition = lifecycle.fail(experiment, conflict)
-    elif event.preparation is not None:
-        submission = Submission.of(event.preparation)
+        transition = conclusion.fail(experiment, conflict)
+    elif preparation is not None:
+        submission = Submission.of(preparation)
         project = submission.waiting.project
         waiting = replace(
-            experiment,
-            submission=submission,
-            fingerprint=event.preparation.fingerprint,
+            phases.enter(experiment, Preparing(submission)),
+            origin=replace(experiment.origin, fingerprint=preparation.fingerprint),
             message=f"waiting for devices to receive project {project}"
             if project
             else "waiting for the initial model",
@@ -110,41 +123,24 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     apply_change(changes, transition, event.at)
 
 
-def begin(changes: StateChanges, experiment: Experiment, at: float) -> lifecycle.ExperimentChange:
+def begin(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
     """Request the first round of an experiment whose request is complete."""
-    order = lifecycle.decode_experiment_request(experiment)
+    order = experiment.request
     # An experiment that continues a model must not repeat the samples of the previous one.
     is_fresh = order.model_uri.endswith("_v0")
+    addresses_clients = bool(order.strategy and strategy_class(order.strategy).addresses_clients)
     started = replace(
         experiment,
-        started_at=at,
-        continues=_publish_id_of(changes, experiment.model_uri),
-        sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
+        origin=replace(experiment.origin, continues=_publish_id_of(changes, experiment.model_uri)),
+        timing=Timing(at),
+        devices=DeviceHistory(
+            sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
+            clients={} if addresses_clients else None,
+        ),
         results=initial_results(order),
-        clients={} if order.strategy and strategy_class(order.strategy).addresses_clients else None,
     )
     changes.emit(note("experiment.started", experiment_id=order.experiment_id))
-    return lifecycle.request_next_round(started, at, FleetSnapshot.of(changes))
-
-
-def _may_replace(known: Experiment, event: ExperimentRequested) -> bool:
-    """Return whether a request is its user's new try after a failure before round 1 (EXP-065)."""
-    never_ran = known.submission is not None and known.status is ExperimentStatus.FAILED
-    is_owner = name_of(known.requester) == name_of(event.requester)
-    return never_ran and is_owner and known.order_sha256 != event.sha256
-
-
-def _with_default_timeout(changes: StateChanges, event: ExperimentRequested) -> str:
-    """Return an experiment's request, with a timeout that suits a large model if it has none."""
-    request = event.request
-    version = FleetSnapshot.of(changes).latest_version(request.model_uri)
-    size = version.size if version else 0
-    if request.has_timeout or not (is_large_model(size) or request.deadline_s):
-        return event.payload
-    fields = default_timeout_fields(
-        size, deadline_s=request.deadline_s, is_summed=request.update_type is UpdateType.SUM
-    )
-    return request.model_copy(update=fields).encode().decode()
+    return request_next_round(started, at, FleetSnapshot.of(changes))
 
 
 def _publish_id_of(changes: StateChanges, model_uri: str) -> str | None:
@@ -157,10 +153,10 @@ def _publish_id_of(changes: StateChanges, model_uri: str) -> str | None:
 def _handle_duplicate(changes: StateChanges, known: Experiment, event: ExperimentRequested) -> None:
     progress = f"{known.status} after {known.completed} of {known.rounds} rounds"
     fingerprint = event.preparation.fingerprint if event.preparation else None
-    is_resubmitted = known.fingerprint is not None and (
-        fingerprint == known.fingerprint or event.payload == known.order
+    is_resubmitted = known.origin.fingerprint is not None and (
+        fingerprint == known.origin.fingerprint or event.payload == known.payload
     )
-    if known.order_sha256 != event.sha256 and not is_resubmitted:
+    if known.origin.sha256 != event.sha256 and not is_resubmitted:
         detail = (
             f"experiment '{known.experiment_id}' already exists with a different request: "
             f"{progress}"
@@ -168,7 +164,7 @@ def _handle_duplicate(changes: StateChanges, known: Experiment, event: Experimen
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)
         return
     changes.emit(note("experiment.repeated", experiment_id=known.experiment_id, became=progress))
-    changes.emit(lifecycle.state_message(known, changes.retention.expiry_s))
+    changes.emit(state_message(known, changes.retention.expiry_s))
 
 
 def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
@@ -181,7 +177,7 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
             BAD_EXPERIMENT,
             f"cannot stop unknown experiment '{event.experiment_id}'",
         )
-    elif not lifecycle.published_status(experiment).final:
+    elif not published_status(experiment).final:
         action = f"stop experiment '{event.experiment_id}'"
         try:
             require_owner(event.requester, name_of(experiment.requester), action)
@@ -193,15 +189,15 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
 
 def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
     """Advance the experiment whose current round just finished, if there is one."""
-    experiment = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_.round_id))
+    experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
     if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
         experiment = record_round_notices(experiment, RoundContext(changes, round_, at))
-        if experiment.results.running_baselines:
+        if isinstance(experiment.phase, Baselines):
             step = RoundContext(changes, round_, at)
             change = local_baselines.advance(record_round_notices(experiment, step), step)
             apply_change(changes, change, at)
             return
-        if experiment.comparison is not None:
+        if isinstance(experiment.phase, Comparing):
             apply_change(
                 changes, promotion.advance(experiment, RoundContext(changes, round_, at)), at
             )
@@ -214,11 +210,11 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
             measured, trained = base_evaluation(context), before
         else:
             measured, trained = starting_model_evaluation(context) or mean_metrics(context), context
-        last = lifecycle.summarize_training(
+        last = conclusion.summarize_training(
             trained if round_.status is RoundStatus.COMPLETED else before
         )
         if round_.policy.dp_sgd is not None and did_all_participants_refuse(context):
-            last = lifecycle.NO_TRAINING  # An unrequested evaluation would spend their budgets.
+            last = conclusion.NO_TRAINING  # An unrequested evaluation would spend their budgets.
         learning_curves.add_round(changes, experiment, round_.round_id)
         outcome = changes.require(kinds.OUTCOME, round_.round_id)
         traffic, privacy = (
@@ -241,13 +237,13 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
 
 def add_late_notices(changes: StateChanges, round_: Round) -> None:
     """Add the notices that a finished round has since received to its experiment, if it has one."""
-    before = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_.round_id))
+    before = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
     if before is None or name_of(before.requester) != name_of(round_.requester):
         return
     after = add_notices(before, round_.notices)
-    if after.notices != before.notices:
+    if after.diagnostics.notices != before.diagnostics.notices:
         changes.put(kinds.EXPERIMENT, after.experiment_id, after)
-        changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
+        changes.emit(state_message(after, changes.retention.expiry_s))
 
 
 def archive_round_metrics(changes: StateChanges, round_id: str) -> None:
@@ -255,23 +251,24 @@ def archive_round_metrics(changes: StateChanges, round_id: str) -> None:
 
     They are already in the curve, unless an earlier release of the coordinator ran the round.
     """
-    experiment = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_id))
+    experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_id))
     if experiment is not None:
         learning_curves.add_round(changes, experiment, round_id)
 
 
 def _awaits_a_round(experiment: Experiment) -> bool:
     """Return whether the experiment is still running or its final version is being evaluated."""
-    return experiment.measuring or not experiment.status.final
+    return not isinstance(experiment.phase, Ended)
 
 
 def _with_stragglers(experiment: Experiment, context: RoundContext | None) -> Experiment:
     """Record the last training round's stragglers and the model versions they train from."""
-    if context is None or not experiment.max_staleness:
+    if context is None or not experiment.request.max_staleness:
         return experiment
     awaited = fedbuff.pending_stragglers(context)
     in_use = sorted({training.model_uri for training in awaited.values()})
-    return replace(experiment, busy=tuple(awaited), in_use=tuple(in_use))
+    devices = replace(experiment.devices, stragglers=tuple(awaited), straggler_models=tuple(in_use))
+    return replace(experiment, devices=devices)
 
 
 def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None:
@@ -283,19 +280,15 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
     past = changes.get(kinds.USED_ROUND_ID, experiment.current_round)
     if promotion.awaits_model_server(experiment):
         apply_change(changes, promotion.retry_request(changes, experiment, at), at)
+    elif past is not None and isinstance(experiment.phase, Baselines):
+        apply_change(changes, local_baselines.finish(changes, experiment), at)
     elif past is not None:
         # The id belongs to an evicted round and cannot be started again, so retrying is pointless.
         apply_change(changes, lifecycle.fail_on_reused_round_id(experiment, past.outcome), at)
-    elif round_ is None and lifecycle.is_waiting_for_next_round(experiment):
-        if lifecycle.decode_experiment_request(experiment).cron is None:
-            _retry_waiting(changes, experiment, at, FleetSnapshot.of(changes))
-        else:
-            retry_timer = SetTimer(
-                lifecycle.start_retry_timer_key(experiment_id), at + lifecycle.RETRY_START_S
-            )
-            changes.emit(retry_timer, ReadClock())
+    elif round_ is None and isinstance(experiment.phase, Waiting):
+        _retry_waiting(changes, experiment, experiment.phase, at)
     elif round_ is None:
-        start, timer = lifecycle.publish_round_start(experiment, at)
+        start, timer = publish_round_start(experiment, at)
         # While disconnected, repeated start requests would pile up in memory.
         changes.emit(*(() if changes.get(kinds.CONNECTION, "") is None else (start,)), timer)
     elif round_.status.final:
@@ -310,34 +303,24 @@ def on_index_read(changes: StateChanges, at: float) -> None:
             apply_change(changes, change, at)
 
 
-def on_wall_clock_read(changes: StateChanges, event: WallClockRead) -> None:
-    """Check whether a round is due for each waiting experiment that has a schedule."""
-    for experiment in list(changes.all(kinds.EXPERIMENT).values()):
-        if (
-            lifecycle.is_waiting_for_next_round(experiment)
-            and lifecycle.decode_experiment_request(experiment).cron is not None
-        ):
-            _retry_waiting(changes, experiment, event.at, FleetSnapshot.of(changes, event.wall))
-
-
-def _retry_waiting(
-    changes: StateChanges, known: Experiment, at: float, fleet: FleetSnapshot
-) -> None:
+def _retry_waiting(changes: StateChanges, known: Experiment, phase: Waiting, at: float) -> None:
     """Try to start a waiting experiment's next round; publish its state only if it changed."""
     refreshed = _with_stragglers(known, fedbuff.last_training_round(changes, known, at))
-    after, effects = lifecycle.request_next_round(refreshed, at, fleet)
+    after, effects = request_next_round(
+        refreshed, at, FleetSnapshot.of(changes), phase.storage_faults
+    )
     if after == known:
         changes.emit(*effects)
     else:
         apply_change(changes, (after, effects), at)
 
 
-def apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: float) -> None:
+def apply_change(changes: StateChanges, change: ExperimentChange, at: float) -> None:
     """Store and publish a changed experiment, and evict the oldest finished ones."""
     change = promotion.start_when_due(changes, change, at)
     change = assign_steps(changes, plan_clients(changes, change, at))
     after, effects = local_baselines.start_when_due(changes, change, at)
-    if lifecycle.published_status(after).final:
+    if published_status(after).final:
         ended_at = changes.clock_steps.wall_time(at)
         after = replace(after, results=replace(after.results, ended_at=ended_at))
     before = changes.get(kinds.EXPERIMENT, after.experiment_id)
@@ -347,7 +330,6 @@ def apply_change(changes: StateChanges, change: lifecycle.ExperimentChange, at: 
         fedbuff.cancel_stragglers(last)
     changes.put(kinds.EXPERIMENT, after.experiment_id, after)
     changes.emit(*effects)
-    if ReadClock() not in effects:  # Otherwise it is published shortly, with the scheduled time.
-        changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
+    changes.emit(state_message(after, changes.retention.expiry_s))
     publish_running_rounds(changes)
     retention.on_changed(changes, after)

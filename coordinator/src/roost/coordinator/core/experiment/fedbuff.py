@@ -4,16 +4,16 @@ If an experiment enables this, training is not cancelled when a round closes. Th
 the idle participants and takes over the stragglers.
 """
 
-import hashlib
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment.lifecycle import (
-    build_start_payload,
+from roost.coordinator.core.experiment.start_requests import (
     experiment_id_of,
+    is_own_round,
     round_id_of,
 )
+from roost.coordinator.core.experiment_state import Experiment, Training
 from roost.coordinator.core.participants import (
     TRAINING,
     Participant,
@@ -24,7 +24,6 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import cancel_running_tasks, discard_unneeded_update
 from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment, Round
 
 
 def pending_stragglers(context: RoundContext) -> Mapping[str, TrainingAssignment]:
@@ -66,14 +65,13 @@ def adopt_stragglers(context: RoundContext, invited: Collection[str]) -> Mapping
     """
     changes, round_ = context.changes, context.round
     experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
-    if (
-        experiment is None
-        or not experiment.max_staleness
-        or not _is_requested_round(experiment, round_)
-    ):
+    if experiment is None or not isinstance(experiment.phase, Training):
+        return {}
+    max_staleness = experiment.request.max_staleness
+    if not (max_staleness and is_own_round(experiment, round_)):
         return {}
     if experiment.rounds_ended + 1 < experiment.rounds:
-        context.update_round(max_staleness=experiment.max_staleness)
+        context.update_round(max_staleness=max_staleness)
     previous = last_training_round(changes, experiment, context.at)
     if previous is None:
         return {}
@@ -95,14 +93,6 @@ def adopt_stragglers(context: RoundContext, invited: Collection[str]) -> Mapping
     )
     cancel_stragglers(previous, taken)
     return stragglers
-
-
-def _is_requested_round(experiment: Experiment, round_: Round) -> bool:
-    """Return whether a round is the training round that an experiment requested itself."""
-    is_current = experiment.current_round == round_.round_id and not round_.is_evaluation
-    if experiment.status.final or not is_current:
-        return False
-    return hashlib.sha256(build_start_payload(experiment)).hexdigest() == round_.start_sha256
 
 
 def cancel_stragglers(context: RoundContext, taken: Collection[str] = ()) -> None:

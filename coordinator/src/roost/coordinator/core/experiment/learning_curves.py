@@ -9,8 +9,9 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment, LearningCurveChunk
+from roost.coordinator.core.states import LearningCurveChunk
 from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import CurvePoint, ExperimentCurve, RoundComplete, RoundStatus

@@ -12,12 +12,18 @@ from typing import Any, Final
 from roost.chassis.effects import ClearTimer
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment import lifecycle, result_table
+from roost.coordinator.core.experiment import phases, result_table
+from roost.coordinator.core.experiment.start_requests import (
+    ExperimentChange,
+    publish_round_start,
+    round_id_of,
+    timer_key,
+)
+from roost.coordinator.core.experiment_state import Baselines, Ended, Experiment, Training
 from roost.coordinator.core.external_state import PropletInfo
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.scores import LocalBaselines, LocalSite
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.evaluation_rounds import (
     EvaluationKind,
     build_request,
@@ -59,12 +65,13 @@ def record_work(experiment: Experiment, context: RoundContext) -> Experiment:
     if state is None or round_.is_evaluation or round_.status is not RoundStatus.COMPLETED:
         return experiment
     sites, work = dict(state.sites), {}
+    training = experiment.phase if isinstance(experiment.phase, Training) else Training()
     for device, participant in context.participants():
         if participant.accepted and (device in sites or len(sites) < MAX_LISTED_DEVICES):
             sites.setdefault(device, LocalSite(note=_skip_reason(context.changes, device)))
-            overrides = experiment.client_hyperparams.get(device, {})
+            overrides = training.client_hyperparams.get(device, {})
             work[device] = (
-                experiment.steps.get(device, 0),
+                training.steps.get(device, 0),
                 overrides,
                 participant.accepted.num_samples,
             )
@@ -80,18 +87,14 @@ def _skip_reason(changes: StateChanges, device: str) -> str | None:
     return "child sites do not train alone" if is_child else None
 
 
-def start_when_due(
-    changes: StateChanges, change: lifecycle.ExperimentChange, at: float
-) -> lifecycle.ExperimentChange:
+def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -> ExperimentChange:
     """Start the requested baselines once the federated model has been trained and evaluated."""
     experiment, effects = change
     state, best = experiment.results.baselines, experiment.results.best
-    if state is None or not experiment.status.final or experiment.measuring:
+    if state is None or not isinstance(experiment.phase, Baselines) or experiment.phase.request:
         return change
-    if state.request:  # A step could not start, because its id was already used.
-        return _finish(changes, experiment)
     topic = best.topic if best else experiment.model_uri
-    version = int(topic.rpartition("_v")[2]) if state.sites else 0
+    version = int(topic.rpartition("_v")[2])
     sites = dict(state.sites)
     for record in result_table.read_scores(changes, experiment):
         if (record.version, record.split) == (version, Split.HELD_OUT) and record.device in sites:
@@ -102,13 +105,13 @@ def start_when_due(
     return after, (*effects, *more)
 
 
-def advance(experiment: Experiment, context: RoundContext) -> lifecycle.ExperimentChange:
+def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
     """Record the scores of a finished step, and request the next one."""
     state, sites, records = experiment.results.baselines, {}, []
     assert state is not None
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
-    work = context.changes.get(KIND, lifecycle.round_id_of(experiment, state.step))
-    request = EvaluationStart.decode(state.request.encode())
+    work = context.changes.get(KIND, round_id_of(experiment, state.step))
+    request = EvaluationStart.decode(phases.expect(experiment, Baselines).request.encode())
     for device in request.participants:
         site, update = state.sites[device], accepted.get(device)
         score = dict(update.evaluation) if update else None
@@ -176,24 +179,23 @@ def _with_score(
 
 def _request_step(
     changes: StateChanges, experiment: Experiment, state: LocalBaselines, at: float
-) -> lifecycle.ExperimentChange:
+) -> ExperimentChange:
     """Request the first step from `state.step` on that has a device, or finish."""
     end = experiment.rounds_ended + 2 if experiment.status is ExperimentStatus.COMPLETED else 0
     for step in range(state.step, end):
         if request := _build_step(changes, experiment, replace(state, step=step)):
-            state = replace(state, step=step, request=request.encode().decode())
-            after = replace(
-                _with(experiment, state), measuring=True, current_round=request.round_id
-            )
-            return after, lifecycle.publish_round_start(after, at)
-    return _finish(changes, _with(experiment, state))
+            after = _with(experiment, replace(state, step=step))
+            phase = Baselines(after.status, request.encode().decode())
+            after = phases.enter(after, phase, request.round_id)
+            return after, publish_round_start(after, at)
+    return finish(changes, _with(experiment, state))
 
 
 def _build_step(
     changes: StateChanges, experiment: Experiment, state: LocalBaselines
 ) -> EvaluationStart | None:
-    order = lifecycle.decode_experiment_request(experiment)
-    repeated = lifecycle.round_id_of(experiment, state.step)
+    order = experiment.request
+    repeated = round_id_of(experiment, state.step)
     work = (changes.get(KIND, repeated) or RoundWork({})).devices
     is_last = state.step > experiment.rounds_ended
     sites = {
@@ -218,16 +220,17 @@ def _build_step(
     return EvaluationStart.decode(payload).model_copy(update=local)
 
 
-def _finish(changes: StateChanges, experiment: Experiment) -> lifecycle.ExperimentChange:
+def finish(changes: StateChanges, experiment: Experiment) -> ExperimentChange:
     """Publish each device's comparison, and delete the state of the baselines."""
     state = experiment.results.baselines
     assert state is not None
     for number in range(1, experiment.rounds_ended + 1):
-        changes.put(KIND, lifecycle.round_id_of(experiment, number), None)
+        changes.put(KIND, round_id_of(experiment, number), None)
     objective = _objective(experiment)
     sites = (_compare(name, site, state, objective) for name, site in sorted(state.sites.items()))
-    after = replace(_with(result_table.append(changes, experiment, sites), None), measuring=False)
-    return after, (ClearTimer(lifecycle.start_retry_timer_key(after.experiment_id)),)
+    after = _with(result_table.append(changes, experiment, sites), None)
+    after = phases.enter(after, Ended(after.status))
+    return after, (ClearTimer(timer_key(after.experiment_id)),)
 
 
 def _compare(

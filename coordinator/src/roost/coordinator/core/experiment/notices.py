@@ -5,9 +5,9 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
+from roost.coordinator.core.experiment_state import Ended, Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import device_faults
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundStatus
 from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
 from roost.wire.name_lists import abbreviate_names
@@ -21,7 +21,8 @@ _NO_METRICS: Final = (
 
 def add_notices(experiment: Experiment, notices: Iterable[Notice]) -> Experiment:
     """Return the experiment with these notices merged into its own."""
-    return replace(experiment, notices=merge_notices(experiment.notices, notices))
+    merged = merge_notices(experiment.diagnostics.notices, notices)
+    return replace(experiment, diagnostics=replace(experiment.diagnostics, notices=merged))
 
 
 def record_round_notices(experiment: Experiment, context: RoundContext) -> Experiment:
@@ -30,16 +31,17 @@ def record_round_notices(experiment: Experiment, context: RoundContext) -> Exper
     repeated = {(failure.device, failure.cause) for failure in round_.device_failures}
     earlier = (
         failure
-        for failure in experiment.device_failures
+        for failure in experiment.diagnostics.device_failures
         if (failure.device, failure.cause) not in repeated
     )
     failures = (*round_.device_failures, *earlier)[:MAX_DEVICES]
-    experiment = replace(add_notices(experiment, round_.notices), device_failures=failures)
-    if round_.privacy or any(
+    diagnostics = add_notices(experiment, round_.notices).diagnostics
+    has_metrics = bool(diagnostics.has_metrics or round_.privacy) or any(
         update.metrics or update.evaluation for update in context.accepted_updates()
-    ):
-        experiment = replace(experiment, has_metrics=True)
-    began_in_earlier_release = experiment.completed and not experiment.contributed
+    )
+    diagnostics = replace(diagnostics, device_failures=failures, has_metrics=has_metrics)
+    experiment = replace(experiment, diagnostics=diagnostics)
+    began_in_earlier_release = experiment.completed and not diagnostics.contributed
     if (
         round_.is_evaluation
         or round_.status is not RoundStatus.COMPLETED
@@ -48,22 +50,22 @@ def record_round_notices(experiment: Experiment, context: RoundContext) -> Exper
         return experiment
     accepted = {name: True for name, participant in context.participants() if participant.accepted}
     failed = dict.fromkeys(device_faults(context), False)
-    contributed = {**failed, **experiment.contributed, **accepted}
+    contributed = {**failed, **diagnostics.contributed, **accepted}
     # Only the first devices are tracked: one that was forgotten could be reported as absent.
-    tracked = islice({**experiment.contributed, **contributed}.items(), MAX_PARTICIPANTS)
-    return replace(experiment, contributed=dict(tracked))
+    tracked = islice({**diagnostics.contributed, **contributed}.items(), MAX_PARTICIPANTS)
+    return replace(experiment, diagnostics=replace(diagnostics, contributed=dict(tracked)))
 
 
 def list_notices(experiment: Experiment) -> Iterator[Notice]:
     """Yield the stored notices and, once the experiment has ended, those about the whole run."""
-    yield from experiment.notices
-    if not (experiment.status.final and experiment.contributed):
+    yield from experiment.diagnostics.notices
+    if not (experiment.status.final and experiment.diagnostics.contributed):
         return
     if absent := sorted(
-        name for name, has_update in experiment.contributed.items() if not has_update
+        name for name, has_update in experiment.diagnostics.contributed.items() if not has_update
     ):
         names = abbreviate_names(absent, _MAX_NAMES_SHOWN)
         text = f"the experiment used no update from {names}; see the failures of its rounds"
         yield Notice.of(NoticeCode.NO_CONTRIBUTION, text, absent)
-    if not (experiment.has_metrics or experiment.measuring):
+    if isinstance(experiment.phase, Ended) and not experiment.diagnostics.has_metrics:
         yield Notice.of(NoticeCode.NO_METRICS, _NO_METRICS, level=INFO)

@@ -1,54 +1,83 @@
-"""Per-round participant selection for experiments with `at_least` (RULE-001 ff.)."""
+"""The selection of the participants of an experiment's next training round (RULE-001 ff.)."""
 
 from dataclasses import replace
-from typing import Final
+from typing import Final, TypeAlias
 
+from roost.coordinator.core.experiment.start_requests import idle_participants
+from roost.coordinator.core.experiment_state import Experiment, ScheduleState, Training
 from roost.coordinator.core.planning import client_sampling, device_readiness, schedule
 from roost.coordinator.core.planning.candidate_pool import bound_history, check_candidates
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.planning.schedule import RoundStartDelay
-from roost.coordinator.core.states import Experiment, ScheduleState
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentStart
 from roost.wire.name_lists import abbreviate_names
 
 RECHECK_INTERVAL_S: Final = 5.0
 _RECONNECT_S: Final = 35.0
 """The time after a broker outage in which every device has tried to reconnect."""
+Selection: TypeAlias = tuple[Experiment, Training | RoundStartDelay]
 
 
 def select_participants(
-    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot, at: float
-) -> tuple[Experiment, RoundStartDelay | None]:
-    """Select the devices for an experiment's current round, or decide that the round must wait.
-
-    Return the updated experiment and the delay, if any.
-    """
+    experiment: Experiment, round_id: str, fleet: FleetSnapshot, at: float
+) -> Selection:
+    """Return the updated experiment, with the round's devices or the reason why it must wait."""
+    request = experiment.request
+    draw = client_sampling.sampling_id(round_id, experiment.devices.sampling_seed)
+    if request.at_least is None:
+        return _select_listed(experiment, request, draw, fleet)
     if request.cron is None:
-        return _select_ready(experiment, request, fleet, at)
-    if fleet.wall is None:
-        return experiment, RoundStartDelay(
-            f"waiting for the schedule '{request.cron}'", RECHECK_INTERVAL_S
+        return _select_ready(experiment, request, draw, fleet, at)
+    wall = fleet.clock_steps.wall_time(at)
+    table, wait = schedule.advance_schedule(experiment.schedule or ScheduleState(), request, wall)
+    if wait is not None:
+        return replace(experiment, schedule=table), wait
+    experiment, selection = _select_ready(experiment, request, draw, fleet, at)
+    if isinstance(selection, Training):
+        return replace(experiment, schedule=ScheduleState(wall)), selection
+    hindrance = selection.reason.replace("waiting", "it was waiting", 1)
+    return replace(experiment, schedule=replace(table, hindrance=hindrance)), selection
+
+
+def _select_listed(
+    experiment: Experiment, request: ExperimentStart, draw: str, fleet: FleetSnapshot
+) -> Selection:
+    """Select from the request's participants, whether or not they are online."""
+    devices, count = experiment.devices, request.participants_per_round
+    free, busy = idle_participants(experiment, request), len(devices.stragglers)
+    if count is not None:
+        count = max(1, count - busy)
+    if request.choose is not Choose.FAIR:
+        invited = (
+            client_sampling.sample_uniformly(free, count, draw) if request.max_staleness else ()
         )
-    table, wait = schedule.advance_schedule(
-        experiment.timetable or ScheduleState(), request, fleet.wall
+        return experiment, Training(invited)
+    eligible = client_sampling.with_sufficient_power(free, fleet.power)
+    if not eligible or len(eligible) + busy < request.k_of_n:
+        reason = (
+            f"waiting: {len(eligible) + busy} of {len(request.participants)} participants have at "
+            f"least {client_sampling.MIN_BATTERY_PERCENT:g}% battery and are not too hot; "
+            f"{request.k_of_n} required"
+        )
+        return experiment, RoundStartDelay(reason, RECHECK_INTERVAL_S)
+    invited = client_sampling.sample_fairly(
+        eligible, count or len(eligible), devices.invitations, fleet.power, draw
     )
-    if wait is None:
-        experiment, wait = _select_ready(experiment, request, fleet, at)
-        hindrance = wait and wait.reason.replace("waiting", "it was waiting", 1)
-        table = replace(table, hindrance=hindrance) if hindrance else ScheduleState(fleet.wall)
-    return replace(experiment, timetable=table), wait
+    invitations = client_sampling.count_invitations(devices.invitations, invited)
+    return replace(experiment, devices=replace(devices, invitations=invitations)), Training(invited)
 
 
 def _select_ready(
-    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot, at: float
-) -> tuple[Experiment, RoundStartDelay | None]:
+    experiment: Experiment, request: ExperimentStart, draw: str, fleet: FleetSnapshot, at: float
+) -> Selection:
+    """Select from the devices that are ready now."""
     if not fleet.is_complete:
         return experiment, RoundStartDelay(
             "waiting for the broker's list of devices", RECHECK_INTERVAL_S
         )
-    round_id = client_sampling.sampling_id(experiment.current_round or "", experiment.sampling_seed)
-    busy, needed = frozenset(experiment.busy), request.at_least or 1
-    hindered = check_candidates(request, fleet, round_id, busy)
+    devices = experiment.devices
+    busy, needed = frozenset(devices.stragglers), request.at_least or 1
+    hindered = check_candidates(request, fleet, draw, busy)
     ready = tuple(proplet_id for proplet_id, reason in hindered.items() if reason is None)
     free = tuple(proplet_id for proplet_id in ready if proplet_id not in busy)
     reserve = device_readiness.check_reserve_readiness(request, fleet)
@@ -60,17 +89,19 @@ def _select_ready(
             len(ready) if free else 0, needed, hindered | reserve
         )
         return experiment, RoundStartDelay(f"waiting with {shortage}", RECHECK_INTERVAL_S)
-    if experiment.started_at < fleet.connected_at and at < fleet.connected_at + _RECONNECT_S:
-        known, expected = fleet.proplets, experiment.ready or hindered
+    has_reconnected = experiment.timing.started_at < fleet.connected_at
+    if has_reconnected and at < fleet.connected_at + _RECONNECT_S:
+        known, expected = fleet.proplets, devices.ready or hindered
         if absent := [name for name in expected if name not in known or known[name].offline]:
             reason = f"waiting for devices to reconnect: {abbreviate_names(absent, 3)}"
             return experiment, RoundStartDelay(reason, RECHECK_INTERVAL_S)
     count = max(1, (request.participants_per_round or MAX_PARTICIPANTS) - len(busy))
-    turns = experiment.turns
+    invitations = devices.invitations
     if request.choose is Choose.FAIR:
-        invited = client_sampling.sample_fairly(free, count, turns, fleet.power, round_id)
-        turns = bound_history(client_sampling.count_invitations(turns, invited))
+        invited = client_sampling.sample_fairly(free, count, invitations, fleet.power, draw)
+        invitations = bound_history(client_sampling.count_invitations(invitations, invited))
     else:
-        invited = client_sampling.sample_uniformly(free, count, round_id)
+        invited = client_sampling.sample_uniformly(free, count, draw)
     quorum = min(request.k_of_n, max(needed, len(invited) + len(ready) - len(free)))
-    return replace(experiment, invited=invited, turns=turns, ready=ready, quorum=quorum), None
+    devices = replace(devices, invitations=invitations, ready=ready)
+    return replace(experiment, devices=devices), Training(invited, quorum)

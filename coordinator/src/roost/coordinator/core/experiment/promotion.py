@@ -7,22 +7,33 @@ import hashlib
 from dataclasses import replace
 from typing import Final
 
-from roost.chassis.effects import Publish, SetTimer, note
+from roost.chassis.effects import Publish, note
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import SendAlert
-from roost.coordinator.core.experiment import fedbuff, lifecycle, promotion_scoring
-from roost.coordinator.core.experiment.lifecycle import ExperimentChange
+from roost.coordinator.core.experiment import (
+    conclusion,
+    fedbuff,
+    lifecycle,
+    phases,
+    promotion_scoring,
+)
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.results import describe_population
+from roost.coordinator.core.experiment.start_requests import (
+    RETRY_START_S,
+    ExperimentChange,
+    experiment_id_of,
+    is_own_round,
+    retry_timer,
+)
+from roost.coordinator.core.experiment_state import Comparing, Experiment, Waiting
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.messages import (
-    ExperimentStatus,
     ModelAction,
     ModelIndex,
     ModelLine,
@@ -66,23 +77,22 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
         return _decide(changes, experiment, at, PromotionOutcome.REJECTED, "it was rolled back")
     round_ = changes.require(kinds.ROUND, experiment.current_round or "")
     latest = RoundContext(changes, round_, at)
-    is_tested = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
-    is_ours = promotion_scoring.is_requested(replace(experiment, comparison=None), latest)
+    is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     comparison = replace(
         comparison,
         incumbent=line.production.topic if line.production else None,
         devices=promotion_scoring.select_devices(experiment, training),
     )
     progress = replace(experiment.promotion, sequence=line.promotion_sequence)
-    experiment = replace(experiment, comparison=comparison, promotion=progress)
-    if is_tested and is_ours:
+    experiment = phases.update(replace(experiment, promotion=progress), Comparing(comparison))
+    if is_test and is_own_round(experiment, round_):
         return _record_score(experiment, latest, is_ours=True)
     return promotion_scoring.request_round(experiment, comparison, at)
 
 
 def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
     """Continue a comparison after one of its rounds has ended."""
-    is_ours = promotion_scoring.is_requested(experiment, context)
+    is_ours = is_own_round(experiment, context.round)
     return _record_score(
         promotion_scoring.record_cost(experiment, context), context, is_ours=is_ours
     )
@@ -98,7 +108,7 @@ def _record_score(
         experiment.comparison,
     )
     assert comparison is not None
-    if experiment.status is ExperimentStatus.STOPPING or experiment.restored_uri is not None:
+    if experiment.is_stopping or experiment.restored_uri is not None:
         reason = "it was rolled back" if experiment.restored_uri else "the experiment was stopped"
         return _decide(changes, experiment, at, PromotionOutcome.SUPERSEDED, reason)
     objective = comparison.new.objective if comparison.new else experiment.results.objective
@@ -125,9 +135,7 @@ def _compare(
     """Reject a worse candidate, and otherwise request its promotion."""
     new, old = comparison.new, comparison.old
     assert new is not None
-    split = (
-        Split.TEST if lifecycle.decode_experiment_request(experiment).test_on else Split.HELD_OUT
-    )
+    split = Split.TEST if experiment.request.test_on else Split.HELD_OUT
     evidence = PromotionEvidence(
         experiment_id=experiment.experiment_id,
         objective=new.objective,
@@ -136,7 +144,7 @@ def _compare(
         incumbent=old.score if old else None,
     )
     comparison = replace(comparison, evidence=evidence, deadline=at + RESPONSE_TIMEOUT_S)
-    experiment = replace(experiment, comparison=comparison)
+    experiment = phases.update(experiment, Comparing(comparison))
     if old and sign_of(new.objective) * (new.score.value - old.score.value) < 0:
         return _decide(changes, experiment, at, PromotionOutcome.REJECTED, evidence.describe())
     return retry_request(changes, experiment, at)
@@ -150,7 +158,7 @@ def awaits_model_server(experiment: Experiment) -> bool:
 def _build_request(experiment: Experiment) -> ModelRequest:
     evidence = experiment.comparison.evidence if experiment.comparison else None
     assert evidence is not None
-    identity = f"{experiment.current_round} {experiment.started_at}"
+    identity = f"{experiment.current_round} {experiment.timing.started_at}"
     return ModelRequest(
         action=ModelAction.PROMOTE,
         request_id=f"promote-{hashlib.sha256(identity.encode()).hexdigest()[:16]}",
@@ -170,11 +178,10 @@ def retry_request(changes: StateChanges, experiment: Experiment, at: float) -> E
     request = Publish(
         attributed_topic(experiment.requester, MODEL_PUBLISH.template),
         _build_request(experiment).encode(),
-        expiry_s=lifecycle.RETRY_START_S,
+        expiry_s=RETRY_START_S,
         properties=sender_properties(experiment.requester),
     )
-    key = lifecycle.start_retry_timer_key(experiment.experiment_id)
-    return experiment, (request, SetTimer(key, at + lifecycle.RETRY_START_S))
+    return experiment, (request, retry_timer(experiment, at))
 
 
 def on_index_read(
@@ -191,7 +198,7 @@ def on_index_read(
         return _decide(
             changes, experiment, at, PromotionOutcome.PROMOTED, request.evidence.describe()
         )
-    if experiment.promotion.decision is None or not lifecycle.is_waiting_for_next_round(experiment):
+    if experiment.promotion.decision is None or not isinstance(experiment.phase, Waiting):
         return None
     sequence = _line(changes, experiment).promotion_sequence
     if sequence == experiment.promotion.sequence:
@@ -219,11 +226,11 @@ def _decide(
         evidence=comparison.evidence,
     )
     progress = PromotionProgress(_line(changes, experiment).promotion_sequence, decision)
-    after = _report(changes, replace(experiment, comparison=None, promotion=progress), decision)
+    after = _report(changes, replace(experiment, promotion=progress), decision)
     is_last = after.rounds_ended == after.rounds or comparison.reached is not None
-    if after.status is ExperimentStatus.RUNNING and not is_last:
+    if not (after.is_stopping or is_last):
         after = _continue_from_incumbent(changes, after)
-    fleet, last = FleetSnapshot.of(changes), lifecycle.summarize_training(training)
+    fleet, last = FleetSnapshot.of(changes), conclusion.summarize_training(training)
     return lifecycle.finish_or_continue(after, comparison.reached, at, fleet, last)
 
 
@@ -256,9 +263,8 @@ def _continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> E
             return experiment
         add_spend(changes, incumbent.topic, subtract_mechanisms(spent, inherited))
     results = replace(experiment.results, last_tested=incumbent.topic)
-    return replace(
-        experiment, model_uri=incumbent.topic, measured=tuple(EvaluationKind), results=results
-    )
+    after = lifecycle.continue_from(experiment, incumbent.topic, is_evaluated=True)
+    return replace(after, results=results)
 
 
 def _is_in_lineage(version: ModelVersion, line: ModelLine, experiment: Experiment) -> bool:
@@ -267,5 +273,5 @@ def _is_in_lineage(version: ModelVersion, line: ModelLine, experiment: Experimen
     for other in reversed(line.versions):
         if other.topic == experiment.model_uri or other.version in ancestors:
             ancestors.add(other.parent)
-    is_own = lifecycle.experiment_id_of(version.publish_id) == experiment.experiment_id
+    is_own = experiment_id_of(version.publish_id) == experiment.experiment_id
     return is_own or version.version in ancestors

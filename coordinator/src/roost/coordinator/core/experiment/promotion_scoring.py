@@ -4,14 +4,20 @@ import hashlib
 from dataclasses import replace
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment import lifecycle
+from roost.coordinator.core.experiment import phases
+from roost.coordinator.core.experiment.start_requests import (
+    ExperimentChange,
+    idle_participants,
+    publish_round_start,
+    round_id_of,
+)
+from roost.coordinator.core.experiment_state import Comparing, Experiment
 from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.coordinator.core.planning.device_readiness import is_available
 from roost.coordinator.core.promotion_state import Comparison, Measurement
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, round_mechanisms
 from roost.coordinator.core.round.reports import base_evaluation
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.evaluation_rounds import (
     EvaluationKind,
     build_request,
@@ -25,40 +31,32 @@ from roost.protocol.round.update import NUM_SAMPLES
 
 def select_devices(experiment: Experiment, training: RoundContext) -> tuple[str, ...]:
     """Return the test device, or the round's contributors and the available unsampled devices."""
-    request = lifecycle.decode_experiment_request(experiment)
+    request = experiment.request
     if request.test_on is not None:
         return (request.test_on,)
     invited = dict(training.participants())
     others = (
         name
-        for name in lifecycle.idle_participants(experiment, request)
+        for name in idle_participants(experiment, request)
         if name not in invited and is_available(training.changes, name)
     )
     return *(name for name, participant in invited.items() if participant.accepted), *others
 
 
-def request_round(
-    experiment: Experiment, comparison: Comparison, at: float
-) -> lifecycle.ExperimentChange:
+def request_round(experiment: Experiment, comparison: Comparison, at: float) -> ExperimentChange:
     """Request a comparison's next round. The candidate and the incumbent alternate."""
-    request = lifecycle.decode_experiment_request(experiment)
+    request = experiment.request
     repeat, is_incumbent = divmod(comparison.rounds, 2)
     role, topic = EvaluationKind.CANDIDATE, experiment.model_uri
     if is_incumbent and comparison.incumbent:
         role, topic = EvaluationKind.INCUMBENT, comparison.incumbent
-    round_id = evaluation_round_id(lifecycle.round_id_of(experiment, experiment.rounds_ended), role)
+    round_id = evaluation_round_id(round_id_of(experiment, experiment.rounds_ended), role)
     round_id += str(repeat + 1) if repeat else ""
     kind = EvaluationKind.TEST if request.test_on else EvaluationKind.EVALUATION
     payload = build_request(request, round_id, topic, kind, comparison.devices, quorum=(1, 1))
     comparison = replace(comparison, request=payload.decode())
-    after = replace(experiment, current_round=round_id, comparison=comparison)
-    return after, lifecycle.publish_round_start(after, at)
-
-
-def is_requested(experiment: Experiment, context: RoundContext) -> bool:
-    """Return whether a round came from the experiment's request, rather than only using its id."""
-    payload = lifecycle.build_start_payload(experiment)
-    return hashlib.sha256(payload).hexdigest() == context.round.start_sha256
+    after = phases.enter(experiment, Comparing(comparison), round_id)
+    return after, publish_round_start(after, at)
 
 
 def measure(context: RoundContext, declared: str | None) -> Measurement | None:

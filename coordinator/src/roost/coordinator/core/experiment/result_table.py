@@ -10,10 +10,10 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.experiment.results import producing_round
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import mean_metrics, total_samples
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.majority_baseline import with_baseline
 from roost.protocol.round.messages import Evaluation, MeasureOn, RoundStatus
 from roost.protocol.round.metric_aggregation import mean_evaluation

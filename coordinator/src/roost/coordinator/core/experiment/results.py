@@ -5,10 +5,10 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import base_evaluation, starting_model_evaluation
 from roost.coordinator.core.scores import DeviceScore, LocalBaselines, Results, Score, improvement
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
@@ -53,7 +53,7 @@ def record_round(
         return experiment
     if (objective := results.objective or round_.objective) != results.objective:
         results = replace(results, objective=objective, best=None)
-        experiment = replace(experiment, best=None)
+        experiment = _forget_best(experiment)
     results = replace(results, latest=_score(experiment, context, objective, measured))
     is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     if is_test and not round_.needs_rollback:
@@ -72,8 +72,12 @@ def record_round(
         if score := _score(experiment, context, objective, evaluation):
             results = _rank(results, replace(score, round=number or 0))
             if (leader := experiment.results.best) and results.skipped == leader.topic:
-                experiment = replace(experiment, best=None)  # Patience restarts with the ranking.
+                experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
+
+
+def _forget_best(experiment: Experiment) -> Experiment:
+    return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
 def _rank(results: Results, score: Score) -> Results:
@@ -145,7 +149,7 @@ def _score(
 
 def _samples_clients(experiment: Experiment) -> bool:
     """Return whether an experiment invites only some of its devices to each round."""
-    request = ExperimentStart.decode(experiment.order.encode())
+    request = experiment.request
     count = request.participants_per_round
     return bool(request.max_staleness) or count not in (None, len(request.participants))
 
@@ -166,8 +170,8 @@ def build_result(experiment: Experiment) -> ExperimentResult | None:
 
 
 def _describe_best(experiment: Experiment, best: Score) -> BestScore:
-    request = ExperimentStart.decode(experiment.order.encode())
-    fleet = request.participants or experiment.ready
+    request = experiment.request
+    fleet = request.participants or experiment.devices.ready
     devices = sorted(best.devices if best.split is Split.TEST else fleet)
     samples = sum(score.samples for score in best.devices.values() if score.value is not None)
     return BestScore(

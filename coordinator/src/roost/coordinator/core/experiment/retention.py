@@ -4,9 +4,11 @@ from dataclasses import replace
 from typing import Final
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment import learning_curves, lifecycle, result_table
+from roost.coordinator.core.experiment import learning_curves, result_table
+from roost.coordinator.core.experiment.published_state import state_message
+from roost.coordinator.core.experiment.start_requests import experiment_id_of
+from roost.coordinator.core.experiment_state import Ended, Experiment
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.messages import ModelIndex
 
 MAX_WITHOUT_VERSIONS: Final = 100
@@ -15,7 +17,7 @@ MAX_WITHOUT_VERSIONS: Final = 100
 def on_index_read(changes: StateChanges, index: ModelIndex) -> None:
     """Record which experiments have a stored version, and let the finished others expire."""
     owners = {
-        lifecycle.experiment_id_of(version.publish_id)
+        experiment_id_of(version.publish_id)
         for line in index.models.values()
         for version in line.versions
     }
@@ -25,7 +27,7 @@ def on_index_read(changes: StateChanges, index: ModelIndex) -> None:
             after = replace(experiment, results=replace(results, has_versions=name in owners))
             changes.put(kinds.EXPERIMENT, name, after)
             if _is_finished(after):
-                changes.emit(lifecycle.state_message(after, changes.retention.expiry_s))
+                changes.emit(state_message(after, changes.retention.expiry_s))
                 _republish(changes, after)
 
 
@@ -41,7 +43,7 @@ def on_changed(changes: StateChanges, experiment: Experiment) -> None:
 
 
 def _is_finished(experiment: Experiment) -> bool:
-    return experiment.status.final and not experiment.measuring
+    return isinstance(experiment.phase, Ended)
 
 
 def _is_expiring(experiment: Experiment) -> bool:

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.states import Experiment
 
 
 def record_wide_support(experiment: Experiment, context: RoundContext) -> Experiment:
@@ -19,9 +19,13 @@ def record_wide_support(experiment: Experiment, context: RoundContext) -> Experi
     if total.extension.wide_devices != len(contributors):
         return experiment
     confirmed = dict.fromkeys(sorted(contributors), context.round.round_id)
-    return replace(experiment, wide_devices={**confirmed, **experiment.wide_devices})
+    devices = experiment.devices
+    known = {**confirmed, **devices.wide_encoding}
+    return replace(experiment, devices=replace(devices, wide_encoding=known))
 
 
 def all_support_wide(experiment: Experiment, round_id: str, participants: Iterable[str]) -> bool:
     """Return whether rounds before this one confirmed the wide encoding for all participants."""
-    return all(experiment.wide_devices.get(name, round_id) != round_id for name in participants)
+    return all(
+        experiment.devices.wide_encoding.get(name, round_id) != round_id for name in participants
+    )

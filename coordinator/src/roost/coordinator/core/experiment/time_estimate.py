@@ -5,7 +5,7 @@ from dataclasses import replace
 from statistics import fmean, median_low
 from typing import Final
 
-from roost.coordinator.core.states import Experiment
+from roost.coordinator.core.experiment_state import Experiment, Timing
 from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.messages import ExperimentStart, ExperimentStatus, Until
 
@@ -17,15 +17,16 @@ _MEAN_WINDOW: Final = 50
 
 def record_round_duration(after: Experiment, at: float) -> Experiment:
     """Record a round's duration, measured from the end of the previous round."""
-    began_at = after.round_ended_at or after.started_at
-    return replace(after, round_ended_at=at, lasted=(*after.lasted, at - began_at)[-_MEAN_WINDOW:])
+    timing = after.timing
+    durations = (*timing.durations, at - (timing.round_ended_at or timing.started_at))
+    return replace(after, timing=Timing(timing.started_at, at, durations[-_MEAN_WINDOW:]))
 
 
 def time_left_s(experiment: Experiment) -> float | None:
     """Estimate the seconds until the experiment finishes, or return None if that is unknown."""
-    if experiment.status is not ExperimentStatus.RUNNING or not experiment.lasted:
+    if experiment.status is not ExperimentStatus.RUNNING or not experiment.timing.durations:
         return None
-    order = ExperimentStart.decode(experiment.order.encode())
+    order = experiment.request
     round_s = _typical_round_s(experiment, order)
     return round(round_s * _rounds_left(experiment, order.until or Until(), round_s), 1)
 
@@ -35,13 +36,13 @@ def _typical_round_s(experiment: Experiment, request: ExperimentStart) -> float:
 
     Use the mean if client sampling or evaluation rounds make durations vary, otherwise the median.
     """
-    lasted = experiment.lasted
+    durations = experiment.timing.durations
     if request.participants_per_round is None and not evaluation_rounds.has_evaluation_rounds(
         request
     ):
-        return median_low(lasted[-_MEDIAN_WINDOW:])
+        return median_low(durations[-_MEDIAN_WINDOW:])
     # Skip the first round: devices fetch and compile the program, and no evaluation precedes it.
-    return fmean(lasted[1:] if 1 < len(lasted) == experiment.completed else lasted)
+    return fmean(durations[1:] if 1 < len(durations) == experiment.completed else durations)
 
 
 def _rounds_left(experiment: Experiment, until: Until, round_s: float) -> int:
@@ -51,7 +52,10 @@ def _rounds_left(experiment: Experiment, until: Until, round_s: float) -> int:
     """
     left: list[float] = [experiment.rounds - experiment.rounds_ended]
     if until.seconds is not None and round_s > 0:
-        left.append((experiment.started_at + until.seconds - experiment.round_ended_at) / round_s)
+        left.append(
+            (experiment.timing.started_at + until.seconds - experiment.timing.round_ended_at)
+            / round_s
+        )
     if until.megabytes is not None and experiment.traffic:
         left.append(experiment.completed * (until.megabytes * 1e6 / experiment.traffic - 1))
     return math.ceil(max(0, min(left)))

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.events import ExperimentRequested
-from roost.coordinator.core.experiment import lifecycle
+from roost.coordinator.core.experiment.published_state import state_message
+from roost.coordinator.core.experiment.start_requests import experiment_id_of
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round
@@ -37,10 +38,10 @@ def with_default_timeout(changes: StateChanges, event: ExperimentRequested) -> E
 
 def publish_wait_status(changes: StateChanges, round_: Round) -> None:
     """Show whom a round waits for in the state of its experiment, until that changes again."""
-    experiment = changes.get(kinds.EXPERIMENT, lifecycle.experiment_id_of(round_.round_id))
+    experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
     if experiment is None:
         return
-    message = lifecycle.state_message(experiment, changes.retention.expiry_s)
+    message = state_message(experiment, changes.retention.expiry_s)
     state = ExperimentState.decode(message.payload)
     if state.current_round == round_.round_id:
         text = "; ".join(filter(None, (state.message, round_.wait_status)))

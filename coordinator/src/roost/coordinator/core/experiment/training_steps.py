@@ -3,7 +3,9 @@
 from dataclasses import replace
 
 from roost.chassis.effects import Effect, Publish
-from roost.coordinator.core.experiment.lifecycle import ExperimentChange, build_start_payload
+from roost.coordinator.core.experiment import phases
+from roost.coordinator.core.experiment.start_requests import ExperimentChange, build_start_payload
+from roost.coordinator.core.experiment_state import Training
 from roost.coordinator.core.round import device_speeds
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.device_speeds import plan_steps, speed_record_key
@@ -26,6 +28,7 @@ def assign_steps(changes: StateChanges, change: ExperimentChange) -> ExperimentC
             start = RoundStart.decode(effect.payload)
             if start.work_s is not None:
                 speeds = device_speeds.load_speeds(changes, speed_record_key(start))
-                after = replace(after, steps=plan_steps(start.participants, speeds, start.work_s))
+                steps = plan_steps(start.participants, speeds, start.work_s)
+                after = phases.update(after, replace(phases.expect(after, Training), steps=steps))
                 new_effects[index] = replace(effect, payload=build_start_payload(after))
     return after, tuple(new_effects)

@@ -6,6 +6,7 @@ from math import isinf
 from typing import Final
 
 from roost.chassis.pending_changes import Kind
+from roost.chassis.wall_time import NO_STEPS, ClockSteps
 from roost.coordinator.core import kinds
 from roost.coordinator.core.external_state import PropletCapabilities, PropletInfo
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
@@ -43,7 +44,7 @@ class FleetSnapshot:
         proplets: The presence of each proplet.
         power: The power state of each device whose telemetry differs from the default.
         is_complete: Whether the broker has delivered all retained messages about them.
-        wall: The wall-clock time, or None if it was not read.
+        clock_steps: The conversion to wall-clock time.
         index: The model index, if it has arrived.
         task_limits: The size limits of a round's tasks, by start topic.
         unwritable_until: The end of each device's or service's last storage fault.
@@ -53,21 +54,21 @@ class FleetSnapshot:
     proplets: Mapping[str, PropletInfo]
     power: Mapping[str, PowerState]
     is_complete: bool
-    wall: float | None = None
+    clock_steps: ClockSteps = NO_STEPS
     index: ModelIndex | None = None
     task_limits: Mapping[str, Limits] = field(default_factory=dict)
     unwritable_until: Mapping[str, float] = field(default_factory=dict)
     connected_at: float = 0.0
 
     @classmethod
-    def of(cls, changes: StateChanges, wall: float | None = None) -> "FleetSnapshot":
+    def of(cls, changes: StateChanges) -> "FleetSnapshot":
         """Take a snapshot of the fleet."""
         connection = changes.get(kinds.CONNECTION, "")
         return cls(
             changes.all(kinds.PROPLET),
             changes.all(POWER),
             has_all_device_states(changes),
-            wall,
+            changes.clock_steps,
             changes.get(kinds.MODEL_INDEX, ""),
             changes.get(kinds.TASK_LIMITS, "") or {},
             changes.all(UNWRITABLE_UNTIL),

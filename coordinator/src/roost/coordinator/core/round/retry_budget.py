@@ -9,7 +9,7 @@ from roost.protocol.round.budget_limits import BudgetLimits
 from roost.protocol.round.dp_calibration import privacy_cost
 from roost.protocol.round.dp_planning import build_target
 from roost.protocol.round.evaluation_rounds import has_holdout
-from roost.protocol.round.messages import ExperimentStart, RoundStart
+from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.quorum import dataset_name
 
 
@@ -33,10 +33,7 @@ def _count_later_rounds(context: RoundContext) -> int:
     experiment = experiment_of(context)
     if experiment is None:
         return 0
-    request, left = (
-        ExperimentStart.decode(experiment.order.encode()),
-        experiment.rounds - experiment.rounds_ended,
-    )
+    request, left = (experiment.request, experiment.rounds - experiment.rounds_ended)
     if left <= 0:
         return 0
     rest = request.model_copy(update={"rounds": left})

@@ -11,6 +11,7 @@ from typing import Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.events import UntrainedCategories
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
     ACCEPTED,
@@ -20,11 +21,10 @@ from roost.coordinator.core.round.reports import (
     total_samples,
 )
 from roost.coordinator.core.secure_aggregation import get_secure_sum
-from roost.coordinator.core.states import Experiment, Policy
+from roost.coordinator.core.states import Policy
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     Evaluation,
-    ExperimentStart,
     MeasureOn,
     ModelVersion,
     OnWorse,
@@ -80,7 +80,7 @@ def check_test_result(
     if earlier is None or not (change := describe_degradation(earlier.test, now, count, objective)):
         return None
     # A test round cannot carry the discarded version's privacy spend over; a manual rollback does.
-    request = ExperimentStart.decode(experiment.order.encode())
+    request = experiment.request
     policy = replace(round_.policy, on_worse=None if experiment.privacy else request.on_worse)
     context.update_round(policy=policy, worse_than=earlier.version)
     message = f"{round_.model_uri} is much worse than {earlier.topic} on the test set: {change}"

@@ -13,7 +13,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import fewest_to_unmask, participants_with_masked_updates
 from roost.coordinator.core.round.task_tracking import cancel_running_tasks
 from roost.protocol.round.evaluation_rounds import is_local_baseline, is_promotion_round
-from roost.protocol.round.messages import ExperimentStart, RoundStatus
+from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.request_validation import find_schedule_error
 from roost.protocol.round.topics import ROUND_START
 from roost.protocol.task.cron import format_time, next_run_after
@@ -33,7 +33,7 @@ def limit_to_schedule(context: RoundContext) -> None:
     round_, policy = context.round, context.round.policy
     experiment_id = round_.round_id.rpartition(DERIVED_SEPARATOR)[0]
     experiment = context.changes.get(kinds.EXPERIMENT, experiment_id) if policy.waits else None
-    request = ExperimentStart.decode(experiment.order.encode()) if experiment else None
+    request = experiment.request if experiment else None
     if request is None or request.cron is None or find_schedule_error(request):
         return
     wall = context.changes.clock_steps.wall_time(context.at)

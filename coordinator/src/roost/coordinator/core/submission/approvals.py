@@ -61,7 +61,7 @@ def await_approvals(context: SubmissionContext, project: ProjectDelivery) -> lis
     open_codes = {*ACTIVE_CODES, *ABSENT_CODES, *(FAULT_CODES if awaited_owner else ())}
     if not quorum.is_met(states, open_codes):
         raise PreparationError(f"too few devices can run {summary}")
-    if since is None and context.at > context.experiment.started_at + project.timeout_s:
+    if since is None and context.at > context.experiment.timing.started_at + project.timeout_s:
         context.update_waiting(timed_out=True)
         raise PreparationError(
             f"timed out after {project.timeout_s:g} s: {summary}. The devices retain the project "

@@ -1,7 +1,6 @@
 """The choice of the version that a submitted experiment starts from (EXP-062, EXP-063)."""
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment.lifecycle import decode_experiment_request
 from roost.coordinator.core.submission import model_creation
 from roost.coordinator.core.submission.context import PreparationError, SubmissionContext
 from roost.coordinator.core.submission_state import CREATION_PREFIX
@@ -66,5 +65,5 @@ def _has_trained(context: SubmissionContext, line: ModelLine, run: ProjectRun) -
     return any(
         request.task_wasm_image == context.request.task_wasm_image
         and ProjectRun(run.digest, request.hyperparams).settings_digest == run.settings_digest
-        for request in map(decode_experiment_request, stored)
+        for request in (experiment.request for experiment in stored)
     )

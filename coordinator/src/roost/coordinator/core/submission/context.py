@@ -7,12 +7,13 @@ from typing import Any, Final
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.events import PreparationTaskChanged
-from roost.coordinator.core.experiment.lifecycle import decode_experiment_request
+from roost.coordinator.core.experiment import phases
+from roost.coordinator.core.experiment.notices import add_notices
+from roost.coordinator.core.experiment_state import Experiment, Preparing
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.protocol.round.messages import ModelIndex
-from roost.protocol.round.notices import WARNING, Notice, NoticeCode, merge_notices
+from roost.protocol.round.notices import WARNING, Notice, NoticeCode
 from roost.protocol.round.preparation import MAX_WAITING_DEVICES, WaitReason
 from roost.wire.requester import attributed_topic, sender_properties
 
@@ -36,18 +37,17 @@ class SubmissionContext:
 
     def __init__(self, changes: StateChanges, experiment: Experiment, at: float) -> None:
         """Take a snapshot for an experiment that has a submission."""
-        assert experiment.submission is not None
         self.changes, self.at, self.experiment = changes, at, experiment
-        self.submission = experiment.submission
+        self.submission = phases.expect(experiment, Preparing).submission
         self.preparation = self.submission.preparation
-        self.request = decode_experiment_request(experiment)
+        self.request = experiment.request
         self.fleet = FleetSnapshot.of(changes)
         self.index = self.fleet.index or ModelIndex()
 
     def update(self, **fields: Any) -> None:
         """Change fields of the submission."""
         self.submission = replace(self.submission, **fields)
-        self.experiment = replace(self.experiment, submission=self.submission)
+        self.experiment = phases.update(self.experiment, Preparing(self.submission))
 
     def update_waiting(self, **fields: Any) -> None:
         """Change fields of the published step."""
@@ -59,7 +59,7 @@ class SubmissionContext:
 
     def store_request(self) -> None:
         """Replace the submitted request with the completed one."""
-        self.experiment = replace(self.experiment, order=self.request.encode().decode())
+        self.experiment = replace(self.experiment, payload=self.request.encode().decode())
 
     def wait(
         self, reason: WaitReason, devices: dict[str, str], message: str, task_id: str | None = None
@@ -71,13 +71,12 @@ class SubmissionContext:
 
     def notify(self, text: str, level: str = WARNING, code: str = NoticeCode.PREPARATION) -> None:
         """Add a notice to the experiment."""
-        notices = merge_notices(self.experiment.notices, [Notice.of(code, text, level=level)])
-        self.experiment = replace(self.experiment, notices=notices)
+        self.experiment = add_notices(self.experiment, [Notice.of(code, text, level=level)])
 
     def derive_request_id(self, prefix: str) -> str:
         """Return an id that is unique to this experiment and attempt."""
         run = self.experiment
-        key = f"{run.order_sha256} {run.started_at} {self.submission.attempts}"
+        key = f"{run.origin.sha256} {run.timing.started_at} {self.submission.attempts}"
         return prefix + hashlib.sha256(key.encode()).hexdigest()[:12]
 
     def send(self, topic: str, payload: bytes) -> None:

@@ -18,13 +18,14 @@ from roost.coordinator.core.events import (
     InitialModelFetched,
     PreparationTaskChanged,
 )
-from roost.coordinator.core.experiment import event_handlers, lifecycle, timeouts
+from roost.coordinator.core.experiment import conclusion, event_handlers, timeouts
+from roost.coordinator.core.experiment.published_state import find_model_conflict, state_message
+from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.planning.device_readiness import (
     check_participant_readiness,
     has_all_device_states,
 )
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Experiment
 from roost.coordinator.core.strategy_loader import strategy_class
 from roost.coordinator.core.submission import approvals, model_creation, noise_calibration
 from roost.coordinator.core.submission.base_model import await_base_model
@@ -70,7 +71,7 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
     event_handlers.on_stop_requested(changes, event)
     if (
         before
-        and before.is_preparing
+        and before.submission
         and changes.require(kinds.EXPERIMENT, event.experiment_id).status.final
     ):
         _cancel_tasks(SubmissionContext(changes, before, event.at))
@@ -134,7 +135,7 @@ def _schedule(changes: StateChanges, due: float) -> None:
 
 
 def _waiting(changes: StateChanges) -> list[Experiment]:
-    return [run for run in changes.all(kinds.EXPERIMENT).values() if run.is_preparing]
+    return [run for run in changes.all(kinds.EXPERIMENT).values() if run.submission]
 
 
 def _awaiting_model(changes: StateChanges, order_id: str) -> list[tuple[Experiment, ModelCreation]]:
@@ -154,14 +155,14 @@ def _advance(context: SubmissionContext) -> None:
         is_prepared = _prepare(context)
     except PreparationError as error:
         _cancel_tasks(context)
-        event_handlers.apply_change(changes, lifecycle.fail(context.experiment, str(error)), at)
+        event_handlers.apply_change(changes, conclusion.fail(context.experiment, str(error)), at)
         return
     if is_prepared:
-        prepared = replace(context.experiment, submission=None, message=None, restored_uri=None)
+        prepared = replace(context.experiment, message=None, restored_uri=None)
         event_handlers.apply_change(changes, event_handlers.begin(changes, prepared, at), at)
     elif context.experiment != before:
         changes.put(kinds.EXPERIMENT, before.experiment_id, context.experiment)
-        changes.emit(lifecycle.state_message(context.experiment, changes.retention.expiry_s))
+        changes.emit(state_message(context.experiment, changes.retention.expiry_s))
 
 
 def _prepare(context: SubmissionContext) -> bool:
@@ -220,7 +221,7 @@ def _complete_request(context: SubmissionContext, base: ModelVersion) -> None:
         if name != request.experiment_id
     )
     problem = find_experiment_error(without_epsilon(context.request), strategy_class)
-    if problem := problem or lifecycle.find_model_conflict(experiment, others):
+    if problem := problem or find_model_conflict(experiment, others):
         raise PreparationError(problem)
 
 

@@ -78,7 +78,7 @@ def start(
             f"unavailable: {abbreviate_names(devices, MAX_NAMES_SHOWN)}"
         )
         context.wait(WaitReason.DEVICES, dict.fromkeys(devices, "offline"), message)
-        since = context.submission.quorum_since or context.experiment.started_at
+        since = context.submission.quorum_since or context.experiment.timing.started_at
         if context.fleet.is_complete and context.at > since + MAX_DEADLINE_S:
             context.update_waiting(timed_out=True)
             raise PreparationError(f"timed out after a week of {message}")
@@ -171,7 +171,8 @@ def _record_failure(
         cause=(task.reason if task else None) or "no_model",
         text=problem[:MAX_TEXT_CHARS],
     )
-    context.experiment = replace(context.experiment, device_failures=(failure,))
+    diagnostics = replace(context.experiment.diagnostics, device_failures=(failure,))
+    context.experiment = replace(context.experiment, diagnostics=diagnostics)
 
 
 def _use_version(context: SubmissionContext, topic: str) -> None:

@@ -1,0 +1,85 @@
+"""The start of an experiment's next training round, or the wait for it."""
+
+from dataclasses import replace
+from typing import Final
+
+from roost.chassis.effects import SetTimer
+from roost.coordinator.core.experiment import conclusion, participant_selection, phases
+from roost.coordinator.core.experiment.start_requests import (
+    RETRY_START_S,
+    ExperimentChange,
+    publish_round_start,
+    round_id_of,
+    timer_key,
+)
+from roost.coordinator.core.experiment_state import Experiment, Patience, Training, Waiting
+from roost.coordinator.core.planning.device_readiness import FleetSnapshot
+from roost.coordinator.core.planning.schedule import RoundStartDelay
+from roost.protocol.round.messages import Choose, ExperimentStart, ExperimentStatus
+from roost.wire.name_lists import abbreviate_names
+
+_MAX_NAMES_SHOWN: Final = 3
+
+
+def request_next_round(
+    experiment: Experiment, at: float, fleet: FleetSnapshot, storage_faults: tuple[str, ...] = ()
+) -> ExperimentChange:
+    """Request the next round, or wait for its time, its devices and the `storage_faults` to end."""
+    request, round_id = experiment.request, round_id_of(experiment, experiment.rounds_ended + 1)
+    after = _continue_from_rollback(experiment)
+    if storage_faults and (reason := _storage_wait_reason(storage_faults, request, at, fleet)):
+        return _wait(after, Waiting(storage_faults), RoundStartDelay(reason, RETRY_START_S), at)
+    after, selection = participant_selection.select_participants(after, round_id, fleet, at)
+    has_waited = request.at_least is not None and isinstance(experiment.phase, Waiting)
+    if storage_faults or (has_waited and isinstance(selection, Training)):
+        after = replace(after, timing=replace(after.timing, round_ended_at=at))  # Not round time.
+    if isinstance(selection, Training):
+        if storage_faults or request.at_least is not None or request.choose is Choose.FAIR:
+            after = replace(after, message=None)
+        after = phases.enter(after, selection, round_id)
+        return after, publish_round_start(after, at)
+    seconds = request.at_least and request.until and request.until.seconds
+    if seconds and at - after.timing.started_at >= seconds:
+        outcome = ExperimentStatus.COMPLETED if after.completed else ExperimentStatus.FAILED
+        message = f"reached the time limit of {seconds:g} s while {selection.reason}"
+        return conclusion.end(after, outcome, message)
+    return _wait(after, Waiting(), selection, at)
+
+
+def _continue_from_rollback(experiment: Experiment) -> Experiment:
+    """Make the version that a user's rollback created the next base model, if there is one."""
+    if experiment.restored_uri is None:
+        return experiment
+    return replace(
+        experiment,
+        model_uri=experiment.restored_uri,
+        restored_uri=None,
+        patience=Patience(),
+        devices=replace(experiment.devices, stragglers=(), straggler_models=()),
+    )
+
+
+def _wait(
+    experiment: Experiment, phase: Waiting, delay: RoundStartDelay, at: float
+) -> ExperimentChange:
+    if isinstance(experiment.phase, Waiting):
+        after = phases.update(experiment, phase)
+    else:
+        after = phases.enter(
+            experiment, phase, round_id_of(experiment, experiment.rounds_ended + 1)
+        )
+    timer = SetTimer(timer_key(after.experiment_id), at + delay.seconds)
+    return replace(after, message=delay.reason), (timer,)
+
+
+def _storage_wait_reason(
+    faults: tuple[str, ...], request: ExperimentStart, at: float, fleet: FleetSnapshot
+) -> str | None:
+    """Return why a round that was lost to a storage fault cannot be repeated yet, or None."""
+    if not fleet.is_complete:
+        return "waiting for the broker's list of devices"
+    names = [name for name in faults if fleet.is_unwritable(name, at)]
+    if request.at_least is not None:  # The readiness check decides which devices are needed.
+        names = [name for name in names if name not in fleet.proplets]
+    culprits = abbreviate_names(names, _MAX_NAMES_SHOWN)
+    return f"waiting for storage on {culprits}: free up disk space there" if names else None

@@ -1,0 +1,339 @@
+"""The stored state of an experiment: its phase, and the records that outlast a phase.
+
+`experiment.phases` has the transition table, which is the only way to change the phase.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Literal, TypeAlias
+
+from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
+from roost.coordinator.core.round_plan import Client
+from roost.coordinator.core.scores import Results
+from roost.coordinator.core.submission_state import Submission
+from roost.protocol.round.evaluation_rounds import EvaluationKind
+from roost.protocol.round.messages import ExperimentStart, ExperimentStatus
+from roost.protocol.round.notices import DeviceFailure, Notice
+from roost.protocol.round.privacy import Spent
+from roost.wire.requester import Requester
+
+
+@dataclass(frozen=True, slots=True)
+class Received:
+    """The phase in which the request is validated. It ends within the same event."""
+
+    name: Literal["received"] = "received"
+
+
+@dataclass(frozen=True, slots=True)
+class Preparing:
+    """The phase that waits for approvals, the initial model or a row count."""
+
+    submission: Submission
+    name: Literal["preparing"] = "preparing"
+
+
+@dataclass(frozen=True, slots=True)
+class Waiting:
+    """The phase in which the next round waits for its scheduled time, devices or storage.
+
+    Attributes:
+        storage_faults: The devices and services that must be able to write again first.
+    """
+
+    storage_faults: tuple[str, ...] = ()
+    name: Literal["waiting"] = "waiting"
+
+
+@dataclass(frozen=True, slots=True)
+class Training:
+    """The phase in which a training round runs.
+
+    Attributes:
+        invited: The participants. Empty if they follow from the request and the round id.
+        quorum: The number of updates that closes the round, or 0 for the request's.
+        steps: Each participant's training steps, if the round has a time budget.
+        client_hyperparams: The strategy's overrides, by participant.
+    """
+
+    invited: tuple[str, ...] = ()
+    quorum: int = 0
+    steps: Mapping[str, int] = field(default_factory=dict)
+    client_hyperparams: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    name: Literal["training"] = "training"
+
+
+@dataclass(frozen=True, slots=True)
+class Evaluating:
+    """The phase in which a requested evaluation round runs between training rounds."""
+
+    name: Literal["evaluating"] = "evaluating"
+
+
+@dataclass(frozen=True, slots=True)
+class Comparing:
+    """The phase that compares the newest version with the version in production."""
+
+    comparison: Comparison
+    name: Literal["comparing"] = "comparing"
+
+
+@dataclass(frozen=True, slots=True)
+class FinalEvaluation:
+    """The phase that evaluates the final version, once the outcome is known.
+
+    Attributes:
+        outcome: The final status.
+        evaluators: The participants that evaluate. Empty means all of them.
+        timeout_s: The timeout of the evaluation, or 0 for the usual round timeout.
+    """
+
+    outcome: ExperimentStatus
+    evaluators: tuple[str, ...] = ()
+    timeout_s: float = 0.0
+    name: Literal["final evaluation"] = "final evaluation"
+
+
+@dataclass(frozen=True, slots=True)
+class Baselines:
+    """The phase in which each device trains alone, for comparison.
+
+    Attributes:
+        outcome: The final status.
+        request: The start request of the current step, or empty until the first is chosen.
+    """
+
+    outcome: ExperimentStatus
+    request: str = ""
+    name: Literal["local baselines"] = "local baselines"
+
+
+@dataclass(frozen=True, slots=True)
+class Ended:
+    """The phase in which nothing runs.
+
+    Attributes:
+        outcome: The final status.
+        submission: The preparation that did not finish, or None if it needed none or finished it.
+    """
+
+    outcome: ExperimentStatus
+    submission: Submission | None = None
+    name: Literal["ended"] = "ended"
+
+
+Phase: TypeAlias = (
+    Received
+    | Preparing
+    | Waiting
+    | Training
+    | Evaluating
+    | Comparing
+    | FinalEvaluation
+    | Baselines
+    | Ended
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """The facts that identify the request that started an experiment.
+
+    Attributes:
+        sha256: The digest of the accepted request's bytes.
+        fingerprint: The digest of a submission's options, or None.
+        ignored_fields: The unknown fields of the request.
+        continues: The publish id of the initial version, or None if that is the model's first.
+    """
+
+    sha256: str
+    fingerprint: str | None = None
+    ignored_fields: tuple[str, ...] = ()
+    continues: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """An experiment's times, in epoch seconds. A time that an earlier release did not store is 0.
+
+    Attributes:
+        started_at: When it was requested or, once it is prepared, when it began.
+        round_ended_at: When its last round finished, or 0 if none has.
+        durations: The durations of its most recent rounds, in seconds.
+    """
+
+    started_at: float = 0.0
+    round_ended_at: float = 0.0
+    durations: tuple[float, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceHistory:
+    """The facts about devices from earlier rounds that determine the next round's request.
+
+    Attributes:
+        sampling_seed: The seed of client sampling, or None if that follows from the round ids.
+        invitations: The number of times each participant was invited, if selection depends on it.
+        ready: With `at_least`, the participants that were ready when the last round started.
+        quorum: The k and n of the last training round, or None if they follow from the request.
+        stragglers: The participants that are still training for an earlier round.
+        straggler_models: The model versions that those participants are training from.
+        clients: Each client's results, or None unless the strategy selects or configures clients.
+        wide_encoding: The participants known to support secure aggregation's wide encoding, each
+            with the round that first showed it.
+    """
+
+    sampling_seed: int | None = None
+    invitations: Mapping[str, int] = field(default_factory=dict)
+    ready: tuple[str, ...] = ()
+    quorum: tuple[int, int] | None = None
+    stragglers: tuple[str, ...] = ()
+    straggler_models: tuple[str, ...] = ()
+    clients: Mapping[str, Client] | None = None
+    wide_encoding: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Evaluations:
+    """The evaluation rounds that an experiment need not run.
+
+    Attributes:
+        done: The kinds of evaluation round that have already run on the latest version.
+        lacks_samples: Whether no participant had evaluation samples. If so, none is asked again.
+    """
+
+    done: tuple[EvaluationKind, ...] = ()
+    lacks_samples: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Patience:
+    """The state of early stopping.
+
+    Attributes:
+        best: The best score so far, signed so that higher is better, or None if there is none.
+        rounds_without_gain: The number of consecutive rounds without improvement.
+    """
+
+    best: float | None = None
+    rounds_without_gain: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ScheduleState:
+    """The scheduling state of an experiment.
+
+    Attributes:
+        served: The wall-clock time up to which all scheduled rounds were run or skipped.
+        next_at: The next scheduled time, formatted for display.
+        hindrance: The reason why a round that is due has not started.
+        left_out: The scheduled time that was skipped since the last round, and the reason.
+    """
+
+    served: float | None = None
+    next_at: str | None = None
+    hindrance: str | None = None
+    left_out: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnostics:
+    """The notices of an experiment, and the facts from which its final notices follow.
+
+    Attributes:
+        notices: The notes and warnings from its preparation and its finished rounds.
+        device_failures: The latest failure of each device and cause, newest first.
+        contributed: For each device that delivered or failed in a completed training round,
+            whether any of those rounds used its update.
+        has_metrics: Whether a round had metrics, or may have withheld them for privacy.
+    """
+
+    notices: tuple[Notice, ...] = ()
+    device_failures: tuple[DeviceFailure, ...] = ()
+    contributed: Mapping[str, bool] = field(default_factory=dict)
+    has_metrics: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Experiment:
+    """A sequence of rounds that share one policy.
+
+    Attributes:
+        experiment_id: The experiment's id.
+        payload: The request as JSON, from which each round's start request is built.
+        origin: The identity of that request.
+        rounds: The requested number of rounds, plus those that replace a lost round.
+        model_uri: The base model of the current round.
+        requester: The user who started it, or None if the request named nobody.
+        phase: The current phase.
+        history: The most recent phases, oldest first, each with its round.
+        is_stopping: Whether a user has asked it to stop.
+        message: A human-readable reason why it finished or is waiting.
+        current_round: The id of the running or most recent round.
+        completed: The number of completed rounds.
+        failed: The number of failed rounds that it continued after.
+        restored_uri: The version that a user's rollback created, from which the next round starts.
+            None if there was no rollback since the last round was requested.
+        traffic: The total bytes transferred for its rounds.
+        privacy: The privacy spend as of its last round that added noise.
+        schedule: With `cron`, the scheduling state.
+        timing: Its start and the durations of its rounds.
+        devices: The history of its devices.
+        evaluations: The evaluations of its latest version.
+        patience: The state of early stopping.
+        diagnostics: Its notices and device failures.
+        results: Its objective and scores.
+        promotion: The progress of its automatic promotions.
+    """
+
+    experiment_id: str
+    payload: str
+    origin: Origin
+    rounds: int
+    model_uri: str
+    requester: Requester | None = None
+    phase: Phase = field(default_factory=Received)
+    history: tuple[str, ...] = ()
+    is_stopping: bool = False
+    message: str | None = None
+    current_round: str | None = None
+    completed: int = 0
+    failed: int = 0
+    restored_uri: str | None = None
+    traffic: int = 0
+    privacy: Spent | None = None
+    schedule: ScheduleState | None = None
+    timing: Timing = field(default_factory=Timing)
+    devices: DeviceHistory = field(default_factory=DeviceHistory)
+    evaluations: Evaluations = field(default_factory=Evaluations)
+    patience: Patience = field(default_factory=Patience)
+    diagnostics: Diagnostics = field(default_factory=Diagnostics)
+    results: Results = field(default_factory=Results)
+    promotion: PromotionProgress = field(default_factory=PromotionProgress)
+
+    @property
+    def request(self) -> ExperimentStart:
+        """The decoded request."""
+        return ExperimentStart.decode(self.payload.encode())
+
+    @property
+    def status(self) -> ExperimentStatus:
+        """The status of the federated training, which is final once its outcome is known."""
+        if isinstance(self.phase, FinalEvaluation | Baselines | Ended):
+            return self.phase.outcome
+        return ExperimentStatus.STOPPING if self.is_stopping else ExperimentStatus.RUNNING
+
+    @property
+    def submission(self) -> Submission | None:
+        """The progress of its preparation, or None unless it is preparing."""
+        return self.phase.submission if isinstance(self.phase, Preparing) else None
+
+    @property
+    def comparison(self) -> Comparison | None:
+        """The comparison with the version in production, or None unless it is comparing."""
+        return self.phase.comparison if isinstance(self.phase, Comparing) else None
+
+    @property
+    def rounds_ended(self) -> int:
+        """The number of the experiment's rounds that completed, or failed without ending it."""
+        return self.completed + self.failed
