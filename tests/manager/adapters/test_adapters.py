@@ -17,19 +17,12 @@ from roost.chassis.storage.store import SqliteReader
 from roost.manager import __main__ as process
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
-from roost.manager.adapters.wall_clock import WallClock
 from roost.manager.adapters.wiring import build
 from roost.manager.adapters.workloads_folder import WorkloadsFolder
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import Bindings, load
-from roost.manager.core.effects import ApplyBindings, ReadBindings, ReadClock
-from roost.manager.core.events import (
-    BindingsApplied,
-    BindingsRead,
-    BindingsRefused,
-    ClockRead,
-    ForwardDropped,
-)
+from roost.manager.core.effects import ApplyBindings, ReadBindings
+from roost.manager.core.events import BindingsApplied, BindingsRead, BindingsRefused, ForwardDropped
 from roost.manager.core.handle import ManagerCore
 from roost.manager.settings import ManagerSettings
 
@@ -181,8 +174,3 @@ def test_main_serves_with_the_loaded_settings_and_bindings(
     served: Any = process.main()
     name, (settings, bindings) = served
     assert (name, settings.workloads, bindings) == ("manager", tmp_path, load(tmp_path))
-
-
-def test_clock_read_returns_service_and_wall_time_together() -> None:
-    clock = WallClock(lambda: AT, lambda: 7.0)
-    assert clock.read(ReadClock()) == (ClockRead(AT, 7.0),)

@@ -9,13 +9,12 @@ from zoneinfo import ZoneInfo
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.manager.core.effects import ReadClock
-from roost.manager.core.events import ClockRead
+from roost.chassis.core import TimerFired
+from roost.chassis.wall_time import STATE_KEY, ClockSteps
 from roost.manager.core.handlers import schedules
-from roost.manager.core.handlers.schedules import MAX_SCHEDULES
+from roost.manager.core.handlers.schedules import MAX_SCHEDULES, TIMER
 from roost.manager.core.schedule_planning import MISFIRE_GRACE_S
 from roost.protocol.task import cron
-from roost.protocol.task.cron import format_time
 
 from tests.manager.world import IMAGE, World, bindings_of
 
@@ -44,14 +43,12 @@ class ClockedWorld(World):
     shift: float = 0.0
 
     def handle(self, event: Any) -> None:
-        """Let the core decide, and read the wall clock for it."""
+        """Let the core decide, and fire the timer with which it requests an immediate check."""
+        self.states[STATE_KEY[0]] = {STATE_KEY[1]: ClockSteps(((0, self.shift),))}
         super().handle(event)
-        asked, self.asked = self.asked, []
-        for effect in asked:
-            if isinstance(effect, ReadClock):
-                self.handle(ClockRead(self.at, self.at + self.shift))
-            else:
-                self.asked.append(effect)
+        if self.timers.get(TIMER) == self.at:
+            del self.timers[TIMER]
+            self.handle(TimerFired(self.at, TIMER))
 
     def set_clock(self, text: str) -> None:
         """Set the wall clock."""
@@ -167,7 +164,7 @@ def test_paused_schedule_neither_runs_nor_catches_up(world: ClockedWorld) -> Non
     world.schedule(missed="once", cron="0 4 * * *")
     world.wait(DAY)
     assert (world.job()["paused"], world.runs()) == (True, [])
-    assert world.job()["paused_since"] == format_time(world.at - DAY, world.job()["zone"])
+    assert world.job()["paused_since"] == "2026-01-05T20:00:00+01:00"
     world.receive(f"{AT}/pause", {"pause": False})
     assert "paused_since" not in world.job()
     assert world.job()["next_run"] == "2026-01-07T04:00:00+01:00"

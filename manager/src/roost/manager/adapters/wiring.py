@@ -20,7 +20,6 @@ from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
 from roost.manager.adapters.proplet_metrics import GAUGES, LABEL, read_proplet_gauges
 from roost.manager.adapters.task_blobs import TaskBlobs
-from roost.manager.adapters.wall_clock import WallClock
 from roost.manager.adapters.workloads_folder import WorkloadsFolder
 from roost.manager.bindings import Bindings, InvalidBindingsError
 from roost.manager.core.effects import (
@@ -31,7 +30,6 @@ from roost.manager.core.effects import (
     InspectImage,
     OfferImage,
     ReadBindings,
-    ReadClock,
     ResolveImage,
     RestoreInput,
     SyncBlobs,
@@ -179,7 +177,6 @@ def build(
             WithdrawInputs: inputs.withdraw,
             SyncBlobs: blobs.sync,
             DeleteBlobs: blobs.delete,
-            ReadClock: WallClock(context.clock).read,
             Alert: alerts.send,
         },
         background=(

@@ -129,13 +129,6 @@ class DeleteBlobs:
 
 
 @dataclass(frozen=True, slots=True)
-class ReadClock:
-    """Read the wall clock."""
-
-    lane: str = "clock"
-
-
-@dataclass(frozen=True, slots=True)
 class Alert:
     """Send an alert about a device.
 
@@ -157,6 +150,6 @@ class Alert:
 
 
 SERVICE_EFFECTS = (
-    ReadBindings, ApplyBindings, ResolveImage, OfferImage, WithdrawImage, ReadClock, Alert,
+    ReadBindings, ApplyBindings, ResolveImage, OfferImage, WithdrawImage, Alert,
     InspectImage, WatchInput, CopyInput, WithdrawInputs, RestoreInput, SyncBlobs, DeleteBlobs,
 )  # fmt: skip

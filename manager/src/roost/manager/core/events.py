@@ -214,19 +214,6 @@ class InputCopied:
 
 
 @dataclass(frozen=True, slots=True)
-class ClockRead:
-    """The wall clock was read.
-
-    Attributes:
-        at: The time of the reading on the manager's clock.
-        wall: The wall-clock time in Unix seconds.
-    """
-
-    at: float
-    wall: float
-
-
-@dataclass(frozen=True, slots=True)
 class FleetQueried:
     """A client's page of proplets. `state_bytes` is the room for their states, or None for none."""
 

@@ -28,7 +28,6 @@ from roost.manager.core.events import (
     BindingsApplied,
     BindingsRead,
     BindingsRefused,
-    ClockRead,
     ConsumerAnnounced,
     FleetQueried,
     ForwardDropped,
@@ -168,7 +167,7 @@ def _on_started(changes: ManagerChanges, event: Started) -> None:
     dispatcher.on_connection_change(changes, up=False, at=event.at)
     _prune(changes, event.at)
     proplet_records.schedule_silence_check(changes, event.at)
-    schedules.request_clock_reading(changes)
+    schedules.check_soon(changes, event.at)
 
 
 def _on_connected(changes: ManagerChanges, event: Connected) -> None:
@@ -184,7 +183,7 @@ def _on_connected(changes: ManagerChanges, event: Connected) -> None:
 
 def _on_bindings(changes: ManagerChanges, event: BindingsRead) -> None:
     workloads_state.on_bindings_loaded(changes, event)
-    schedules.sync_with_bindings(changes, event.bindings.schedules)
+    schedules.sync_with_bindings(changes, event.bindings.schedules, event.at)
     declared_services.sync_with_bindings(changes, event)
 
 
@@ -209,7 +208,7 @@ def _on_timer(changes: ManagerChanges, event: TimerFired) -> None:
     elif event.key == workloads_state.TIMER:
         workloads_state.publish(changes, event.at)
     elif event.key == schedules.TIMER:
-        schedules.request_clock_reading(changes)
+        schedules.run_due(changes, event.at)
     else:
         _on_entity_timer(changes, event, heard_at)
 
@@ -277,7 +276,6 @@ _HANDLERS: Final[Mapping[type[Any], Any]] = {
     BindingsRead: _on_bindings,
     BindingsRefused: workloads_state.on_bindings_rejected,
     BindingsApplied: workloads_state.on_bindings_applied,
-    ClockRead: schedules.on_clock_read,
     ForwardDropped: workloads_state.on_forward_dropped,
     DeadLettered: workloads_state.on_dead_lettered,
 }

@@ -20,5 +20,8 @@ MIGRATIONS: Final = (
         "The send count and resend time of start requests are no longer stored.",
         {TASK: _without_starts, ENDED: _without_starts},
     ),
+    Migration(
+        "Schedules no longer request a clock reading.", effects={"ReadClock": lambda _effect: None}
+    ),
 )
 """The first entry migrates version 1 to version 2, and so on."""

@@ -15,8 +15,7 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch.dispatcher import add_task
 from roost.manager.core.dispatch.images import resolve_digests
 from roost.manager.core.dispatch.secure_sums import check_total_topic
-from roost.manager.core.effects import ReadClock
-from roost.manager.core.events import ClockRead, RequestReceived
+from roost.manager.core.events import RequestReceived
 from roost.manager.core.handlers.ignored_fields import decode_request
 from roost.manager.core.placement.proplet import is_offline
 from roost.manager.core.schedule_planning import (
@@ -71,10 +70,10 @@ def _set(changes: ManagerChanges, order: RequestReceived, schedule_id: str) -> N
         require_own(changes, order, schedule_id)
     check_may_run(order.requester, (schedule.request,))
     check_total_topic(changes, schedule_id, schedule.request)
-    _store(changes, schedule)
+    _store(changes, schedule, order.at)
 
 
-def _store(changes: ManagerChanges, schedule: Schedule) -> None:
+def _store(changes: ManagerChanges, schedule: Schedule, at: float) -> None:
     id_ = schedule.id
     before = changes.get(SCHEDULE, id_)
     if before is not None and before.sha256 == schedule.sha256:
@@ -90,10 +89,10 @@ def _store(changes: ManagerChanges, schedule: Schedule) -> None:
         schedule = replace(schedule, last=before.last, skipped=before.skipped)
     changes.put(SCHEDULE, id_, schedule)
     changes.emit(note("schedule.set", schedule_id=id_, cron=schedule.cron, zone=schedule.zone))
-    _publish(changes, schedule)
+    _publish(changes, schedule, at)
 
 
-def sync_with_bindings(changes: ManagerChanges, rules: Iterable[ScheduleRule]) -> None:
+def sync_with_bindings(changes: ManagerChanges, rules: Iterable[ScheduleRule], at: float) -> None:
     """Create, update and remove file-defined schedules to match the binding files."""
     wanted = {rule.name: rule for rule in rules}
     for schedule in list(changes.all(SCHEDULE).values()):
@@ -101,7 +100,7 @@ def sync_with_bindings(changes: ManagerChanges, rules: Iterable[ScheduleRule]) -
             _forget(changes, schedule.id)
     for rule in wanted.values():
         try:
-            _store(changes, rule.schedule)
+            _store(changes, rule.schedule, at)
         except RejectedError as error:  # the schedule limit is reached
             changes.emit(note("schedule.refused", "error", error.refusal.name, why=str(error)))
 
@@ -115,7 +114,7 @@ def _pause(changes: ManagerChanges, order: RequestReceived, schedule_id: str) ->
         changes.put(SCHEDULE, schedule_id, schedule)
         event = "schedule.paused" if request.pause else "schedule.resumed"
         changes.emit(note(event, schedule_id=schedule_id))
-    _publish(changes, schedule)
+    _publish(changes, schedule, order.at)
 
 
 def _remove(changes: ManagerChanges, order: RequestReceived, schedule_id: str) -> None:
@@ -152,23 +151,24 @@ def _state(schedule: Schedule) -> Publish:
     return Publish(topic, schedule.state().encode(), retain=True)
 
 
-def _publish(changes: ManagerChanges, schedule: Schedule) -> None:
-    """Publish a schedule's state, or first read the wall clock if its next run is unplanned."""
+def _publish(changes: ManagerChanges, schedule: Schedule, at: float) -> None:
+    """Publish a schedule's state, or first have its next run planned."""
     if schedule.paused or schedule.planned is not None:
         changes.emit(_state(schedule))
     else:
-        changes.emit(ReadClock())
+        check_soon(changes, at)
 
 
-def request_clock_reading(changes: ManagerChanges) -> None:
-    """Request a wall-clock reading if there are any schedules."""
+def check_soon(changes: ManagerChanges, at: float) -> None:
+    """Have the schedules, if any, checked after the current event."""
     if changes.all(SCHEDULE):
-        changes.emit(ReadClock())
+        changes.emit(SetTimer(TIMER, at, durable=False))
 
 
-def on_clock_read(changes: ManagerChanges, event: ClockRead) -> None:
-    """Launch due runs, plan the next ones, and set a timer for the next clock reading."""
-    now, before = ClockReading(event.at, event.wall), changes.get(CLOCK, SINGLETON_ID)
+def run_due(changes: ManagerChanges, at: float) -> None:
+    """Launch due runs, plan the next ones, and set a timer for the next check."""
+    now = ClockReading(at, changes.clock_steps.wall_time(at))
+    before = changes.get(CLOCK, SINGLETON_ID)
     changes.put(CLOCK, SINGLETON_ID, now)
     drift_s = 0.0 if before is None else (now.wall - before.wall) - (now.at - before.at)
     jumped = before is None or abs(drift_s) > JUMP_S
