@@ -4,6 +4,7 @@ import json
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.client.formatting.notices import NoticePrinter
 from roost.coordinator.core.effects import Average
 from roost.coordinator.core.events import (
     EvaluationArrived,
@@ -75,7 +76,9 @@ def test_failed_task_is_retried_and_the_other_updates_are_kept():
     (average,) = world.effects_of(Average)
     assert [world.spools[update.spool] for update in average.updates] == ["a", "b", "c"]
     assert [(notice.code, notice.devices) for notice in outcome.notices] == [("retry", ("b",))] * 2
-    assert ERROR in outcome.notices[1].text
+    lines = []
+    NoticePrinter(lines.append).show_round(outcome)
+    assert lines == [f"warning on b: a task succeeded on a retry, after exit_code: {ERROR}"]
 
 
 def test_evaluation_is_retried():
@@ -267,6 +270,13 @@ def test_round_that_hands_over_its_stragglers_gives_up_its_held_failures():
     assert cancelled(world) == {"b"}
 
 
+def test_failure_of_another_launch_is_only_cancelled():
+    world = open_round()
+    task = TaskInfo("r:a", TaskStatus.QUEUED, "other", "exit_code", held_attempt=1)
+    world.handle(TaskStateChanged(world.now, "r", "a", task))
+    assert (world.round().retries.undecided, cancelled(world)) == ((), {"a"})
+
+
 def announce_budget(world, name, affordable_rounds):
     epsilon = accounting.epsilon(privacy_cost(DP_SGD.mechanisms(affordable_rounds)), 1e-5)
     budgets = {"train": Budget(epsilon=epsilon + 1e-6, delta=1e-5)}
@@ -315,3 +325,16 @@ def test_private_retry_needs_budget_for_the_remaining_rounds(affordable_rounds, 
     world.advance_time(6)
     assert retried(world) == retries
     assert ("privacy budget" in world.state("e:0001").notices[0].text) == (not retries)
+
+
+def test_private_retry_of_the_last_evaluation_needs_budget_only_for_itself():
+    """DP-020."""
+    world = connected_world()
+    fields = {"rounds": 1, "evaluate_every": 1, "participants": ("a",), "hyperparams": NOISE}
+    deliver_starts(world, start_experiment(world, **fields))
+    send_noisy_update(world, "e:0001")
+    world.submit_start(EvaluationStart.decode(world.published_on("fl/rounds/evaluate")[-1]))
+    announce_budget(world, "a", 1)
+    hold(world, "a", round_id="e:0001.evaluation")
+    world.advance_time(6)
+    assert retried(world) == [("a", 1)]

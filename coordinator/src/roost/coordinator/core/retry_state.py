@@ -31,7 +31,9 @@ class RoundRetries:
     Attributes:
         undecided: The failed participants that can still be retried if the round needs them.
         slow_crashes: The number of participants whose program first crashed after a long run.
+        granted: The number of retries granted so far.
     """
 
     undecided: tuple[str, ...] = ()
     slow_crashes: int = 0
+    granted: int = 0

@@ -22,12 +22,14 @@ def _forget_rejected_try(changes: StateChanges, event: ExperimentRequested) -> N
     """Delete the experiment with a request's id, and its rounds, if the id is free (EXP-065)."""
     name = event.request.experiment_id
     known = changes.get(kinds.EXPERIMENT, name)
+    # Clients make each submission unique, so only a resend repeats its bytes.
+    may_be_resent = event.is_redelivery or event.preparation is not None
     if (
         known is None
         or known.status is not ExperimentStatus.FAILED
         or known.rounds_ended
         or name_of(known.requester) != name_of(event.requester)
-        or (event.is_redelivery and known.origin.sha256 == event.sha256)
+        or (may_be_resent and known.origin.sha256 == event.sha256)
         or changes.get(kinds.USED_ROUND_ID, known.current_round or "") is not None
     ):
         return

@@ -121,7 +121,8 @@ def save_quorum(context: RoundContext) -> None:
         return
     if possible + len(round_.retries.undecided) >= needed:
         _grant_retries(context)
-    if context.round.invited - context.round.out < needed and round_.unreachable_since is None:
+    is_lost = context.round.invited - context.round.out < needed
+    if is_lost and round_.retries.granted and round_.unreachable_since is None:
         for proplet_id, participant in context.participants_without_update():
             if (retry := participant.retry) and not _may_still_release(context, participant, retry):
                 record_failure(context, proplet_id, retry.failure)
@@ -202,7 +203,8 @@ def _grant_retries(context: RoundContext) -> None:
         retry = replace(retry, count=retry.count + 1, due_at=due_at)
         context.update_participant(proplet_id, failed=None, retry=retry)
         others = tuple(name for name in context.round.first_failed if name != proplet_id)
-        context.update_round(first_failed=others)
+        retries = replace(context.round.retries, granted=context.round.retries.granted + 1)
+        context.update_round(first_failed=others, retries=retries)
         schedule_missing_data_check_by(context, due_at)
         reason = retry.failure.partition(":")[0]
         text = f"retrying a task that failed ({reason}), at most {MAX_RETRIES} times"
@@ -217,7 +219,7 @@ def close(context: RoundContext) -> None:
     if context.round.max_staleness:  # Any other round cancels all its unfinished tasks.
         _give_up(context, context.round.retries.undecided)
     context.update_round(retries=replace(context.round.retries, undecided=()))
-    if not any(notice.code == NoticeCode.RETRY for notice in context.round.notices):
+    if not context.round.retries.granted:
         return
     for proplet_id, participant in context.participants():
         if participant.accepted and participant.retry:

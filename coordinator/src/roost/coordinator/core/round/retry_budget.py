@@ -33,7 +33,7 @@ def _count_later_rounds(context: RoundContext) -> int:
     experiment = experiment_of(context)
     if experiment is None:
         return 0
-    request, left = (experiment.request, experiment.rounds - experiment.rounds_ended)
+    request, left = experiment.request, experiment.rounds - experiment.rounds_ended
     if left <= 0:
         return 0
     rest = request.model_copy(update={"rounds": left})

@@ -8,13 +8,14 @@ from roost.protocol.round.notices import INFO, DeviceFailure, Notice, NoticeCode
 from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN: Final = 3
+_PER_DEVICE: Final = (NoticeCode.SCRIPT, NoticeCode.RETRY)
 
 
 def format_notice(notice: Notice, participants: Collection[str] = ()) -> str:
-    """Format a notice. A script's warning names its devices, unless they are all `participants`."""
+    """Format a notice. Script and retry warnings name their devices, unless all `participants`."""
     if notice.level == INFO:
         return notice.text
-    if notice.code != NoticeCode.SCRIPT or set(notice.devices) in (set(), set(participants)):
+    if notice.code not in _PER_DEVICE or set(notice.devices) in (set(), set(participants)):
         return f"{notice.level}: {notice.text}"
     names = abbreviate_names(notice.devices, _MAX_NAMES_SHOWN)
     where = f"more than {len(notice.devices)} devices" if notice.more_devices else names
@@ -63,9 +64,17 @@ class NoticePrinter:
                 self._tell(format_notice(notice, participants))
 
     def show_round(self, complete: RoundComplete) -> None:
-        """Print a round's new notices, except those in its `message`, which the caller prints."""
-        separate = (NoticeCode.PREPARATION, NoticeCode.SCRIPT, NoticeCode.OMITTED)
-        self.skip(notice for notice in complete.notices if notice.code not in separate)
+        """Print a round's new notices, except those in its `message`, which the caller prints.
+
+        The announcement of a retry is outdated once the round has ended.
+        """
+        separate = (NoticeCode.PREPARATION, NoticeCode.OMITTED, *_PER_DEVICE)
+        self.skip(
+            notice
+            for notice in complete.notices
+            if notice.code not in separate
+            or (notice.code, notice.level) == (NoticeCode.RETRY, INFO)
+        )
         self.show(complete.notices, complete.verdicts)
 
     def show_experiment(self, state: ExperimentState) -> None:
