@@ -73,3 +73,4 @@ def test_dashboard_and_cli_show_the_same_time_left() -> None:
     )  # fmt: skip
     assert said in format_experiment(running)
     assert "at most 5 minutes left" in format_round_state(round_())
+    assert "left" not in format_round_state(round_(timeout_is_default=True))

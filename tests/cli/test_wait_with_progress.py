@@ -212,3 +212,13 @@ def test_duplicate_round_outcome_is_yielded_once() -> None:
     wire: Any = Inbox(RUNS, (ROUND_COMPLETE, ended), (ROUND_COMPLETE, ended), ENDS)
     changes = experiment_changes(wire, "e-1", 5.0)
     assert [each for each in changes if isinstance(each, RoundComplete)] == [ended]
+
+
+def test_wait_of_the_final_evaluation_is_reported() -> None:
+    """ROUND-144."""
+    measuring = ENDS[1].model_copy(update={"measuring": True})
+    waiting = measuring.model_copy(update={"message": "waiting for a (running)"})
+    wire: Any = Inbox((EXPERIMENT_STATE, measuring), (EXPERIMENT_STATE, waiting), ENDS)
+    notes: list[str] = []
+    assert list(experiment_changes(wire, "e-1", 5.0, tell=notes.append)) == [ENDS[1]]
+    assert notes == ["final evaluation: waiting for a (running)"]

@@ -55,6 +55,27 @@ def test_timeout_scales_with_model_size_only_if_omitted(wire: BrokerConnection) 
     assert timeouts(SMALL) == (None, None)
 
 
+@pytest.mark.parametrize(
+    ("options", "waits"),
+    [
+        ({}, True),
+        ({"update_type": "F16", "work_s": 10}, True),
+        ({"cron": "02:00"}, True),
+        ({"cron": "02:00", "at_least": 2}, False),
+        ({"timeout_s": 300}, False),
+        ({"on_timeout": "aggregate"}, False),
+        ({"max_staleness": 2, "k_of_n": 1}, False),
+    ],
+)
+def test_an_experiments_default_timeout_is_marked(
+    wire: BrokerConnection, options: dict[str, Any], waits: bool
+) -> None:
+    """ROUND-140."""
+    filled = apply_defaults(wire, {**SMALL, "experiment_id": "e", "rounds": 2, **options})
+    marked = filled.get("timeout_is_default"), filled.get("deadline_s")
+    assert marked == ((True, 86_400) if waits else (None, None))
+
+
 def test_an_unfit_device_is_an_error_only_if_the_quorum_needs_it(wire: BrokerConnection) -> None:
     """Otherwise it is a warning (ROUND-126)."""
     announce(wire, "a", program_memory_mb={"llm": 1000})

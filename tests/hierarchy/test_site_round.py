@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from unittest.mock import MagicMock, Mock
 
 import numpy as np
 import pytest
@@ -142,3 +143,17 @@ def test_repeated_round_with_a_different_model_gets_a_new_local_id(
     )
     assert called(model(1)) == "e:0001"
     assert called(model(2)) == f"e:0001:{digest(model(2).tensors)[:8]}"
+
+
+@pytest.mark.parametrize(("upstream", "deadline_s"), [("true", 34_560), ("false", None)])
+def test_local_rounds_wait_if_the_upstream_round_does(
+    upstream: str, deadline_s: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ROUND-141."""
+    monkeypatch.setattr(site_round, "cancel_closed_rounds", Mock())
+    env = {"ROUND_ID": "e:0001", "TIMEOUT_S": "300", "TIMEOUT_IS_DEFAULT": upstream}
+    roost = MagicMock()
+    SiteRound(roost, Mock(env=env), rounds=2, program="p")._start("above:e:0001:1", "m")
+    request = roost.rounds.submit.call_args.args[0]
+    assert (request["timeout_s"], request.get("deadline_s")) == (120, deadline_s)
+    assert request.get("timeout_is_default", False) is (deadline_s is not None)

@@ -255,6 +255,27 @@ def test_model_is_created_once_despite_a_restart_at_each_step():
     assert (len(study.versions), study.invited_names("e:0001")) == (1, "abc")
 
 
+def test_creation_with_a_default_timeout_follows_its_task():
+    """ROUND-140."""
+    study = study_with_new_model()
+    assert json.loads(study.published_on("fl/first/start")[-1])["timeout_s"] == DAY_S
+    order_id = study.order_id
+    study.set_task("running")
+    study.skip(3 * 3600)
+    study.set_task("succeeded")
+    study.skip(60)
+    assert (study.order_id, study.shown.waiting.devices) == (order_id, {"a": "working"})
+
+
+def test_creation_for_an_earlier_client_times_out_after_half_an_hour():
+    study = fleet("ready", versions=[]).submit(
+        "new", timeout_s=300, steps={"defaults": ("timeout_s",)}
+    )
+    study.set_task("running")
+    study.skip(1800)
+    assert "timed out after 1800 s" in study.message
+
+
 @pytest.mark.parametrize(
     ("state", "fields", "text"),
     [
@@ -262,7 +283,7 @@ def test_model_is_created_once_despite_a_restart_at_each_step():
         ("failed", {"reason": "data_refused"}, "roost model push"),
         ("succeeded", {}, "its output is not a model (empty)"),
         ("succeeded", {"stderr_tail": "roost.train: no round"}, "no model: no round"),
-        ("running", {}, "timed out after 1800 s"),
+        ("running", {}, "timed out after 86400 s"),
     ],
 )
 def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
@@ -270,7 +291,7 @@ def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
     study.fetched(problem="empty")
     study.set_task(state, **fields)
     study.skip(10)
-    study.skip(1800)
+    study.skip(DAY_S)
     assert "on a produced no model" in study.message
     assert text in study.message
     assert [failure.device for failure in study.experiment("e").device_failures] == ["a"]

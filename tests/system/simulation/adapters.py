@@ -15,8 +15,13 @@ from roost.chassis.files import PendingSyncs
 from roost.coordinator.adapters.aggregation import AggregationResult
 from roost.coordinator.adapters.model_cache import ModelDescription
 from roost.coordinator.adapters.page_cache import ColdFiles
-from roost.coordinator.adapters.update_spool import ReceivedUpdate, summarize_update
+from roost.coordinator.adapters.update_spool import (
+    ReceivedUpdate,
+    _summarize_total,
+    summarize_update,
+)
 from roost.coordinator.core.participants import StaleUpdateOrigin
+from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.coordinator.core.weighted_average import weighted_mean
 from roost.model_server.adapters.model_files import FileDamagedError
 from roost.model_server.core.events import ModelSubmitted
@@ -31,7 +36,8 @@ from roost.protocol.round.model import (
 )
 from roost.protocol.round.model_label import ModelLabel, read_label, with_label, without_label
 from roost.protocol.round.refusals import WRONG_DIGEST
-from roost.protocol.round.tensorfile import read_layout
+from roost.protocol.round.secure_aggregation_total import deltas_header, total_to_deltas
+from roost.protocol.round.tensorfile import DIFFERENCES, SafetensorsLayout, read_layout
 from roost.protocol.round.update import parse_update
 from roost.wire.refusal import RejectedError
 
@@ -61,6 +67,19 @@ class MemorySpool:
     def store_update_file(self, round_id: str, sender: str, path: MemoryPath) -> ReceivedUpdate:
         """Read an update that was fetched to a file."""
         return self.store_update(round_id, sender, path.read_bytes())
+
+    def store_total(self, round_id: str, payload: bytes) -> SecureSum:
+        """Keep a secure sum's total, and summarize it."""
+        total = _summarize_total(f"{round_id}/total.{self._nonce()}", payload)
+        self._disk.write_atomic(f"{self._folder}/{total.spool}", payload)
+        return total
+
+    def convert_total_to_update(self, name: str, share: float, base: SafetensorsLayout) -> None:
+        """Replace a total with the update of its mean deltas, unless that was done before."""
+        content = self.path(name).read_bytes()
+        if not content.startswith(deltas_header(base.entries)):
+            update = b"".join(total_to_deltas(content, share, base.entries))
+            self._disk.write_atomic(f"{self._folder}/{name}", update)
 
     def fetch(self, _names: Iterable[str]) -> None:
         """Do nothing, since there is no object store."""
@@ -133,8 +152,12 @@ class MemoryModels:
 
     def describe(self, model_digest: str) -> ModelDescription:
         """Return the layout that a model's updates must have."""
+        return ModelDescription.of(self.layout(model_digest))
+
+    def layout(self, model_digest: str) -> SafetensorsLayout:
+        """Return the names and shapes of a model's tensors."""
         tensors = parse_model(self.path(model_digest).read_bytes()).tensors
-        return ModelDescription.of(read_layout(encode_safetensors(tensors, {})))
+        return read_layout(encode_safetensors(tensors, {}))
 
     def aggregate(
         self,
@@ -152,6 +175,10 @@ class MemoryModels:
         base = parse_model(self.path(base_digest).read_bytes())
         read = [parse_safetensors(path.read_bytes()).tensors for path in updates]
         for number, path in enumerate(updates):
+            if DIFFERENCES in read_layout(path.read_bytes()).metadata:
+                read[number] = {
+                    name: base.tensors[name] + read[number][name] for name in read[number]
+                }
             if path in late:
                 older = parse_model(self.path(late[path].digest).read_bytes()).tensors
                 read[number] = apply_stale_update(

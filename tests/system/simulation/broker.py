@@ -101,6 +101,7 @@ class SimBroker:
         self._links = count(1)
         self._mids = count(1)
         self.up = True
+        self.unreachable_from: set[str] = set()
         self.weather = NetworkConditions()
         self.retained: dict[str, StoredMessage] = {}
         self.subscribers: dict[str, Subscriber] = {}

@@ -24,6 +24,10 @@ Guest = Callable[[str, str, bytes], bytes]
 """What a proplet's guest makes of a round's id, its base's topic, and the model."""
 
 
+class GuestError(Exception):
+    """An error with which a guest exits."""
+
+
 _IMAGE_S, _LONG_S, _LONG_OF = 0.02, 4.0, 6
 """An image takes the first time; that of one task in so many the second."""
 
@@ -102,10 +106,13 @@ class SimExecutor:
             return AttemptOutcome(FailureReason.TIME_LIMIT, "the deadline passed")
         try:
             for output in spec.outputs:
-                made = READINGS[self._name]
-                if output.sum is None:
+                if "ROUND_ID" in spec.env:
                     made = self._guest(spec.env["ROUND_ID"], spec.env["MODEL_URI"], model)
+                else:
+                    made = READINGS[self._name]
                 self._disk.write(f"{folder}/{output.file}", made)
+        except GuestError as error:
+            return AttemptOutcome(FailureReason.EXIT_CODE, str(error), exit_code=1)
         except OSError as error:
             return AttemptOutcome(FailureReason.INTERNAL, str(error))
         return AttemptOutcome(None, exit_code=0)

@@ -13,6 +13,7 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.runner import Runner
 from roost.chassis.service import ServiceComponents
 from roost.chassis.storage.disk_faults import RETRY_S
+from roost.chassis.wall_time import ClockSteps
 
 from .broker import SimBroker
 from .disk import Disk, SimStore
@@ -22,6 +23,8 @@ from .session import SimSession
 METRICS = Metrics()  # nobody reads them, and they take long to make
 TURN_S = (0.0005, 0.003)
 DOWN_S = (0.2, 4.0)
+FIRST_MINUTE_S = 48.0
+"""The second of the minute at which a run begins, so that the next falls among the faults."""
 
 
 class SimInbox:
@@ -140,6 +143,7 @@ class Process:
         self.starts = 0
         self.alive = False
         self.quiet = False
+        self.next_telemetry_at = 0.0
         self.boot_id = ""
         self.sessions: list[SimSession] = []
         self.runner: Runner
@@ -217,6 +221,7 @@ class Process:
             inbox=SimInbox(self.wake, self.machine.group),
             executor=self.lanes,
         )
+        self.runner.intake.read_clock_steps = self._read_clock_steps
         self.runner.subscribe(wiring.subscriptions, wiring.request_filters)
         for part in wiring.background:
             part.start()
@@ -224,6 +229,9 @@ class Process:
             session.start()
         self.runner.begin()
         self.wake()
+
+    def _read_clock_steps(self) -> ClockSteps:
+        return ClockSteps(((0.0, self.wall() + FIRST_MINUTE_S - self.clock()),))
 
     def _committed(self, changes: list[Any], kept: list[Publish]) -> None:
         self.machine.committed(self.name, changes, kept)
@@ -290,8 +298,8 @@ class Process:
         self.machine.said(self.name, f"ends: {error}")
         self.die()
 
-    def die(self) -> None:
-        """Exit immediately, as with SIGKILL, and restart after a delay."""
+    def die(self, down_s: float | None = None) -> None:
+        """Exit immediately, as with SIGKILL, and restart after `down_s` or a few seconds."""
         if not self.alive:
             return
         self.alive = False
@@ -300,4 +308,4 @@ class Process:
             session.kill()
         lanes = self.lanes
         self.hub.after(0.0, lanes.kill)
-        self.hub.after(self.rng.uniform(*DOWN_S), self.start)
+        self.hub.after(down_s or self.rng.uniform(*DOWN_S), self.start)

@@ -6,7 +6,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import fields
-from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -22,11 +21,8 @@ from roost.chassis.transfer import fetcher, inbox
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.coordinator import __main__ as coordinator
-from roost.coordinator.adapters import effect_handlers
-from roost.coordinator.adapters.wall_clock import make_clock_reader
 from roost.coordinator.settings import CoordinatorSettings
 from roost.manager.adapters import wiring as manager
-from roost.manager.adapters.wall_clock import WallClock
 from roost.manager.bindings import load
 from roost.manager.settings import ManagerSettings
 from roost.model_server import __main__ as model_server
@@ -50,8 +46,6 @@ from .sums import Member
 WORKLOADS = Path(__file__).parents[3] / "workloads"
 BINDINGS = load(WORKLOADS)
 TELEMETRY_S = 10.0
-FIRST_MINUTE_S = 48.0
-"""So much of a minute has passed when a run begins: the next one falls among the faults."""
 _COORDINATOR, _MODEL_SERVER = CoordinatorSettings(), ModelServerSettings()
 _MANAGER = ManagerSettings(workloads=WORKLOADS)
 _IN_MEMORY: tuple[tuple[Any, str, Any], ...] = (
@@ -103,9 +97,7 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
 def build_coordinator(process: Process) -> ServiceComponents:
     """Put the coordinator together."""
     settings = _COORDINATOR.model_copy(update={"state_dir": process.disk.path("")})
-    wall = partial(make_clock_reader, wall=lambda: process.wall() + FIRST_MINUTE_S)
-    with patch.object(effect_handlers, "make_clock_reader", wall):
-        return coordinator.build(settings, context_of(process, "coordinator"))
+    return coordinator.build(settings, context_of(process, "coordinator"))
 
 
 def model_server_factory(versions: int) -> Callable[[Process], ServiceComponents]:
@@ -134,12 +126,8 @@ def build_manager(process: Process) -> ServiceComponents:
     def forwarding_session(*_: Any) -> SimSession:
         return process.connect("manager-fwd", resends=False)
 
-    def read_wall(clock: Callable[[], float]) -> WallClock:
-        return WallClock(clock, lambda: process.wall() + FIRST_MINUTE_S)
-
     with (
         patch.object(manager, "forwarding_session", forwarding_session),
-        patch.object(manager, "WallClock", read_wall),
         patch.object(manager, "DirectoryService", _UnthreadedDirectory),
     ):
         return manager.build(context, _MANAGER, BINDINGS)
@@ -164,7 +152,7 @@ class Sampler(BackgroundComponent):
             return
         if self._session.connected:
             process.call_now(lambda: self._session.publish(_telemetry(self._topic)))
-        self._hub.after(TELEMETRY_S, self._sample)
+        self._hub.at(max(self._hub.now + TELEMETRY_S, process.next_telemetry_at), self._sample)
 
 
 def _telemetry(topic: str) -> Publish:

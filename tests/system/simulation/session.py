@@ -83,7 +83,7 @@ class SimSession:
     def _try(self) -> None:
         if self._dead or self.connected:
             return
-        if not self._broker.up:
+        if not self._broker.up or self.name in self._broker.unreachable_from:
             self._hub.after(self._rng.uniform(*BACKOFF_S), self._try)
             return
         self._link = self._broker.connect(self, self._will)

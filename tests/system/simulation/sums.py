@@ -85,7 +85,7 @@ class Member:
     def submit(self, output: TaskOutput, reading: bytes, attempt: int) -> Publish:
         """Return the message with a masked input, as the proplet creates it."""
         assert output.sum is not None
-        folder = self._folder / str(attempt)
+        folder = self._folder / f"{output.sum.id}.{attempt}"
         folder.mkdir(exist_ok=True)
         (folder / output.file).write_bytes(reading)
         part = self._sums.mask_output(output, output.sum, folder / output.file, folder)

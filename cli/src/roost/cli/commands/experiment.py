@@ -311,7 +311,7 @@ def _follow(
             continue
         _report_start(call, latest, change, is_new=submit is not None)
         _report_promotion(call, latest, change)
-        if change.waits and not detach and change.message != (latest and latest.message):
+        if _has_new_wait(latest, change) and not detach:
             call.out.note(f"{experiment_id} {change.message}")
         rounds.report_record(change)
         if hint := approval_hint(latest, change):
@@ -327,6 +327,13 @@ def _follow(
     code = _report_outcome(call, connection, latest, rounds.last_message)
     curve.status = "FAILED" if code else "FINISHED"
     return code
+
+
+def _has_new_wait(before: ExperimentState | None, state: ExperimentState) -> bool:
+    """Return whether an experiment reports a new wait, before a round or during a long one."""
+    is_same_round = before is not None and before.current_round == state.current_round
+    is_long_round = is_same_round and state.message and state.state is ExperimentStatus.RUNNING
+    return bool(state.waits or is_long_round) and state.message != (before and before.message)
 
 
 def _report_promotion(

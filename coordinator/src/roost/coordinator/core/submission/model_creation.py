@@ -32,7 +32,7 @@ from roost.protocol.round.notices import MAX_TEXT_CHARS, DeviceFailure, Notice, 
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S, WaitReason
 from roost.protocol.round.quorum import dataset_name
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
-from roost.protocol.round.timeouts import transfer_time_s
+from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, transfer_time_s
 from roost.protocol.round.topics import INITIAL_MODEL_START, MODEL
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import MAX_DEADLINE_S
@@ -192,6 +192,11 @@ def _program(context: SubmissionContext) -> str:
 
 
 def _timeout_s(context: SubmissionContext) -> float:
+    """Return an attempt's time limit. A default one follows the task while it runs (ROUND-140)."""
+    creation, request = context.submission.creation, context.request
+    task = _task(context, creation) if creation else None
+    if request.timeout_is_default and task is not None and not task.state.final:
+        return request.deadline_s or DEFAULT_DEADLINE_S
     is_default = "timeout_s" in context.preparation.defaults
     return INITIAL_MODEL_TIMEOUT_S if is_default else context.request.timeout_s
 
@@ -199,6 +204,12 @@ def _timeout_s(context: SubmissionContext) -> float:
 def _is_overdue(context: SubmissionContext, creation: ModelCreation) -> bool:
     """Return whether an attempt has timed out. The coordinator's downtime does not count."""
     since: float = max(creation.since, context.changes.require(kinds.CONNECTION, "").connected_at)
+    if context.request.timeout_is_default and (
+        event := context.changes.get(TASK, creation.task_id)
+    ):
+        since = (
+            max(since, event.at) if event.task.state.final else since
+        )  # Its output gets time too.
     return context.at > since + _timeout_s(context) + transfer_time_s(creation.size)
 
 
@@ -253,13 +264,15 @@ def _send(context: SubmissionContext, creation: ModelCreation, task: TaskState |
             )
         )
     elif task is None:
+        request = context.request
+        waits_s = request.deadline_s if request.timeout_is_default else None
         fields = build_creation_request(
             creation.order_id,
             [creation.device],
             _program(context),
             creation.name,
-            context.request.hyperparams,
-            _timeout_s(context),
+            request.hyperparams,
+            waits_s or _timeout_s(context),
         )
         context.send(INITIAL_MODEL_START.template, json.dumps(fields).encode())
     elif task.state is TaskStatus.SUCCEEDED:
