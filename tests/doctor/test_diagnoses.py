@@ -310,7 +310,7 @@ def experiment(name: str, why: str) -> Callable[[Site], None]:
     return told((EXPERIMENT_STATE.format(experiment_id=name), state))
 
 
-MENDED = BACKUP.model_copy(update={"schedule_id": "mended", "image": "program:right"})
+REPAIRED = BACKUP.model_copy(update={"schedule_id": "repaired", "image": "program:right"})
 
 
 def runs(
@@ -473,7 +473,7 @@ def site_faults() -> dict[str, Fault]:
         "the broker's passwords are an older copy": Fault(
             older_passwords, "broker", "and locks out newest", "roost broker setup"
         ),
-        "one participant failed, and the round went on": Fault(
+        "one participant failed, and the round continued": Fault(
             failed_just_now,
             "task r-1:pond", "fails on pond since", "mtu 1280", None,
         ),
@@ -639,7 +639,7 @@ def site_faults() -> dict[str, Fault]:
             failing_participants,
             "proplet barn", "no update in the last 2 rounds", "`lsblk`", None
         ),
-        "an experiment could not go on": Fault(
+        "an experiment could not continue": Fault(
             experiment("tune", "round tune:0002: the model is gone"),
             "model tune", "the model is gone", "roost experiment watch tune", None
         ),
@@ -648,10 +648,10 @@ def site_faults() -> dict[str, Fault]:
                 site.tell((SCHEDULE_STATE.format(schedule_id="backup"), BACKUP)),
                 runs("tasks/schedules/backup/set", "program:backup", TaskStatus.FAILED)(site),
                 runs("tasks/schedules/removed/set", "program:removed", TaskStatus.FAILED)(site),
-                site.tell((SCHEDULE_STATE.format(schedule_id="mended"), MENDED)),
-                runs("tasks/schedules/mended/set", "program:typo", TaskStatus.EXPIRED)(site),
+                site.tell((SCHEDULE_STATE.format(schedule_id="repaired"), REPAIRED)),
+                runs("tasks/schedules/repaired/set", "program:typo", TaskStatus.EXPIRED)(site),
                 runs(
-                    "tasks/schedules/mended/run", "program:right", TaskStatus.SUCCEEDED,
+                    "tasks/schedules/repaired/run", "program:right", TaskStatus.SUCCEEDED,
                     since=AT.later
                 )(site),
             ),
@@ -742,7 +742,7 @@ def test_stopped_site_is_reported_as_a_problem_with_the_start_command(
     "name",
     [
         "removed",
-        "mended",
+        "repaired",
         "well",
         "stale",
         "schedule held",

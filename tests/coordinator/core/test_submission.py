@@ -206,6 +206,8 @@ def test_quorum_starts_without_the_others():
     assert (start.k_of_n, start.timeout_s) == (2, 9)
     tested = fleet().submit(needed=1, test_on="c", **ANY_DEVICE).report("ab", "ready")
     assert tested.shown.waiting.devices == {"c": "pending"}
+    unknown = fleet("ready").submit(test_on="new")
+    assert unknown.shown.waiting.devices == {"new": "offline"}
 
 
 @pytest.mark.parametrize("fields", [{}, ANY_DEVICE])

@@ -454,7 +454,7 @@ class Experiments:
         }
         return self.submit(_options_to_fields({**policy, **options}), detach=detach)
 
-    def plan(self, experiment_id: str | None = None, **options: Any) -> ExperimentPlan:
+    def plan(self, /, experiment_id: str | None = None, **options: Any) -> ExperimentPlan:
         """Return what `start` would do with the same arguments, like `--dry-run`.
 
         It runs no task, sends no request or project, and spends no privacy budget.

@@ -125,9 +125,9 @@ def mean_row_count(outcome: RoundComplete) -> float:
 
 def _needs_held_out_rows(order: TrainingRequest) -> bool:
     """Return whether a request asks for held-out scores, however noisy they are."""
-    if not isinstance(order, ExperimentStart):
-        return False
-    return bool(order.evaluate_every or (order.promote and not order.test_on))
+    return isinstance(order, ExperimentStart) and bool(
+        order.evaluate_every or (order.promote and not order.test_on)
+    )
 
 
 def _count_rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
