@@ -5,7 +5,7 @@ from random import Random
 import pytest
 from pydantic import ValidationError
 from roost.chassis.effects import Note
-from roost.protocol.task.sums import SumOpened, SumPlan
+from roost.protocol.task.sums import ABANDON_SUM, SumOpened, SumPlan
 from roost.sum_server.core.effects import Add, DropTotal, FetchPart, SendTotal
 from roost.sum_server.core.events import (
     MaskedInputOffered,
@@ -82,6 +82,18 @@ def test_sum_completes_when_one_committee_member_refuses() -> None:
         core.submit(number)
     assert "member.refused" in reasons(core)
     assert core.total == [5, 10]
+
+
+def test_abandoned_sum_ends_without_asking_the_committee() -> None:
+    """SUM-014."""
+    core = CoreHarness()
+    core.request_sum()
+    for number in range(4):
+        core.submit(number)
+    task_id = f"{SUM}:{device_name(4)}"
+    core.handle(TaskFinished(1.0, task_id, succeeded=False, why=ABANDON_SUM, cancelled=True))
+    state = core.states.get("sum", SUM)
+    assert (state.phase, state.present, state.kept) == ("ended", (), False)
 
 
 def test_finished_sum_ignores_late_events_and_eventually_expires() -> None:

@@ -31,6 +31,7 @@ GROUPS = (
         "tests/system/cli/test_external_broker.py",
         "tests/system/cli/test_shared_blobs.py",
         "tests/system/cli/test_script_without_metrics.py",
+        "tests/system/cli/test_resume.py",
         "tests/system/cli/test_version_skew.py",
     ),
 )

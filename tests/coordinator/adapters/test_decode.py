@@ -57,6 +57,7 @@ def test_subscriptions_list_the_model_index_before_request_topics() -> None:
         "fl/models/adopt",
         "fl/experiments/start",
         "fl/experiments/+/stop",
+        "fl/experiments/+/resume",
         "services/+/trouble",
         "fl/first/+/+",
     ]
@@ -124,6 +125,7 @@ def test_malformed_round_start_keeps_a_recoverable_round_id(
         "fl/models/adopt",
         "fl/experiments/start",
         "fl/experiments/e/stop",
+        "fl/experiments/e/resume",
     ],
 )
 def test_retained_requests_are_rejected(harness: AdapterHarness, topic: str) -> None:
@@ -150,6 +152,9 @@ def test_model_and_experiment_requests_are_decoded_or_rejected(harness: AdapterH
     event = decode_payload(harness, "fl/experiments/e/stop")
     assert isinstance(event, ExperimentStopRequested)
     assert (event.experiment_id, event.reason) == ("e", "stopped")
+    assert decode_payload(harness, "fl/experiments/e/stop", b'{"now":true}').now
+    assert decode_payload(harness, "fl/experiments/e/resume").request.rounds is None
+    assert decode_payload(harness, "fl/experiments/e/resume", b'{"rounds":9}').request.rounds == 9
     assert decode_payload(harness, "fl/experiments/a b/stop") is None
 
 

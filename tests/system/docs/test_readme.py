@@ -196,6 +196,7 @@ def test_readme_blocks_run_in_sequence(reader: Reader) -> None:
     assert "fl/rounds/+/updates/proplet-1" in reader.run("guarded data")
     assert "completed, 3 of 3 rounds" in reader.run("own layers")
     assert "global_model_v0, the first version" in reader.run("dry run")
+    assert "experiment longer: completed, 4 of 4 rounds" in reader.run("resume")
     assert "'layers.0.weight': (32, 64)" in reader.run("own model")
     assert '"num_samples":359' in reader.run("own test data")
     assert '"accuracy":' in reader.run("test on a device")

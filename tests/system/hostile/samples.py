@@ -7,6 +7,7 @@ from typing import Any, Final
 import msgpack
 import numpy as np
 from roost.protocol.round.messages import (
+    ExperimentResume,
     ExperimentStart,
     ExperimentStop,
     ModelIndex,
@@ -129,6 +130,7 @@ MESSAGES: Final[Mapping[type[Message], dict[str, Any]]] = {
     },
     RoundStart: {**_POLICY, "round_id": "r-1"},
     ExperimentStart: {**_POLICY, "experiment_id": "e-1", "rounds": 3},
+    ExperimentResume: {"request_id": "again", "rounds": 9, "epsilon": 3.0},
     ExperimentStop: {"reason": "enough"},
     Rollback: {"name": "global_model", "version": 0, "rollback_id": "back-1"},
     ModelIndex: {

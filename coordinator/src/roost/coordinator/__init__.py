@@ -4,5 +4,6 @@ The package's exception hierarchy::
 
     CoordinatorError
     ├── StrategyError           a strategy raised an exception or returned an invalid result
-    └── IllegalTransitionError  a round made a transition that is not allowed, which is a bug
+    ├── ResumeError             an experiment cannot be resumed
+    └── IllegalTransitionError  a round or experiment made a move that is not allowed: a bug
 """

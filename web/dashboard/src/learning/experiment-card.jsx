@@ -9,6 +9,7 @@ import { routeUrl } from "../route.js";
 import { metricNames } from "./axes.js";
 import { Chart } from "./chart.jsx";
 import { NoticeList } from "./notices.jsx";
+import { ResumeButton } from "./resume.jsx";
 import { StartButton } from "./start.jsx";
 import { Downloads, useSignature } from "./version.jsx";
 
@@ -82,6 +83,10 @@ function Progress({ experiment, showName, work }) {
         {ended === null && !experiment.waiting && <ProgressBar value={done + (work?.done ?? 0)} max={rounds} label={`Rounds of ${id}`} />}
       </div>
       {ended === null && state !== "stopping" && <ActionButton label={`Stop ${id}`} action={() => submit(`experiments/${encodeId(id)}/stop`, { reason: "stopped" })}>Stop</ActionButton>}
+      {ended === null && state === "stopping" && (
+        <ActionButton label={`Stop ${id} now`} confirmText="The current round is cancelled, and its training is lost." isDanger action={() => submit(`experiments/${encodeId(id)}/stop`, { reason: "stopped", now: true })}>Stop now</ActionButton>
+      )}
+      {ended !== null && experiment.current_round && !experiment.measuring && <ResumeButton experiment={experiment} />}
     </div>
   );
 }

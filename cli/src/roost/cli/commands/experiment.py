@@ -29,13 +29,8 @@ from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_optio
 from roost.cli.table_rows import warn_if_truncated
 from roost.client.dry_run import plan_experiment
 from roost.client.errors import RoostError, UsageError
-from roost.client.experiments import (
-    CurveRow,
-    Experiment,
-    Experiments,
-    describe_base_version,
-    stop_experiment,
-)
+from roost.client.experiment_control import resume_experiment, stop_experiment
+from roost.client.experiments import CurveRow, Experiment, Experiments, describe_base_version
 from roost.client.formatting.notices import NoticePrinter, format_failure, format_reminders
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
@@ -63,6 +58,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.notices import Notice
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL
+from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.transfers import TransferProgress
 
 
@@ -210,13 +206,65 @@ def list_(call: CommandContext) -> None:
 @group.command("stop")
 @click.argument("experiment_id")
 @click.option("--reason", default="stopped", help="Reason to record in the experiment's state.")
+@click.option(
+    "--now",
+    is_flag=True,
+    help="Cancel the current round. It creates no version, but its privacy spend counts.",
+)
 @with_broker_options
-def stop(call: CommandContext, experiment_id: str, reason: str) -> int:
+def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> int:
     """Stop an experiment after its current round, or while it waits."""
     with call.connect() as connection:
-        state = stop_experiment(connection, experiment_id, reason, call.timeout_s)
+        state = stop_experiment(connection, experiment_id, reason, call.timeout_s, now=now)
     call.out.result(state, "\n".join([format_experiment(state), *format_ignored_fields(state)]))
     return 0
+
+
+@group.command("resume")
+@click.argument("experiment_id")
+@click.option(
+    "--rounds",
+    type=click.IntRange(min=1),
+    help="New total number of rounds. By default, the planned rounds are finished.",
+)
+@click.option(
+    "--epsilon",
+    type=click.FloatRange(min=0, min_open=True),
+    help="New total privacy budget, including what was spent. Required to extend a private run.",
+)
+@click.option("--detach", is_flag=True, help="Return when the experiment has been resumed.")
+@with_broker_options
+def resume(
+    call: CommandContext,
+    experiment_id: str,
+    rounds: int | None,
+    epsilon: float | None,
+    detach: bool,
+) -> int:
+    """Continue a failed, stopped or completed experiment.
+
+    It trains on from its last version, and keeps its curve, results, optimizer state and privacy
+    spend.
+    """
+    with call.connect() as connection:
+        before = Experiment(experiment_id, lambda: nullcontext(connection)).state()
+        state = resume_experiment(connection, experiment_id, rounds, epsilon, call.timeout_s)
+    hints = f"experiment watch {experiment_id}", f"experiment stop {experiment_id}"
+    with (
+        call.connect() as connection,
+        call.hint_on_interrupt(*hints),
+        TrackingTargets().open(call.out, connection.url, experiment_id, {}) as curve,
+    ):
+        subscribe_experiment(connection, experiment_id)
+        return _follow(
+            call,
+            connection,
+            experiment_id,
+            curve,
+            detach=detach,
+            shown=before.notices,
+            first_round=state.rounds_ended + 1,
+        )
 
 
 @group.command("export")
@@ -287,9 +335,10 @@ def _follow(
     detach: bool = False,
     within_s: float | None = None,
     shown: Sequence[Notice] = (),
+    first_round: int = 0,
 ) -> int:
-    """Watch an experiment, printing a line per round and a status line in between."""
-    rounds = _RoundReporter(call, connection, shown)
+    """Watch an experiment, printing a line per round from `first_round` on, and a status line."""
+    rounds = _RoundReporter(call, connection, shown, first_round)
     timeout_s = within_s or call.timeout_s
     latest: ExperimentState | None = None
 
@@ -368,9 +417,13 @@ class _RoundReporter:
     """
 
     def __init__(
-        self, call: CommandContext, connection: BrokerConnection, shown: Sequence[Notice] = ()
+        self,
+        call: CommandContext,
+        connection: BrokerConnection,
+        shown: Sequence[Notice] = (),
+        first_round: int = 0,
     ) -> None:
-        self._call, self._connection = call, connection
+        self._call, self._connection, self._first_round = call, connection, first_round
         self._notices = NoticePrinter(call.out.note, shown)
         self._evaluated: set[str | None] = set()
         self._printed_rounds = set[str]()
@@ -379,12 +432,19 @@ class _RoundReporter:
     def report_record(self, state: ExperimentState) -> None:
         """Print the experiment's new notices and, at its end, the failures of unprinted rounds."""
         for failure in reversed(state.device_failures) if state.state.final else ():
-            if failure.round_id and failure.round_id not in self._printed_rounds:
+            if failure.round_id not in self._printed_rounds and self._is_reported(failure.round_id):
                 hint = f"; see `roost task show {failure.task_id}`" if failure.task_id else ""
                 self._call.out.note(f"round {failure.round_id}: {format_failure(failure)}{hint}")
         self._notices.show_experiment(state)
 
+    def _is_reported(self, round_id: str) -> bool:
+        """Return whether a round exists, and does not precede the one that a resumption began."""
+        number = round_id.rpartition(DERIVED_SEPARATOR)[2].partition(".")[0]
+        return bool(round_id) and not (number.isdecimal() and int(number) < self._first_round)
+
     def report(self, complete: RoundComplete) -> None:
+        if not self._is_reported(complete.round_id):
+            return
         self.last_message = complete.message or ""
         self._printed_rounds.add(complete.round_id)
         faults = describe_failures(self._connection, complete)
@@ -444,8 +504,15 @@ def _report_outcome(
         summary["sites"] = [site.model_dump(mode="json") for site in record.sites]
         lines += format_comparison(record)
     lines += format_reminders(state.notices) if state.state.final else ()
+    lines += _resume_hint(state)
     call.out.result(summary, "\n  ".join(lines))
     return 1 if state.state is ExperimentStatus.FAILED else 0
+
+
+def _resume_hint(state: ExperimentState) -> list[str]:
+    if state.state is not ExperimentStatus.FAILED or not state.rounds_completed:
+        return []
+    return [f"after a fix, continue with `roost experiment resume {state.experiment_id}`"]
 
 
 def _model_history(connection: BrokerConnection, state: ExperimentState) -> ModelLine | None:

@@ -18,6 +18,7 @@ from roost.chassis.core import Decision, StateView, TimerFired
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.core.events import (
     ExperimentRequested,
+    ExperimentResumeRequested,
     ExperimentStopRequested,
     ModelAdoptionRequested,
     RequestRejected,
@@ -36,6 +37,7 @@ _ACTIONS: Final = {
     topics.ROUND_EVALUATE: "evaluate model",
     topics.EXPERIMENT_START: "start experiment",
     topics.EXPERIMENT_STOP: "stop experiment",
+    topics.EXPERIMENT_RESUME: "resume experiment",
     topics.MODEL_ROLLBACK: "roll back model",
     topics.MODEL_ADOPT: "adopt model",
 }
@@ -77,7 +79,7 @@ def _subject(event: Any) -> tuple[str | None, str] | None:
             return "round", event.round_id
         case ExperimentRequested():
             return "experiment", event.request.experiment_id
-        case ExperimentStopRequested():
+        case ExperimentStopRequested() | ExperimentResumeRequested():
             return None, event.experiment_id
         case RollbackRequested() | ModelAdoptionRequested():
             return None, f"{event.request.name}_v{event.request.version}"

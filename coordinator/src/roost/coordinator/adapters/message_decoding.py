@@ -15,6 +15,7 @@ from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentRequested,
+    ExperimentResumeRequested,
     ExperimentStopRequested,
     ModelAdoptionRequested,
     ModelIndexReceived,
@@ -50,6 +51,7 @@ from roost.protocol.round.messages import (
     CLIENT_HYPERPARAMS,
     Adopt,
     EvaluationStart,
+    ExperimentResume,
     ExperimentStart,
     ExperimentStop,
     ModelIndex,
@@ -65,6 +67,7 @@ from roost.protocol.round.request_notices import decode_notices
 from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES
 from roost.protocol.round.submission import ExperimentSubmission
 from roost.protocol.round.topics import (
+    EXPERIMENT_RESUME,
     EXPERIMENT_START,
     EXPERIMENT_STOP,
     FORWARDED_UPDATE,
@@ -114,6 +117,7 @@ SUBSCRIPTIONS: Final = (
     MODEL_ADOPT,
     EXPERIMENT_START,
     EXPERIMENT_STOP,
+    EXPERIMENT_RESUME,
     TROUBLE,
     INITIAL_MODEL,
 )
@@ -181,7 +185,7 @@ class MessageDecoder:
             return self._telemetry(received, at, ids["proplet_id"])
         if (ids := TROUBLE.match(received.topic)) is not None:
             return ServiceFaultReported(at, ids["service"])
-        return _request_decoder(_experiment_stop)(received, at)
+        return _request_decoder(_experiment_control)(received, at)
 
     def _presence(
         self, received: ReceivedMessage, at: float, proplet_id: str
@@ -397,12 +401,17 @@ def _experiment_start(received: ReceivedMessage, at: float) -> ExperimentRequest
     )
 
 
-def _experiment_stop(received: ReceivedMessage, at: float) -> ExperimentStopRequested | None:
-    ids = EXPERIMENT_STOP.match(received.topic)
-    if ids is None:
+def _experiment_control(
+    received: ReceivedMessage, at: float
+) -> ExperimentStopRequested | ExperimentResumeRequested | None:
+    payload, user = received.payload or b"{}", received.requester
+    if (ids := EXPERIMENT_RESUME.match(received.topic)) is not None:
+        resume = decode_request(ExperimentResume, payload)
+        return ExperimentResumeRequested(at, ids["experiment_id"], resume, user)
+    if (ids := EXPERIMENT_STOP.match(received.topic)) is None:
         return None
-    stop = decode_request(ExperimentStop, received.payload or b"{}")
-    return ExperimentStopRequested(at, ids["experiment_id"], stop.reason, received.requester)
+    stop = decode_request(ExperimentStop, payload)
+    return ExperimentStopRequested(at, ids["experiment_id"], stop.reason, user, bool(stop.now))
 
 
 def _index(received: ReceivedMessage, at: float) -> ModelIndexReceived | None:

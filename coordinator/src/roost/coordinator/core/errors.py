@@ -6,7 +6,11 @@ class CoordinatorError(Exception):
 
 
 class IllegalTransitionError(CoordinatorError):
-    """A round status change that the transition table does not allow. It indicates a bug."""
+    """A move of a round or an experiment that its transition table does not allow: a bug."""
+
+
+class ResumeError(CoordinatorError):
+    """An experiment cannot be resumed. The message is published as the reason."""
 
 
 class StrategyError(CoordinatorError):

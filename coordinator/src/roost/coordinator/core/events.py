@@ -15,6 +15,7 @@ from roost.protocol.round.frozen_ranges import FrozenPart
 from roost.protocol.round.messages import (
     Adopt,
     Evaluation,
+    ExperimentResume,
     ExperimentStart,
     ModelIndex,
     Rollback,
@@ -346,10 +347,20 @@ class InitialModelFetched(Event):
 
 @dataclass(frozen=True, slots=True)
 class ExperimentStopRequested(Event):
-    """An experiment was asked to stop after its current round."""
+    """An experiment was asked to stop: after its current round, or `now`."""
 
     experiment_id: str
     reason: str
+    requester: Requester | None = None
+    now: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ExperimentResumeRequested(Event):
+    """An experiment that has ended was asked to continue."""
+
+    experiment_id: str
+    request: ExperimentResume
     requester: Requester | None = None
 
 

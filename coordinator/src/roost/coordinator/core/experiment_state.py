@@ -12,7 +12,7 @@ from roost.coordinator.core.round_plan import Client
 from roost.coordinator.core.scores import Results
 from roost.coordinator.core.submission_state import Submission
 from roost.protocol.round.evaluation_rounds import EvaluationKind
-from roost.protocol.round.messages import ExperimentStart, ExperimentStatus
+from roost.protocol.round.messages import ExperimentStart, ExperimentStatus, ResumeOutcome
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.privacy import Spent
 from roost.wire.requester import Requester
@@ -268,6 +268,8 @@ class Experiment:
         phase: The current phase.
         history: The most recent phases, oldest first, each with its round.
         is_stopping: Whether a user has asked it to stop.
+        is_cancelling: Whether it must stop now, without its current round or a final evaluation.
+        last_resume: The response to the latest request to resume it, or None.
         message: A human-readable reason why it finished or is waiting.
         current_round: The id of the running or most recent round.
         completed: The number of completed rounds.
@@ -295,6 +297,8 @@ class Experiment:
     phase: Phase = field(default_factory=Received)
     history: tuple[str, ...] = ()
     is_stopping: bool = False
+    is_cancelling: bool = False
+    last_resume: ResumeOutcome | None = None
     message: str | None = None
     current_round: str | None = None
     completed: int = 0

@@ -44,6 +44,21 @@ class StopReason(BaseModel):
     reason: str = Field(default="cancelled", max_length=4096)
 
 
+class ExperimentStopOptions(StopReason):
+    """The reason for stopping an experiment, and whether to cancel its current round."""
+
+    now: bool = False
+
+
+class ResumeOptions(BaseModel):
+    """The new totals of a resumed experiment's rounds and privacy budget."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    rounds: int | None = Field(default=None, ge=1)
+    epsilon: float | None = Field(default=None, gt=0)
+
+
 class RollbackTarget(BaseModel):
     """The version to roll back to."""
 
@@ -180,12 +195,28 @@ def _preview_experiment(watch: LiveModelDep, body: ExperimentBody) -> Disclosure
 @router.post(
     "/experiments/{experiment_id}/stop",
     response_model=ExperimentItem,
-    summary="Stop an experiment after its current round",
+    summary="Stop an experiment after its current round, or now",
 )
-def _stop(watch: LiveModelDep, experiment_id: str, body: StopReason | None = None) -> Response:
+def _stop(
+    watch: LiveModelDep, experiment_id: str, body: ExperimentStopOptions | None = None
+) -> Response:
     with limit_concurrency_and_map_errors():
         reason = "stopped" if body is None else body.reason
-        watch.sharing.roost().experiments(experiment_id).stop(reason)
+        watch.sharing.roost().experiments(experiment_id).stop(reason, now=bool(body and body.now))
+    return entity_response(watch, EntityKind.EXPERIMENT, experiment_id)
+
+
+@router.post(
+    "/experiments/{experiment_id}/resume",
+    response_model=ExperimentItem,
+    summary="Resume a failed, stopped or completed experiment",
+)
+def _resume(watch: LiveModelDep, experiment_id: str, body: ResumeOptions | None = None) -> Response:
+    """`rounds` extends it to a new total. A private experiment then needs a new total `epsilon`."""
+    options = body or ResumeOptions()
+    with limit_concurrency_and_map_errors():
+        experiment = watch.sharing.roost().experiments(experiment_id)
+        experiment.resume(rounds=options.rounds, epsilon=options.epsilon)
     return entity_response(watch, EntityKind.EXPERIMENT, experiment_id)
 
 

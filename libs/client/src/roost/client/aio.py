@@ -226,11 +226,12 @@ class Stats(_AsyncWrapper[stats_api.Stats]):
 
 
 class Experiment(_AsyncWrapper[experiments.Experiment]):
-    """A handle for monitoring and stopping an experiment."""
+    """A handle for monitoring, stopping and resuming an experiment."""
 
     state = _wrap_method(experiments.Experiment.state)
     rounds = _wrap_method(experiments.Experiment.rounds)
     stop = _wrap_method(experiments.Experiment.stop)
+    resume = _wrap_method(experiments.Experiment.resume)
     rows = _wrap_method(experiments.Experiment.rows)
     results = _wrap_method(experiments.Experiment.results)
     frame = _wrap_method(experiments.Experiment.frame)

@@ -11,14 +11,10 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, Unpack, overload
 
 from roost.client.dry_run import plan_experiment
 from roost.client.errors import NotFound, UsageError
+from roost.client.experiment_control import resume_experiment, stop_experiment
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import generate_id, require_id  # noqa: F401 - released
-from roost.client.mqtt.connection import (
-    BrokerConnection,
-    await_state,
-    decode_received,
-    get_retained,
-)
+from roost.client.mqtt.connection import decode_received, get_retained
 from roost.client.projects.requests import print_note
 from roost.client.requests.defaults import (
     RequestFields,
@@ -57,14 +53,12 @@ from roost.protocol.round.messages import (
     ExperimentCurve,
     ExperimentState,
     ExperimentStatus,
-    ExperimentStop,
     RoundComplete,
 )
 from roost.protocol.round.model_label import is_rollback_publish_id
 from roost.protocol.round.topics import (
     EXPERIMENT_CURVE,
     EXPERIMENT_STATE,
-    EXPERIMENT_STOP,
     ROUND_COMPLETE,
     curve_topics,
 )
@@ -92,35 +86,6 @@ _RETAINED_ROUNDS = 200
 """The number of rounds that a coordinator retains by default."""
 _TEST_SUFFIX = ".test"
 """The ID suffix of a round that evaluated a version on the test set (EXP-009)."""
-
-
-def stop_experiment(
-    wire: BrokerConnection, name: str, reason: str, timeout_s: float
-) -> ExperimentState:
-    """Stop an experiment after its current round and return its state.
-
-    Raises:
-        NotFound: If the experiment is unknown.
-        WaitTimeoutError: If the coordinator does not confirm in time.
-    """
-    topic = EXPERIMENT_STATE.format(experiment_id=require_id("experiment", name))
-    if (retained := wire.retained(topic)) is None:
-        raise NotFound(
-            f"unknown experiment {name}; run `roost experiment list` to see all experiments"
-        )
-    wire.publish(EXPERIMENT_STOP.format(experiment_id=name), ExperimentStop(reason=reason))
-    before = decode_received(EXPERIMENT_STATE, retained, ExperimentState)
-    if before is not None and not before.state.final:
-        wire.raise_unless_owner(before.requested_by, f"stop experiment '{name}'")
-    wire.subscribe(topic)
-    return await_state(
-        wire,
-        EXPERIMENT_STATE,
-        ExperimentState,
-        lambda state: state.state is not ExperimentStatus.RUNNING,
-        timeout_s,
-        f"experiment {name} has not confirmed the stop request",
-    )
 
 
 def describe_base_version(state: ExperimentState) -> str | None:
@@ -189,7 +154,7 @@ def _prefixed_metrics(prefix: str, numbers: Mapping[str, float]) -> CurveRow:
 
 @dataclass(frozen=True)
 class Experiment:
-    """A handle for monitoring and stopping an experiment.
+    """A handle for monitoring, stopping and resuming an experiment.
 
     Attributes:
         experiment_id: The experiment's ID.
@@ -264,15 +229,35 @@ class Experiment:
                 points.setdefault(number, point)
         return [points[number] for number in sorted(points)]
 
-    def stop(self, reason: str = "stopped") -> ExperimentState:
+    def stop(self, reason: str = "stopped", *, now: bool = False) -> ExperimentState:
         """Stop the experiment after its current round and return its state.
+
+        With `now`, cancel that round instead. It creates no version, but its privacy spend counts.
 
         Raises:
             NotFound: If the experiment is unknown.
             WaitTimeoutError: If the coordinator does not confirm in time.
         """
         with self._connect() as wire:
-            return stop_experiment(wire, self.experiment_id, reason, RESPONSE_TIMEOUT_S)
+            return stop_experiment(wire, self.experiment_id, reason, RESPONSE_TIMEOUT_S, now=now)
+
+    def resume(self, *, rounds: int | None = None, epsilon: float | None = None) -> ExperimentState:
+        """Continue a failed, stopped or completed experiment from its last version.
+
+        It keeps its curve, results, optimizer state and privacy spend. `watch()` follows it again.
+
+        Args:
+            rounds: The new total number of rounds. By default, the planned rounds are finished.
+            epsilon: The new total privacy budget, which extending a private experiment requires.
+
+        Raises:
+            NotFound: If the experiment is unknown.
+            UsageError: If an argument is invalid.
+            RoostError: If it cannot continue, for example while another one trains its model.
+            WaitTimeoutError: If the coordinator does not respond in time.
+        """
+        with self._connect() as wire:
+            return resume_experiment(wire, self.experiment_id, rounds, epsilon, RESPONSE_TIMEOUT_S)
 
     def rows(self) -> list[CurveRow]:
         """Return the learning curve: one row per round, with its number, outcome and metrics.

@@ -21,6 +21,7 @@ from roost.chassis.core import (
 from roost.chassis.effects import ClearTimer, Note, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
 from roost.protocol.task.sum_graph import find_early_close_error
+from roost.protocol.task.sums import ABANDON_SUM
 from roost.sum_server.core.effects import (
     SERVICE_EFFECTS,
     Add,
@@ -244,6 +245,10 @@ def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
     if pending is None:
         return
     state, index = pending
+    if event.cancelled and event.why == ABANDON_SUM:
+        _cancel_fetches(changes, state)
+        _end(changes, state, event.at, ("cancelled", "its tasks were cancelled"))
+        return
     if not event.succeeded:
         reason = event.why and f"{device}: {event.why}"
         state = replace(state, gone=state.gone | {index}, why=state.why or reason)

@@ -1,11 +1,18 @@
-"""Experiment start requests. An experiment that failed before any round opened frees its id."""
+"""The requests to start and stop experiments, as far as they also change rounds."""
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.dispatch.round_dispatch import forget_round
-from roost.coordinator.core.events import ExperimentRequested
+from roost.coordinator.core.dispatch import round_requests
+from roost.coordinator.core.dispatch.round_dispatch import commit_round, forget_round
+from roost.coordinator.core.events import (
+    ExperimentRequested,
+    ExperimentStopRequested,
+    RoundRequested,
+)
 from roost.coordinator.core.experiment import learning_curves, result_table
-from roost.coordinator.core.experiment.start_requests import experiment_id_of
-from roost.coordinator.core.round import admission
+from roost.coordinator.core.experiment.start_requests import experiment_id_of, is_own_round
+from roost.coordinator.core.experiment_state import Ended
+from roost.coordinator.core.round import admission, state_machine
+from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.submission import handlers as submissions
 from roost.protocol.round.messages import ExperimentStatus
@@ -16,6 +23,28 @@ def on_experiment_requested(changes: StateChanges, event: ExperimentRequested) -
     """Start an experiment, replacing its user's earlier try if that never opened a round."""
     _forget_rejected_try(changes, event)
     submissions.on_start_requested(changes, event)
+
+
+def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
+    """Stop an experiment and, if asked to stop now, cancel its current round."""
+    submissions.on_stop_requested(changes, event)
+    _cancel_round_if_requested(changes, event.experiment_id, event.at)
+
+
+def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
+    """Start a round. It is cancelled if its experiment was stopped while the request was sent."""
+    round_requests.on_round_requested(changes, event)
+    _cancel_round_if_requested(changes, experiment_id_of(event.start.round_id), event.at)
+
+
+def _cancel_round_if_requested(changes: StateChanges, experiment_id: str, at: float) -> None:
+    experiment = changes.get(kinds.EXPERIMENT, experiment_id)
+    if experiment is None or not experiment.is_cancelling or isinstance(experiment.phase, Ended):
+        return
+    round_ = changes.get(kinds.ROUND, experiment.current_round or "")
+    if round_ is not None and is_own_round(experiment, round_):
+        context = RoundContext(changes, round_, at)
+        commit_round(context, state_machine.cancel(context))
 
 
 def _forget_rejected_try(changes: StateChanges, event: ExperimentRequested) -> None:

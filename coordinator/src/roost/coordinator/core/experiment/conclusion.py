@@ -125,7 +125,7 @@ def request_evaluation(
 def _record_outcome(
     experiment: Experiment, outcome: ExperimentStatus, message: str | None
 ) -> ExperimentChange:
-    devices = replace(experiment.devices, stragglers=(), straggler_models=(), clients=None)
+    devices = replace(experiment.devices, stragglers=(), straggler_models=())
     log_entry = note(
         f"experiment.{outcome}",
         "warning" if outcome is ExperimentStatus.FAILED else "info",
@@ -151,6 +151,8 @@ def _evaluate_final(
     experiment: Experiment, outcome: ExperimentStatus, at: float, last: LastTrainingRound
 ) -> ExperimentChange | None:
     """Request an evaluation of the final version, which no later round will do; None if done."""
+    if experiment.is_cancelling:
+        return None
     request = experiment.request
     is_periodic = request.evaluate_every is not None
     wanted = evaluation_rounds.applicable_evaluation_kinds(

@@ -26,7 +26,16 @@ def check_stopping_criteria(
         return experiment, None
     if metrics and (score := experiment.results.latest):
         experiment = _track_patience(experiment, score)
-    return experiment, next(_criteria_met(experiment, until, metrics, at), None)
+    return experiment, next(
+        (text for _, text in _criteria_met(experiment, until, metrics, at)), None
+    )
+
+
+def find_lasting_criteria(experiment: Experiment) -> list[str]:
+    """Return the fields of `until` that are met, and would be even with new time and patience."""
+    until, score = experiment.request.until or Until(), experiment.results.latest
+    met = _criteria_met(experiment, until, score.metrics if score else {}, 0.0)
+    return [name for name, _ in met if name in ("target", "accuracy", "loss", "megabytes")]
 
 
 def _track_patience(experiment: Experiment, score: Score) -> Experiment:
@@ -46,8 +55,8 @@ def _track_patience(experiment: Experiment, score: Score) -> Experiment:
 
 def _criteria_met(
     experiment: Experiment, until: Until, metrics: Mapping[str, float], at: float
-) -> Iterator[str]:
-    """Yield a description of each stopping criterion that is met."""
+) -> Iterator[tuple[str, str]]:
+    """Yield the field and a description of each stopping criterion that is met."""
     score, target = experiment.results.latest if metrics else None, until.target
     is_leading = (
         not experiment.patience.rounds_without_gain and score == experiment.results.last_gain
@@ -58,20 +67,27 @@ def _criteria_met(
         and target is not None
         and sign_of(score.objective) * (score.value - target) >= 0
     ):
-        yield f"{metric_of(score.objective)} {score.value:.4g} reached the target of {target:g}"
+        yield (
+            "target",
+            f"{metric_of(score.objective)} {score.value:.4g} reached the target of {target:g}",
+        )
     if score and score.has_gaps and not is_leading:
         metrics = {}  # A mean must not reach its target by omitting a NaN.
     accuracy, loss = metrics.get("accuracy"), metrics.get("loss")
     if accuracy is not None and until.accuracy is not None and accuracy >= until.accuracy:
-        yield f"accuracy {accuracy:.4g} reached the target of {until.accuracy:g}"
+        yield "accuracy", f"accuracy {accuracy:.4g} reached the target of {until.accuracy:g}"
     if loss is not None and until.loss is not None and loss <= until.loss:
-        yield f"loss {loss:.4g} reached the target of {until.loss:g}"
+        yield "loss", f"loss {loss:.4g} reached the target of {until.loss:g}"
     if until.patience is not None and experiment.patience.rounds_without_gain >= until.patience:
-        yield f"no improvement in {experiment.patience.rounds_without_gain} consecutive rounds"
+        yield (
+            "patience",
+            f"no improvement in {experiment.patience.rounds_without_gain} consecutive rounds",
+        )
     if until.seconds is not None and at - experiment.timing.started_at >= until.seconds:
-        yield f"reached the time limit of {until.seconds:g} s"
+        yield "seconds", f"reached the time limit of {until.seconds:g} s"
     if until.megabytes is not None and experiment.traffic >= until.megabytes * 1e6:
-        yield f"reached the traffic limit of {until.megabytes:g} MB"
+        yield "megabytes", f"reached the traffic limit of {until.megabytes:g} MB"
     if experiment.patience.best is None and experiment.completed == experiment.rounds:
         objective = experiment.results.objective
-        yield f"no participant reported {metric_of(objective) if objective else 'accuracy or loss'}"
+        metric = metric_of(objective) if objective else "accuracy or loss"
+        yield "", f"no participant reported {metric}"

@@ -168,7 +168,7 @@ def _handle_duplicate(changes: StateChanges, known: Experiment, event: Experimen
 
 
 def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
-    """Stop an experiment after its current round."""
+    """Make an experiment stop, after its current round has finished or was cancelled."""
     experiment = changes.get(kinds.EXPERIMENT, event.experiment_id)
     if experiment is None:
         count_refusal(
@@ -177,14 +177,14 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
             BAD_EXPERIMENT,
             f"cannot stop unknown experiment '{event.experiment_id}'",
         )
-    elif not published_status(experiment).final:
+    elif _awaits_a_round(experiment) if event.now else not published_status(experiment).final:
         action = f"stop experiment '{event.experiment_id}'"
         try:
             require_owner(event.requester, name_of(experiment.requester), action)
         except RejectedError as error:
             count_refusal(changes, event.at, error.refusal, error.detail)
             return
-        apply_change(changes, lifecycle.stop(experiment, event.reason), event.at)
+        apply_change(changes, lifecycle.stop(experiment, event.reason, now=event.now), event.at)
 
 
 def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:

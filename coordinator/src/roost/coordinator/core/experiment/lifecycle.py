@@ -33,7 +33,7 @@ from roost.coordinator.core.states import Round
 from roost.protocol.round import evaluation_rounds
 from roost.protocol.round.evaluation_rounds import EvaluationKind
 from roost.protocol.round.messages import ExperimentStatus, RoundStatus
-from roost.protocol.round.refusals import NOT_MEASURED
+from roost.protocol.round.refusals import CANCELLED, NOT_MEASURED
 from roost.protocol.round.topics import MODEL, model_name
 
 
@@ -120,6 +120,8 @@ def _after_failed_round(
     *,
     is_own: bool,
 ) -> ExperimentChange:
+    if round_.reason == CANCELLED.name:
+        return _abort(experiment, f"{experiment.message}; round {round_.round_id} was cancelled")
     reason = describe_result(round_) if is_own else "its id was used by a different request"
     reason = f"round {round_.round_id}: {reason}"
     if experiment.schedule is not None and not experiment.is_stopping:
@@ -194,7 +196,7 @@ def _advance(
         return conclusion.continue_final_evaluation(after, metrics, at, last)
     if after.is_stopping:
         return finish_or_continue(after, None, at, fleet, last)
-    request = after.request
+    request = after.request.model_copy(update={"rounds": after.rounds})
     due = evaluation_rounds.due_evaluations(
         request, after.rounds_ended, unmeasurable=after.evaluations.lacks_samples
     )
@@ -251,17 +253,18 @@ def _outcome_of_failure(experiment: Experiment) -> ExperimentStatus:
     return ExperimentStatus.STOPPED if experiment.is_stopping else ExperimentStatus.FAILED
 
 
-def stop(experiment: Experiment, reason: str) -> ExperimentChange:
-    """Stop the experiment after its current round, or immediately if it is waiting for one."""
-    match experiment.phase:
-        case Preparing() | Waiting():
-            return conclusion.end(experiment, ExperimentStatus.STOPPED, reason)
-        case FinalEvaluation() | Baselines() as phase if (
-            phase.outcome is ExperimentStatus.COMPLETED
-        ):
-            stopped = phases.update(experiment, replace(phase, outcome=ExperimentStatus.STOPPED))
-            return replace(stopped, message=reason), ()
-        case _ if experiment.status is ExperimentStatus.RUNNING:
-            return replace(experiment, is_stopping=True, message=reason), ()
-        case _:
-            return experiment, ()
+def stop(experiment: Experiment, reason: str, *, now: bool) -> ExperimentChange:
+    """Stop the experiment after its current round, or immediately if it is waiting for one.
+
+    With `now`, the caller cancels that round.
+    """
+    after = replace(experiment, is_cancelling=experiment.is_cancelling or now)
+    if isinstance(phase := after.phase, Preparing | Waiting):
+        return conclusion.end(after, ExperimentStatus.STOPPED, reason)
+    if not isinstance(phase, FinalEvaluation | Baselines):
+        message = after.message if after.is_stopping else reason
+        return replace(after, is_stopping=True, message=message), ()
+    if after.results.baselines and phase.outcome is ExperimentStatus.COMPLETED:
+        after = phases.update(after, replace(phase, outcome=ExperimentStatus.STOPPED))
+        after = replace(after, message=reason)
+    return after, ()

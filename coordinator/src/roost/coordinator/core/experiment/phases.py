@@ -34,7 +34,7 @@ TRANSITIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "comparing": {**_NEXT_ROUND, "next score": "comparing", **_CONCLUSION},
     "final evaluation": _CONCLUSION,
     "local baselines": {"next step": "local baselines", "last step ended": "ended"},
-    "ended": {},
+    "ended": {"resumed, must wait": "waiting", "resumed": "training"},
 }
 """For each phase, the phases that may follow it, by cause."""
 

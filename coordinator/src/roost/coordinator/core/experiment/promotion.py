@@ -204,7 +204,7 @@ def on_index_read(
     if sequence == experiment.promotion.sequence:
         return None
     progress = replace(experiment.promotion, sequence=sequence)
-    return _continue_from_incumbent(changes, replace(experiment, promotion=progress)), ()
+    return continue_from_incumbent(changes, replace(experiment, promotion=progress)), ()
 
 
 def _decide(
@@ -229,7 +229,7 @@ def _decide(
     after = _report(changes, replace(experiment, promotion=progress), decision)
     is_last = after.rounds_ended == after.rounds or comparison.reached is not None
     if not (after.is_stopping or is_last):
-        after = _continue_from_incumbent(changes, after)
+        after = continue_from_incumbent(changes, after)
     fleet, last = FleetSnapshot.of(changes), conclusion.summarize_training(training)
     return lifecycle.finish_or_continue(after, comparison.reached, at, fleet, last)
 
@@ -248,7 +248,7 @@ def _report(
     return add_notices(experiment, [Notice.of(NoticeCode.PROMOTION, text)])
 
 
-def _continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> Experiment:
+def continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> Experiment:
     """Make the version in production the next base model, with all privacy spent so far.
 
     A private experiment does not switch to a version whose spend its budget does not cover.

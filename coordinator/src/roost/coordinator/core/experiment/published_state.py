@@ -105,6 +105,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         time_left_s=None if waits or schedule else time_estimate.time_left_s(experiment),
         waits=waits if experiment.devices.ready or waits else None,
         end_time=format_time(ended_at, "UTC") if ended_at else None,
+        last_resume=experiment.last_resume,
         next_round_at=schedule.next_at if schedule and waits else None,
         message=_progress_message(experiment),
         ignored_fields=experiment.origin.ignored_fields or None,

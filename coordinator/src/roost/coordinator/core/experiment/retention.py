@@ -28,13 +28,13 @@ def on_index_read(changes: StateChanges, index: ModelIndex) -> None:
             changes.put(kinds.EXPERIMENT, name, after)
             if _is_finished(after):
                 changes.emit(state_message(after, changes.retention.expiry_s))
-                _republish(changes, after)
+                republish_record(changes, after)
 
 
 def on_changed(changes: StateChanges, experiment: Experiment) -> None:
     """Let an experiment that finished without a version expire, and evict the oldest such ones."""
     if _is_expiring(experiment):
-        _republish(changes, experiment)
+        republish_record(changes, experiment)
     expiring = [other for other in changes.all(kinds.EXPERIMENT).values() if _is_expiring(other)]
     for evicted in expiring[:-MAX_WITHOUT_VERSIONS]:
         changes.put(kinds.EXPERIMENT, evicted.experiment_id, None)
@@ -50,7 +50,8 @@ def _is_expiring(experiment: Experiment) -> bool:
     return _is_finished(experiment) and not experiment.results.has_versions
 
 
-def _republish(changes: StateChanges, experiment: Experiment) -> None:
+def republish_record(changes: StateChanges, experiment: Experiment) -> None:
+    """Publish an experiment's curve and results again, with the expiry that now applies."""
     learning_curves.republish_with_expiry(changes, experiment)
     expiry_s = changes.retention.expiry_s if _is_expiring(experiment) else None
     result_table.republish(changes, experiment, expiry_s)

@@ -66,6 +66,7 @@ class TransitionTrigger(StrEnum):
     NOT_MEASURED = "no evaluation samples"
     NO_AVERAGE = "aggregation failed"
     DELETED = "base model deleted"
+    CANCELLED = "its experiment was stopped now"
     LISTED = "index lists version and digest, or the evaluation"
 
 
@@ -76,6 +77,7 @@ TRANSITIONS: Final[Mapping[RoundStatus, Mapping[TransitionTrigger, RoundStatus]]
         TransitionTrigger.IMPOSSIBLE: _S.FAILED,
         TransitionTrigger.NOT_LAUNCHED: _S.FAILED,
         TransitionTrigger.TIME_UP: _S.FAILED,
+        TransitionTrigger.CANCELLED: _S.FAILED,
     },
     _S.OPEN: {
         TransitionTrigger.QUORUM: _S.AGGREGATING,
@@ -85,6 +87,7 @@ TRANSITIONS: Final[Mapping[RoundStatus, Mapping[TransitionTrigger, RoundStatus]]
         TransitionTrigger.NO_SUM: _S.FAILED,
         TransitionTrigger.NOT_LAUNCHED: _S.FAILED,
         TransitionTrigger.TIME_UP: _S.FAILED,
+        TransitionTrigger.CANCELLED: _S.FAILED,
         TransitionTrigger.DELETED: _S.FAILED,
     },
     _S.AGGREGATING: {
@@ -92,6 +95,7 @@ TRANSITIONS: Final[Mapping[RoundStatus, Mapping[TransitionTrigger, RoundStatus]]
         TransitionTrigger.MEASURED: _S.PUBLISHING,
         TransitionTrigger.NO_AVERAGE: _S.FAILED,
         TransitionTrigger.NOT_MEASURED: _S.FAILED,
+        TransitionTrigger.CANCELLED: _S.FAILED,
         TransitionTrigger.DELETED: _S.FAILED,
     },
     _S.PUBLISHING: {TransitionTrigger.LISTED: _S.COMPLETED, TransitionTrigger.DELETED: _S.FAILED},

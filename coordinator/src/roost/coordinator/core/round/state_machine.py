@@ -77,7 +77,7 @@ from roost.coordinator.core.secure_aggregation import store_exclusion, store_out
 from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.provenance import ModelCode
-from roost.protocol.round.refusals import DUPLICATE
+from roost.protocol.round.refusals import CANCELLED, DUPLICATE
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.topics import SUM_DISCARD
 from roost.wire.refusal import Refusal
@@ -102,6 +102,15 @@ def begin(context: RoundContext) -> list[Transition]:
 def reject(context: RoundContext, refusal: Refusal, message: str) -> list[Transition]:
     """Fail a new round immediately because its request is invalid."""
     transition = Transition(TransitionTrigger.IMPOSSIBLE, refusal, message)
+    apply_transition(context, transition)
+    return [transition]
+
+
+def cancel(context: RoundContext) -> list[Transition]:
+    """Fail a round, unless it has finished or the model server may already have its result."""
+    if TransitionTrigger.CANCELLED not in TRANSITIONS[context.round.status]:
+        return []
+    transition = Transition(TransitionTrigger.CANCELLED, CANCELLED, "its experiment was stopped")
     apply_transition(context, transition)
     return [transition]
 

@@ -12,10 +12,11 @@ from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round import admission
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.states import Round
-from roost.protocol.round.refusals import MODEL_TOO_LARGE, OTHER_LAUNCH
+from roost.protocol.round.refusals import CANCELLED, MODEL_TOO_LARGE, OTHER_LAUNCH
 from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START, model_name
 from roost.protocol.task.request import CancelTask
 from roost.protocol.task.state import TaskStatus
+from roost.protocol.task.sums import ABANDON_SUM
 from roost.protocol.task.topics import CANCEL, DISCARD, RESEND, SUM_RESEND
 from roost.wire.backoff import backoff
 from roost.wire.blob import INLINE_LIMIT
@@ -118,10 +119,14 @@ def build_cancel_request(task: TaskInfo, reason: str) -> Publish:
 
 def cancel_running_tasks(context: RoundContext, spare: Container[str] = ()) -> None:
     """Cancel the running tasks whose updates are no longer needed, except those in `spare`."""
+    round_ = context.round
+    # Otherwise the sum server would unmask the updates that it already has.
+    abandons_sum = round_.policy.is_summed and round_.reason == CANCELLED.name
+    reason = ABANDON_SUM if abandons_sum else f"round {round_.status}"
     for proplet_id, _ in context.participants_without_update():
         task = context.task(proplet_id)
         if task is not None and not task.status.final and proplet_id not in spare:
-            context.emit(build_cancel_request(task, f"round {context.round.status}"))
+            context.emit(build_cancel_request(task, reason))
 
 
 def discard_updates(context: RoundContext) -> None:

@@ -9,6 +9,8 @@ from roost.protocol.task.sum_thresholds import OptionalThresholds, SumThresholds
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import Count, Message, MessagePart, Seconds
 
+ABANDON_SUM: Final = "sum_abandoned"
+"""The reason for cancelling a task that also cancels its secure sum, which then stays masked."""
 MIN_SUM_DEVICES: Final = 3
 """Minimum number of devices in a sum. With two, each could work out the other's values."""
 MAX_SUM_DEVICES: Final = 2_000

@@ -886,9 +886,40 @@ class ExperimentStart(Message, RoundPolicy):
 
 
 class ExperimentStop(Message):
-    """Request to stop an experiment after its current round."""
+    """Request to stop an experiment."""
 
     reason: ShortText = "stopped"
+    now: bool | None = Field(
+        default=None,
+        description="cancel the current round and skip the final evaluation; default: finish both",
+    )
+
+
+class ExperimentResume(Message):
+    """Request to continue an experiment that has failed, stopped or completed."""
+
+    request_id: Id | None = Field(
+        default=None, description="identifies the response in `last_resume`, and a repeated request"
+    )
+    rounds: int | None = Field(
+        default=None,
+        ge=1,
+        le=100_000,
+        description="new total number of completed rounds; default: finish the planned rounds",
+    )
+    epsilon: float | None = Field(
+        default=None,
+        gt=0,
+        description="new total privacy budget, including what was spent; required to extend a "
+        "private experiment",
+    )
+
+
+class ResumeOutcome(MessagePart):
+    """The coordinator's response to a request to resume an experiment."""
+
+    request_id: Id | None = None
+    problem: str | None = Field(default=None, description="the reason, if it was refused")
 
 
 class ExperimentStatus(StrEnum):
@@ -915,8 +946,8 @@ class ExperimentState(Message):
     rounds_completed: Count
     rounds_failed: Count | None = Field(
         default=None,
-        description="the number of failed rounds that it continued after, with cron or after a "
-        "storage fault; they count toward `rounds`",
+        description="the number of failed rounds that it continued after, with cron, after a "
+        "storage fault or when it was resumed; they count toward `rounds`",
     )
     current_round: str | None = None
     model_topic: str | None = Field(default=None, description="newest version that it produced")
@@ -960,6 +991,9 @@ class ExperimentState(Message):
     )
     end_time: str | None = Field(
         default=None, description="when it ended, in ISO 8601; omitted by earlier releases"
+    )
+    last_resume: ResumeOutcome | None = Field(
+        default=None, description="response to the latest request to resume it"
     )
     next_round_at: str | None = Field(
         default=None, description="next scheduled time, in the request's time zone"

@@ -37,6 +37,7 @@ class NoticeCode(StrEnum):
     NO_METRICS = "no_metrics"
     PROMOTION = "promotion"
     RETRY = "retry"
+    RESUMED = "resumed"
     OMITTED = "omitted"
 
 
@@ -68,7 +69,7 @@ class Notice(MessagePart):
     @property
     def key(self) -> tuple[str, str]:
         """The notice's identity. Rounds repeat a warning with other numbers, which are ignored."""
-        is_exact = self.code == NoticeCode.PREPARATION
+        is_exact = self.code in (NoticeCode.PREPARATION, NoticeCode.RESUMED)
         return self.code, self.text if is_exact else _NUMBER.sub("0", self.text)
 
 

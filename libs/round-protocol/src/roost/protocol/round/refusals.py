@@ -46,6 +46,8 @@ NO_SUM: Final = Refusal(
 MODEL_TOO_LARGE: Final = Refusal(
     312, "model_too_large", "Raise that limit or invite other devices."
 )
+CANCELLED: Final = Refusal(313, "cancelled", "Continue with `roost experiment resume ID`.")
+NOT_RESUMABLE: Final = Refusal(314, "not_resumable", "Change the request, or start an experiment.")
 
 # Updates
 DUPLICATE: Final = Refusal(320, "duplicate", "No action needed: the first update counts.")

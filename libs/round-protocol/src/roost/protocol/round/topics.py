@@ -8,6 +8,7 @@ from roost.protocol.round.messages import (
     CoordinatorState,
     EvaluationStart,
     ExperimentCurve,
+    ExperimentResume,
     ExperimentStart,
     ExperimentState,
     ExperimentStop,
@@ -156,7 +157,14 @@ EXPERIMENT_STOP: Final = Topic(
     ExperimentStop,
     (OPERATOR,),
     (COORDINATOR,),
-    about="Stop after the current round; the payload may be empty.",
+    about="Stop an experiment; with an empty payload, after its current round.",
+)
+EXPERIMENT_RESUME: Final = Topic(
+    "fl/experiments/{experiment_id}/resume",
+    ExperimentResume,
+    (OPERATOR,),
+    (COORDINATOR,),
+    about="Continue an experiment that has ended; the payload may be empty.",
 )
 EXPERIMENT_STATE: Final = Topic(
     "fl/experiments/{experiment_id}/state",
@@ -248,7 +256,7 @@ TOPICS: Final = (
     ROUND_COMPLETE, MODEL_PUBLISH, MODEL, QUANTIZED_MODEL, MODEL_INDEX, MODEL_ROLLBACK, MODEL_ADOPT,
     EXPERIMENT_START, EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS,
     EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE, PRODUCTION_MODEL,
-    INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR, MODEL_CATALOG,
+    INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR, MODEL_CATALOG, EXPERIMENT_RESUME,
 )  # fmt: skip
 
 

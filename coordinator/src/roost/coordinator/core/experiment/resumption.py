@@ -1,0 +1,213 @@
+"""Resumption of an experiment that has failed, stopped or completed (EXP-081 ff.).
+
+It keeps its record, and continues from its own last version. Strategy state and privacy spend
+belong to that version, so they carry over.
+"""
+
+from dataclasses import replace
+
+from roost.chassis.effects import note
+from roost.coordinator.core import kinds
+from roost.coordinator.core.errors import ResumeError
+from roost.coordinator.core.events import ExperimentResumeRequested
+from roost.coordinator.core.experiment import (
+    early_stopping,
+    event_handlers,
+    promotion,
+    resumed_privacy,
+    retention,
+)
+from roost.coordinator.core.experiment.next_round import request_next_round
+from roost.coordinator.core.experiment.notices import add_notices
+from roost.coordinator.core.experiment.published_state import published_status, state_message
+from roost.coordinator.core.experiment.start_requests import experiment_id_of, round_id_of
+from roost.coordinator.core.experiment_state import Ended, Experiment, Patience, Timing
+from roost.coordinator.core.planning.device_readiness import FleetSnapshot
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.status import count_refusal
+from roost.coordinator.core.strategy_loader import strategy_class
+from roost.protocol.round.messages import (
+    ExperimentResume,
+    ExperimentStart,
+    ModelIndex,
+    ModelVersion,
+    ResumeOutcome,
+    Until,
+)
+from roost.protocol.round.model_label import is_rollback_publish_id
+from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
+from roost.protocol.round.refusals import NOT_RESUMABLE
+from roost.protocol.round.request_validation import find_experiment_error
+from roost.protocol.round.topics import model_name
+from roost.wire.refusal import RejectedError
+from roost.wire.requester import name_of, require_owner
+
+
+def on_resume_requested(changes: StateChanges, event: ExperimentResumeRequested) -> None:
+    """Resume an experiment, or publish in its state why that is impossible."""
+    name, request_id, at = event.experiment_id, event.request.request_id, event.at
+    known = changes.get(kinds.EXPERIMENT, name)
+    if known is None:
+        count_refusal(changes, at, NOT_RESUMABLE, f"cannot resume unknown experiment '{name}'")
+        return
+    try:
+        require_owner(event.requester, name_of(known.requester), f"resume experiment '{name}'")
+    except RejectedError as error:
+        count_refusal(changes, at, error.refusal, error.detail)
+        return
+    if request_id and known.last_resume and known.last_resume.request_id == request_id:
+        changes.emit(note("experiment.repeated", experiment_id=name, became=str(known.status)))
+        changes.emit(state_message(known, changes.retention.expiry_s))
+        return
+    try:
+        resumed = _resume(changes, known, event.request, at)
+    except ResumeError as error:
+        problem = f"cannot resume experiment '{name}': {error}"
+        count_refusal(changes, at, NOT_RESUMABLE, problem)
+        refused = replace(known, last_resume=ResumeOutcome(request_id=request_id, problem=problem))
+        changes.put(kinds.EXPERIMENT, name, refused)
+        changes.emit(state_message(refused, changes.retention.expiry_s))
+        return
+    resumed = replace(resumed, last_resume=ResumeOutcome(request_id=request_id))
+    changes.emit(note("experiment.resumed", experiment_id=name, rounds=resumed.rounds))
+    change = request_next_round(resumed, at, FleetSnapshot.of(changes))
+    retention.republish_record(changes, change[0])
+    event_handlers.apply_change(changes, change, at)
+
+
+def _resume(
+    changes: StateChanges, ended: Experiment, options: ExperimentResume, at: float
+) -> Experiment:
+    """Return the experiment as it is before its next round.
+
+    Raises:
+        ResumeError: If it cannot continue.
+    """
+    _require_idle_model(changes, ended)
+    index = changes.get(kinds.MODEL_INDEX, "")
+    if index is None:
+        raise ResumeError("the model server has not listed its models; check that it is running")
+    declared = ended.request.rounds
+    total = options.rounds or declared
+    remaining = _count_remaining(ended, total)
+    experiment = _skip_used_round_ids(changes, _choose_base(changes, ended, index))
+    plan = resumed_privacy.plan_rounds(
+        changes,
+        experiment,
+        _require_version(index, experiment.restored_uri or experiment.model_uri),
+        remaining,
+        options.epsilon,
+        is_extended=total > declared,
+    )
+    experiment = replace(experiment, rounds=experiment.rounds_ended + plan.rounds)
+    request, notices = _drop_met_criteria(ended)
+    request = request.model_copy(update={"rounds": total, "hyperparams": plan.hyperparams})
+    planned = request.model_copy(update={"rounds": experiment.rounds})
+    if problem := find_experiment_error(planned, strategy_class):
+        raise ResumeError(problem)
+    resumed_privacy.carry_spend(changes, experiment, plan)
+    notices += [*plan.notices, *_describe(ended, experiment)]
+    has_history = bool(request.strategy and strategy_class(request.strategy).addresses_clients)
+    clients = (experiment.devices.clients or {}) if has_history else None
+    return replace(
+        add_notices(experiment, notices),
+        payload=experiment.payload if request == ended.request else request.encode().decode(),
+        is_stopping=False,
+        is_cancelling=False,
+        message=None,
+        schedule=None,
+        timing=Timing(at, at, experiment.timing.durations),
+        devices=replace(experiment.devices, clients=clients),
+        patience=Patience(),
+        results=replace(experiment.results, ended_at=None),
+    )
+
+
+def _require_idle_model(changes: StateChanges, experiment: Experiment) -> None:
+    """Check that an experiment has ended after it began, and that no other trains its model."""
+    name, model = experiment.experiment_id, model_name(experiment.model_uri)
+    if not published_status(experiment).final:
+        raise ResumeError(f"it has not ended; follow it with `roost experiment watch {name}`")
+    if not isinstance(experiment.phase, Ended):
+        raise ResumeError(
+            "its last version is still being evaluated; wait, or cancel that with "
+            f"`roost experiment stop {name} --now`"
+        )
+    if experiment.current_round is None:
+        raise ResumeError("it ended before its first round; use `roost experiment start` again")
+    for other in changes.all(kinds.EXPERIMENT).values():
+        if model_name(other.model_uri) == model and not published_status(other).final:
+            raise ResumeError(
+                f"experiment {other.experiment_id} is training {model}; wait for it to finish, or "
+                f"run `roost experiment stop {other.experiment_id}`"
+            )
+
+
+def _count_remaining(experiment: Experiment, total: int) -> int:
+    """Return the number of rounds still to run, so that `total` are completed."""
+    if (done := experiment.completed) >= total:
+        raise ResumeError(
+            f"it has already completed {done} round{'s' * (done != 1)}; extend it with a larger "
+            f"total, such as --rounds {done + total}"
+        )
+    return total - done
+
+
+def _skip_used_round_ids(changes: StateChanges, experiment: Experiment) -> Experiment:
+    """Count the round that ended an experiment as failed, so that the next one has a new id."""
+    while True:
+        round_id = round_id_of(experiment, experiment.rounds_ended + 1)
+        stored = changes.get(kinds.ROUND, round_id), changes.get(kinds.USED_ROUND_ID, round_id)
+        if stored == (None, None):
+            return experiment
+        experiment = replace(experiment, failed=experiment.failed + 1)
+
+
+def _choose_base(changes: StateChanges, experiment: Experiment, index: ModelIndex) -> Experiment:
+    """Choose the version that the experiment would train next if it had never ended."""
+    line, last = (
+        index.models.get(model_name(experiment.model_uri)),
+        index.find(experiment.model_uri),
+    )
+    if line and last and (newest := line.versions[-1]).digest != last.digest:
+        later = (version.publish_id for version in line.versions if version.version > last.version)
+        runs = {experiment_id_of(id_) for id_ in later if not is_rollback_publish_id(id_)}
+        # A user rolled the model back, and nothing else has trained it since.
+        if is_rollback_publish_id(newest.publish_id) and runs <= {experiment.experiment_id}:
+            return replace(experiment, restored_uri=newest.topic)
+    decision = experiment.promotion.decision
+    if experiment.schedule and decision and decision.round == experiment.rounds_ended:
+        return promotion.continue_from_incumbent(changes, experiment)
+    return experiment
+
+
+def _require_version(index: ModelIndex, topic: str) -> ModelVersion:
+    if (version := index.find(topic)) is None:
+        raise ResumeError(
+            f"its last version, {topic}, is no longer stored; start a new experiment from a "
+            "version in `roost model list`"
+        )
+    return version
+
+
+def _drop_met_criteria(ended: Experiment) -> tuple[ExperimentStart, list[Notice]]:
+    """Return the request without the stopping criteria that would end it after one round."""
+    request, met = ended.request, early_stopping.find_lasting_criteria(ended)
+    if request.until is None or not met:
+        return request, []
+    until = request.until.model_copy(update=dict.fromkeys(met))
+    text = f"the stopping criterion on {' and '.join(met)} was already met, and no longer applies"
+    request = request.model_copy(update={"until": None if until == Until() else until})
+    return request, [Notice.of(NoticeCode.RESUMED, text, level=INFO)]
+
+
+def _describe(ended: Experiment, resumed: Experiment) -> list[Notice]:
+    """Return the notices that record a resumption, including why the experiment had ended."""
+    base, done = resumed.restored_uri or resumed.model_uri, ended.completed
+    text = f"resumed from {base} after {done} completed round{'s' * (done != 1)}"
+    cause = f"; it had {ended.status}: {ended.message}" if ended.message else ""
+    notices = [Notice.of(NoticeCode.RESUMED, text + cause, level=INFO)]
+    if ended.request.local_baselines:
+        text = "local baselines are not repeated, so they do not cover the resumed rounds"
+        notices.append(Notice.of(NoticeCode.RESUMED, text, level=WARNING))
+    return notices

@@ -1,0 +1,67 @@
+"""A real experiment that was stopped in mid-round and then failed ends like an undisturbed one."""
+
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+from roost.client import Roost as Client
+from safetensors.numpy import load_file
+
+from tests.support.cli import Roost, RunningRoost
+
+SCRIPT = """
+import threading
+from pathlib import Path
+
+import numpy as np
+import roost.train as fl
+
+model = {"w": np.zeros(3, np.float32)}
+with fl.round(model, samples=4):
+    fault = Path("fault").read_text() if model["w"].any() else ""
+    if fault == "hang":
+        threading.Event().wait()
+    assert not fault, fault
+    model["w"] += (1 - model["w"]) / 4
+    fl.log(loss=0.5)
+"""
+
+
+@pytest.mark.system
+def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
+    running: RunningRoost, roost: Roost, tmp_path: Path
+) -> None:
+    """EXP-081, EXP-084."""
+    tmp_path.chmod(0o755)
+    (tmp_path / "train.py").write_text(SCRIPT)
+    fault, at = tmp_path / "fault", running.at
+    fault.write_text("hang")
+    assert roost("program", "allow", "again", *at, "--", sys.executable, "train.py").code == 0
+    request = ["--program", "again", "--on", "proplet-1", "--strategy", "fedavgm", *at]
+    roost("experiment", "start", "--id", "again", "--rounds", 2, "--detach", *request)
+    with Client(running.ready["broker"]) as client:
+        next(s for s in client.experiments("again").watch() if getattr(s, "rounds_completed", 0))
+    stopped = roost("experiment", "stop", "again", "--now", *at)
+    assert "stopped, 1 of 2 rounds" in stopped.out, stopped
+    assert "round again:0002 was cancelled" in stopped.out
+
+    fault.write_text("the data is missing")
+    failed = roost("experiment", "resume", "again", *at)
+    assert failed.code == 1
+    assert "continue with `roost experiment resume again`" in failed.out
+    assert "round again:0002:" not in failed.out
+
+    fault.write_text("")
+    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/", timeout=60) as web:
+        refused = web.post("experiments/again/resume", json={"rounds": 1})
+        assert "already completed 1 round" in refused.text
+        assert web.post("experiments/again/resume", json={"rounds": 3}).status_code == 200
+    assert roost("experiment", "watch", "again", *at).code == 0
+    roost("model", "pull", "latest", "--name", "again", "-o", "resumed.safetensors", *at)
+    assert roost("experiment", "start", "--fresh", "--rounds", 3, *request).code == 0
+    roost("model", "pull", "latest", "--name", "again", "-o", "undisturbed.safetensors", *at)
+    resumed, undisturbed = (
+        load_file(tmp_path / f"{name}.safetensors")["w"] for name in ("resumed", "undisturbed")
+    )
+    assert resumed.tolist() == undisturbed.tolist()
