@@ -65,7 +65,7 @@ class ExperimentPlan(BaseModel):
 
     def _rows(self) -> Iterator[tuple[str, str]]:
         yield "model", f"{self.model}, {_BASES[self.base]}"
-        yield "code", self.image
+        yield "code", abbreviate_names(self.image.split(" "), 1)
         yield "rounds", str(self.rounds)
         yield "participants", self._describe_participants()
         invited = self.participants_per_round or len(self.participants) or MAX_PARTICIPANTS
