@@ -115,7 +115,8 @@ def test_training_task_has_the_documented_env_inputs_and_outputs(
     assert tasks[0].proplet == "p1"
     assert tasks[0].env == {
         "ROUND_ID": "r-1", "MODEL_URI": "fl/models/global_model_v0", "PROPLET_ID": "p1",
-        "HYPERPARAMS": text, "TIMEOUT_S": "30", "UPDATE_TYPE": "F32",
+        "HYPERPARAMS": text, "TIMEOUT_S": "30", "TIMEOUT_IS_DEFAULT": "false",
+        "UPDATE_TYPE": "F32",
         "MAX_SAMPLES": "1000000000", "SUM_DEVICES": "2", "STEPS": "", "UPDATE_SCALE": "",
         "UPDATE_FORMAT": "safetensors", "SUM_ENCODING": "compatible",
     }  # fmt: skip

@@ -68,7 +68,8 @@ def run_rounds(world, reply=score, until=None):
             else:
                 world.handle(EvaluationArrived(world.now, start.round_id, device, metrics))
         if not world.round(start.round_id).status.final:
-            world.advance_time(start.timeout_s + 1)
+            world.now += start.deadline_s or start.timeout_s
+            world.advance_time(1)
     return world
 
 

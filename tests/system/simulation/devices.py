@@ -83,7 +83,7 @@ class SimExecutor:
 
     def _outcome(self, effect: Execute) -> AttemptOutcome | None:
         """Return how an attempt ends; None: it was put off."""
-        spec, folder = effect.spec, f"tasks/{effect.task_id}/{effect.attempt}"
+        spec = effect.spec
         patience = max(0.0, min(30.0, (effect.until - self._clock()) * 0.8))
         model = b""
         try:
@@ -104,6 +104,11 @@ class SimExecutor:
         self._hub.sleep(self._run_s())
         if effect.until <= self._clock():
             return AttemptOutcome(FailureReason.TIME_LIMIT, "the deadline passed")
+        return self._write_outputs(effect, model)
+
+    def _write_outputs(self, effect: Execute, model: bytes) -> AttemptOutcome:
+        """Run the guest, and store its outputs."""
+        spec, folder = effect.spec, f"tasks/{effect.task_id}/{effect.attempt}"
         try:
             for output in spec.outputs:
                 if "ROUND_ID" in spec.env:

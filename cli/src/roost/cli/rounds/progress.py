@@ -32,6 +32,7 @@ from roost.protocol.round.model_label import is_rollback_publish_id
 from roost.protocol.round.objective import applicable_objective, metric_of, sign_of
 from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.refusals import NO_SUM
+from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskState
 from roost.wire.blob import INLINE_LIMIT
@@ -328,7 +329,9 @@ def _traffic_text(complete: RoundComplete) -> str:
 
 def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) -> list[str]:
     """Return a warning line that names a request's unknown fields; empty if it has none."""
-    names = ", ".join(map(repr, report.ignored_fields or ()))
+    # The user did not write the marker that an earlier coordinator ignores.
+    ignored = (name for name in report.ignored_fields or () if name != TIMEOUT_IS_DEFAULT)
+    names = ", ".join(map(repr, ignored))
     return [f"warning: ignored unknown request fields: {names}"] if names else []
 
 

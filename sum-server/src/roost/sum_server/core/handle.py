@@ -338,12 +338,12 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
             f"{format_device_names(odd)} sent a different number of values than the others, "
             f"who sent {others}"
         )
+    counts_from = max(at, state.until) if _has_until_deadline(state, present) else at
     closed = replace(
         state,
         phase=Phase.AGREEING,
         present=tuple(present),
-        until=(max(at, state.until) if _has_until_deadline(state, present) else at)
-        + UNMASK_TIMEOUT_S,
+        until=counts_from + UNMASK_TIMEOUT_S,
         asked=0,
         apart="; ".join(filter(None, (exclusion, apart))) or None,
         unextended=shortest if len(shortest) < len(present) else (),

@@ -43,7 +43,7 @@ def limit_to_schedule(context: RoundContext) -> None:
 
 
 def review(context: RoundContext) -> None:
-    """Decide whether an open round goes on waiting after its timeout, and update its status."""
+    """Decide whether an open round continues to wait after its timeout, and update its status."""
     round_ = context.round
     if round_.status is not RoundStatus.OPEN or not has_all_device_states(context.changes):
         return
