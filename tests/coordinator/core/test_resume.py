@@ -163,7 +163,7 @@ def test_request_that_is_no_longer_valid_is_refused():
 def test_only_its_owner_resumes_a_known_experiment():
     """EXP-082."""
     fleet = time_out(started())
-    resume(fleet, Requester(name="eve", role="analyst"))
+    resume(fleet, Requester.parse("analyst/eve"))
     assert "resume experiment 'e'" in fleet.states.get(STATUS, "").last_refusal
     resume(fleet, name="typo")
     assert "unknown experiment 'typo'" in fleet.states.get(STATUS, "").last_refusal

@@ -1,11 +1,12 @@
 """A real experiment that was stopped in mid-round and then failed ends like an undisturbed one."""
 
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import httpx
 import pytest
-from roost.client import Roost as Client
+from roost.client import connect
 from safetensors.numpy import load_file
 
 from tests.support.cli import Roost, RunningRoost
@@ -40,8 +41,8 @@ def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
     assert roost("program", "allow", "again", *at, "--", sys.executable, "train.py").code == 0
     request = ["--program", "again", "--on", "proplet-1", "--strategy", "fedavgm", *at]
     roost("experiment", "start", "--id", "again", "--rounds", 2, "--detach", *request)
-    with Client(running.ready["broker"]) as client:
-        next(s for s in client.experiments("again").watch() if getattr(s, "rounds_completed", 0))
+    with closing(connect(state=running.state.root).experiments("again").watch()) as changes:
+        next(change for change in changes if getattr(change, "rounds_completed", 0))
     stopped = roost("experiment", "stop", "again", "--now", *at)
     assert "stopped, 1 of 2 rounds" in stopped.out, stopped
     assert "round again:0002 was cancelled" in stopped.out

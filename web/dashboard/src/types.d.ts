@@ -156,7 +156,8 @@ export interface Experiment {
   cached_traffic: number | null;
   best_accuracy: number | null;
   best_loss: number | null;
-  result: { objective: string | null; best: { value: number; round: number; metrics: Record<string, number>; population: { split: string; digest: string } } | null } | null;
+  result: { objective: string | null; best: { topic: string; value: number; round: number; metrics: Record<string, number>; population: { split: string; digest: string } } | null } | null;
+  promotion: { outcome: string; text: string } | null;
   goal: string | null;
   goal_accuracy: number | null;
   best: { model: string; version: number; topic: string; round: number | null; accuracy: number | null; loss: number | null } | null;
