@@ -121,6 +121,12 @@ def test_cancellation_or_deadline_makes_the_failure_final(world, end):
     assert (starts(world), stops(world), describe(world)) == ([], [], FAILED)
 
 
+def test_abandoning_the_sum_cancels_the_task_instead(world):
+    """SUM-014."""
+    world.receive(f"tasks/{TASK}/cancel", {"reason": "sum_abandoned"})
+    assert describe(world)[:4] == ("cancelled", None, "cancelled", "sum_abandoned")
+
+
 @pytest.mark.parametrize(
     ("decision", "reason"),
     [

@@ -14,13 +14,8 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import SetTimer, note
-from roost.coordinator.core import ancestry, kinds
-from roost.coordinator.core.dispatch import (
-    experiment_requests,
-    retained_messages,
-    round_dispatch,
-    round_requests,
-)
+from roost.coordinator.core import ancestry, experiment_requests, kinds
+from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
 from roost.coordinator.core.events import (
     AggregationFailed,

@@ -39,6 +39,7 @@ from roost.protocol.task.health import CRASH_LOOP_WINDOW_S
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import Tally, TaskStatus
+from roost.protocol.task.sums import ABANDON_SUM
 
 LEASE_S: Final = 30.0
 MISSING_GRACE_S: Final = 5.0
@@ -93,6 +94,8 @@ def classify_event(task: Task, event: TaskEvent) -> TransitionTrigger:
 
 def _classify_during_hold(task: Task, event: TaskEvent) -> TransitionTrigger:
     """Classify an event for a held failure, which can only be retried or become final."""
+    if isinstance(event, CancelRequested) and event.reason == ABANDON_SUM:
+        return TransitionTrigger.CANCELLED  # A failure would close the sum without this device.
     if isinstance(event, CancelRequested | DeadlinePassed):
         return TransitionTrigger.FAILURE_STANDS
     if isinstance(event, RetryRequested) and event.attempt == task.attempt:
@@ -323,6 +326,7 @@ def _member_ended(task: Task, event: MemberEnded) -> Task:
 def _cancelled(task: Task, event: CancelRequested) -> Task:
     return replace(
         task,
+        is_failure_held=False,
         reason=TaskStatus.CANCELLED.value,
         message=event.reason,
         message_code=event.message_code,
