@@ -192,7 +192,7 @@ def test_round_in_overtime_keeps_all_devices_that_still_work() -> None:
 
 def test_evaluation_waits_for_running_tasks_but_not_for_an_offline_device() -> None:
     """ROUND-141."""
-    world = evaluating()
+    world = evaluating(timeout_s=30)
     evaluate(world, "a")
     go_offline(world, "c")
     world.advance_time(HOUR_S)

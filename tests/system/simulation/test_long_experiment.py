@@ -19,14 +19,16 @@ SEEDS = [
 
 
 def complete(seed: int, *, is_summed: bool, repeats: int) -> LongExperiment:
-    """Run an experiment, and check that all devices count in all of its rounds."""
+    """Run an experiment, and check that all devices count in all of its training rounds."""
     with TemporaryDirectory() as folder, redirect_logs(None):
         run = LongExperiment(seed, Path(folder), is_summed=is_summed, repeats=repeats)
         state = run.run()
     assert (state.state, state.rounds_completed) == (ExperimentStatus.COMPLETED, ROUNDS), (
         state.message
     )
-    assert [outcome.updates for outcome in run.outcomes.values()] == [len(DEVICES)] * (ROUNDS + 1)
+    *trained, evaluated = run.outcomes.values()
+    assert [outcome.updates for outcome in trained] == [len(DEVICES)] * ROUNDS
+    assert evaluated.base_evaluation  # Devices that are offline by then are not asked.
     return run
 
 
