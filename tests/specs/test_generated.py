@@ -177,7 +177,8 @@ def test_every_failure_reason_is_explained() -> None:
 @pytest.mark.parametrize("name", MACHINES)
 def test_every_diagram_state_is_reachable_and_can_reach_a_final_state(name: str) -> None:
     rows = MACHINES[name]()
-    ends = {row.target for row in rows} - {row.source for row in rows} or {END}
+    last = "ended" if name == "an experiment" else END  # It can be resumed from there.
+    ends = {row.target for row in rows} - {row.source for row in rows} or {last}
     assert reachable(rows, {rows[0].source}) >= {row.source for row in rows} | ends
     back = [Row(row.target, row.why, row.source) for row in rows]
     assert reachable(back, ends) >= {row.source for row in rows}

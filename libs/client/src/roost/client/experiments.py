@@ -14,7 +14,11 @@ from roost.client.errors import NotFound, UsageError
 from roost.client.experiment_control import resume_experiment, stop_experiment
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import generate_id, require_id  # noqa: F401 - released
-from roost.client.mqtt.connection import decode_received, get_retained
+from roost.client.mqtt.connection import (
+    BrokerConnection,  # noqa: F401 - released
+    decode_received,
+    get_retained,
+)
 from roost.client.projects.requests import print_note
 from roost.client.requests.defaults import (
     RequestFields,
