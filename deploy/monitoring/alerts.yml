@@ -109,6 +109,13 @@ groups:
         annotations:
           summary: "No process of {{ $labels.service }} is the leader"
           description: "Check PostgreSQL; `/healthz` shows what the standbys are waiting for"
+      - alert: RoostProblem
+        expr: 'roost_problems{code!="device_offline"} > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Roost has an open problem: {{ $labels.code }}"
+          description: "`roost status` shows its subject and the fix"
       - alert: RoostForwardDropped
         expr: 'increase(roost_events_total{event="forward.dropped"}[10m]) > 0 or (roost_events_total{event="forward.dropped"} unless roost_events_total{event="forward.dropped"} offset 10m) > 0'
         labels: {severity: warning}

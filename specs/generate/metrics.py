@@ -7,6 +7,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
+from roost.chassis.problems import gauge
 from roost.coordinator.adapters import learning_metrics
 from roost.manager.adapters import proplet_metrics
 from roost.site.service_registry import SERVICES, service_names
@@ -65,7 +66,12 @@ def metrics() -> Iterator[tuple[str, str, tuple[str, ...], str]]:
         (family,) = metric.describe()
         name = f"{family.name}_total" if family.type == "counter" else family.name
         yield name, family.type, tuple(metric._labelnames), family.documentation  # noqa: SLF001
-    for service, module in (("coordinator", learning_metrics), ("manager", proplet_metrics)):
+    owners = {
+        "coordinator": learning_metrics,
+        "manager": proplet_metrics,
+        "coordinator, manager": gauge,
+    }
+    for service, module in owners.items():
         for name, about in module.GAUGES.items():
             yield name, "gauge", (module.LABEL,), f"{about} ({service})"
 

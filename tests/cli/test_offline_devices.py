@@ -13,7 +13,6 @@ from roost.client.state.device_rows import (
     proplet_rows,
 )
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.dashboard.core.overview import build_overview
 from roost.dashboard.core.response_builders import build_entity_response
 from roost.doctor import fleet
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
@@ -121,7 +120,7 @@ def test_zero_length_outage_is_not_reported(left_at):
     assert format_last_outage(row, BACK_S) is None
 
 
-def test_duplicate_device_name_is_reported_in_list_doctor_and_dashboard() -> None:
+def test_duplicate_device_name_is_reported_in_list_and_doctor() -> None:
     site = ReadModel()
     tell(site, PRESENCE, card())
     state = PropletState(proplet_id="roof", status=ONLINE, rivals_at=SINCE, card=card())
@@ -132,5 +131,3 @@ def test_duplicate_device_name_is_reported_in_list_doctor_and_dashboard() -> Non
     assert text.startswith("two devices use the name roof (last at ")
     (finding,) = fleet.check_duplicate_names([row])
     assert (finding.what, finding.level, finding.found) == ("proplet roof", "problem", text)
-    needs = [each.what for each in build_overview(site, connected=True).needs_a_hand]
-    assert "Two devices use the name roof" in needs

@@ -1,7 +1,6 @@
 """What needs a hand, and the models that there are."""
 
 from dataclasses import replace
-from typing import Any
 
 import pytest
 from roost.client.state.read_model import EntityChange, EntityKind, ReadModel
@@ -13,10 +12,7 @@ from roost.dashboard.core.response_models import ModelItem, TaskItem
 from roost.dashboard.core.round_timeline import build_timeline
 from roost.protocol.round import topics as learning
 from roost.protocol.round.messages import CoordinatorState, ModelIndex, ModelLine, ModelVersion
-from roost.protocol.task.health import ServiceStatus
-from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
-from roost.protocol.task.schedule import ScheduledRun
-from roost.protocol.task.state import Durations, Tally, TaskStatus
+from roost.protocol.task.state import Durations, Tally
 
 from tests.support import model_versions
 
@@ -26,7 +22,6 @@ from .messages import (
     presence,
     retained_message,
     round_outcome,
-    schedule,
     task,
     telemetry,
 )
@@ -70,19 +65,6 @@ def test_broker_disconnect_suppresses_other_alerts() -> None:
     assert "`roost doctor`" in said.cure
 
 
-def test_device_fault_is_shown_while_the_device_is_online() -> None:
-    site = site_with(version(0))
-    site.apply(telemetry("p", load=0.1), 2.0)
-    assert build_overview(site, connected=True).needs_a_hand == ()
-    site.apply(replace(telemetry("p"), payload=b'{"trouble":null}'), 2.0)
-    assert build_overview(site, connected=True).needs_a_hand == ()
-    site.apply(telemetry("p", trouble="the disk is full"), 3.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert (said.id, said.why) == ("p", "the disk is full")
-    site.apply(presence("p", "offline"), 4.0)
-    assert [each.id for each in build_overview(site, connected=True).needs_a_hand] == [None]
-
-
 def test_multi_device_task_is_shown_once() -> None:
     """The per-device tasks would crowd out everything else."""
     site = site_with(version(0))
@@ -100,57 +82,6 @@ def test_task_response_includes_the_stdout_tail() -> None:
     shown = build_entity_response(site, EntityKind.TASK, "t")
     assert isinstance(shown, TaskItem)
     assert shown.stdout_tail == "48% /"
-
-
-def test_unhealthy_long_running_task_raises_an_alert() -> None:
-    """Regression: no alert appeared while a display's device was offline for days."""
-    site = site_with(version(0))
-    up: dict[str, Any] = {"service": ServiceStatus(), "group": "display"}
-    site.apply(task("display:p", proplet="p", **up), 1.0)
-    failed = UpdateStatus(state=UpdateState.ROLLED_BACK, devices=1, updated=0, message="a: 3")
-    site.apply(task("alone", proplet="p", service=ServiceStatus(), update=failed), 1.0)
-    assert build_overview(site, connected=True).needs_a_hand == ()
-    away = "proplet 'p' is not online"
-    site.apply(task("display:p", proplet="p", message=away, **up), 2.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert (said.id, said.why) == ("display:p", away)
-    for n in range(MAX_SHOWN):
-        site.apply(task(f"display:q{n}", message=away, **up), 3.0)
-    *named, others = build_overview(site, connected=True).needs_a_hand
-    assert (len(named), others.what) == (MAX_SHOWN, "2 more services are unhealthy")
-
-
-def test_failed_scheduled_run_raises_an_alert() -> None:
-    """Regression: no alert appeared while a backup failed every night."""
-    site = site_with(version(0))
-    run = ScheduledRun(planned="2026-12-22T03:00:00+00:00", task_id="backup:1")
-    failed = run.model_copy(update={"outcome": TaskStatus.FAILED, "reason": "exit_code"})
-    site.apply(schedule("backup", last_run=failed), 1.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert (said.id, said.why) == ("backup:1", "exit_code")
-    site.apply(task("backup:1", "failed", message="the disk is full"), 2.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert said.why == "the disk is full"
-    for well in (
-        schedule("backup", last_run=failed, paused=True),
-        schedule("backup", last_run=run.model_copy(update={"outcome": TaskStatus.SUCCEEDED})),
-        schedule("backup", last_run=failed.model_copy(update={"outcome": TaskStatus.CANCELLED})),
-    ):
-        site.apply(well, 3.0)
-        assert build_overview(site, connected=True).needs_a_hand == ()
-    site.apply(schedule("backup", problem="no such zone"), 4.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert (said.what, said.why) == ("backup cannot run", "no such zone")
-
-
-def test_excess_device_faults_are_summarized_as_a_count() -> None:
-    site = site_with(version(0))
-    for n in range(MAX_SHOWN + 20):
-        site.apply(presence(f"q{n}"), 1.0)
-        site.apply(telemetry(f"q{n}", trouble="the disk is full"), 2.0)
-    *named, others = build_overview(site, connected=True).needs_a_hand
-    assert len(named) == MAX_SHOWN
-    assert (others.id, others.what) == (None, "20 more devices report faults")
 
 
 def test_failed_round_alert_persists_until_the_next_round_completes() -> None:

@@ -18,7 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -41,7 +41,6 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.topics import EXPERIMENT_STATE, ROUND_COMPLETE
-from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
@@ -49,6 +48,7 @@ from roost.protocol.task.schedule import MissedRule, ScheduledRun, ScheduleState
 from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.protocol.task.topics import (
     PRESENCE,
+    PROBLEMS,
     PROPLET_STATE,
     SCHEDULE_STATE,
     STATE,
@@ -64,9 +64,11 @@ from roost.site.state_dir import StateDir
 from roost.updater.record import UpdateFailure, UpdateRecord
 from roost.updater.release_store import ReleaseStore
 from roost.wire.message import Message
+from roost.wire.problems import Problem, ProblemList
 
 from tests.support.cli import Roost, start
 from tests.support.ports import free_port
+from tests.support.problems import make_problem
 from tests.support.secured_broker import SecuredBroker, make_site, running_broker
 from tests.support.success_messages import breaks
 
@@ -189,6 +191,7 @@ class Site:
     broker: SecuredBroker
     state: StateDir
     kept: ExitStack
+    problems: list[Problem] = field(default_factory=list)
 
     def tell(self, *messages: tuple[str, Message], expiry_s: float | None = None) -> None:
         """Let the broker keep what a fault leaves there."""
@@ -268,6 +271,16 @@ def schedule(name: str, **more: Any) -> Callable[[Site], None]:
     """What the manager says of a schedule."""
     state = BACKUP.model_copy(update={"schedule_id": name, **more})
     return told((SCHEDULE_STATE.format(schedule_id=name), state))
+
+
+def problem(kind: str, subject: str, code: str, **more: str) -> Callable[[Site], None]:
+    """Add a problem to the manager's list."""
+
+    def seed(site: Site) -> None:
+        site.problems.append(make_problem(kind, subject, code, since=AT.moment, **more))
+        site.tell((PROBLEMS.template, ProblemList(problems=tuple(site.problems))))
+
+    return seed
 
 
 def finished(site: Site, name: str, model: str, why: str | None = None, **verdicts: str) -> None:
@@ -603,7 +616,10 @@ def site_faults() -> dict[str, Fault]:
             "--off"
         ),
         "a schedule cannot be planned": Fault(
-            schedule("never", problem="there is no 30 February"),
+            problem(
+                "schedule", "never", "schedule_invalid", cause="there is no 30 February",
+                fix="Replace it with `roost schedule add never`",
+            ),
             "schedule never", "there is no 30 February", "roost schedule add never", None,
         ),
         "the last round of a model failed": Fault(
@@ -647,6 +663,10 @@ def site_faults() -> dict[str, Fault]:
             lambda site: (
                 site.tell((SCHEDULE_STATE.format(schedule_id="backup"), BACKUP)),
                 runs("tasks/schedules/backup/set", "program:backup", TaskStatus.FAILED)(site),
+                problem(
+                    "schedule", "backup", "schedule_failing", cause="exit_code: no such file",
+                    fix="`roost task show backup-0` has the details",
+                )(site),
                 runs("tasks/schedules/removed/set", "program:removed", TaskStatus.FAILED)(site),
                 site.tell((SCHEDULE_STATE.format(schedule_id="repaired"), REPAIRED)),
                 runs("tasks/schedules/repaired/set", "program:typo", TaskStatus.EXPIRED)(site),
@@ -662,14 +682,10 @@ def site_faults() -> dict[str, Fault]:
             "program:lint", "fails on attic, 3 times in a row", "roost task show lint-",
         ),
         "a service ends again and again": Fault(
-            lambda site: [
-                task(
-                    name, TaskStatus.RUNNING, proplet="attic", service=ServiceStatus(restarts=7),
-                    message="started again 64 s after its last end: exit_code: no camera",
-                    since=AT.later, ends=(AT.moment, last),
-                )(site)
-                for name, last in (("camera", datetime.now(UTC).isoformat()), ("steady", AT.later))
-            ],
+            problem(
+                "service", "camera", "service_crashing", text="exited 7 times on attic",
+                fix="`roost task logs camera` shows what it printed",
+            ),
             "service camera", "exited 7 times on attic", "roost task logs camera",
         ),
         "a task that hangs keeps others waiting": Fault(
@@ -747,7 +763,6 @@ def test_stopped_site_is_reported_as_a_problem_with_the_start_command(
         "stale",
         "schedule held",
         "made-up",
-        "steady",
         "punctual",
         "healed",
         "working",

@@ -21,8 +21,9 @@ from roost.cli.options import CommandContext
 from roost.client.errors import NoBroker
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.doctor import broker as broker_checks
-from roost.doctor import host_checks, service_health, service_logs, task_failures
+from roost.doctor import host_checks, service_health, service_logs
 from roost.doctor.suspended_processes import check_process_tree
+from roost.protocol.task import failure_remedies
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost
@@ -109,7 +110,7 @@ def test_foreign_broker_on_the_site_port_is_reported_with_its_pid(
     ],
 )
 def test_remedy_matches_the_task_failure_reason(why: str, helps: str) -> None:
-    assert helps in task_failures.suggest_remedy(why, "the rest")
+    assert helps in failure_remedies.suggest_remedy(why, "the rest")
 
 
 def log(state: StateDir, name: str, *lines: tuple[float, str]) -> None:

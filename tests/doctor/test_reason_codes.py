@@ -10,12 +10,11 @@ import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.state import task_blockers
 from roost.client.state.read_model import ReadModel
-from roost.doctor import queued_tasks, site_checks, task_failures
-from roost.protocol.task.cron import format_time
+from roost.doctor import queued_tasks, site_checks
 from roost.protocol.task.presence import Presence, Telemetry
 from roost.protocol.task.state import TaskState
 
-from tests.manager.world import EPOCH, World, make_world
+from tests.manager.world import World, make_world
 
 ROOT = Path(__file__).parents[2]
 REWORDED = "Some other text; see `roost proplet list`"
@@ -111,22 +110,6 @@ def test_doctor_detects_a_correlated_outage(
             )
     findings = site_checks.check_site(site, (), world.at)
     assert [finding.what for finding in findings].count("2 boards") == outages
-
-
-@pytest.mark.parametrize(
-    ("message", "service"),
-    [(REWORDED, {"pause_s": 4.0}), ("started again 4 s after its last end: exit_code", {})],
-)
-def test_a_service_has_recovered_a_minute_after_its_restart(
-    message: str, service: dict[str, float]
-) -> None:
-    """Without a known pause, doctor would wait for six minutes."""
-    moment = format_time(EPOCH, "UTC")
-    body = {"task_id": "s", "state": "running", "since": moment, "ends": [moment, moment]}
-    task = task_state({**body, "message": message, "service": {"restarts": 3, **service}})
-    assert [
-        len(list(task_failures.check_crash_looping_services([task], EPOCH + s))) for s in (63, 65)
-    ] == [1, 0]
 
 
 @both_versions

@@ -19,6 +19,6 @@ def test_only_refused_queries_are_ignored(task_id: str, reason: str, warnings: i
     state = TaskState(
         task_id=task_id, state=TaskStatus.FAILED, proplet="p", reason=reason, since=NOW.isoformat()
     )
-    assert len([*check_tasks([state], (), NOW.timestamp())]) == warnings
+    assert len([*check_tasks([state], NOW.timestamp())]) == warnings
     entry = LogEntry(NOW, "task.finished", "", "warning", {"task": task_id, "reason": reason})
     assert len(task_failures_by_program([entry])) == warnings

@@ -230,4 +230,4 @@ def test_full_disk_is_reported_with_the_fix(fleet: Fleet, tmp_path: Path) -> Non
     process = fleet.start("full", *inside, ROOST_STATE_DIR=str(tmp_path / "state"))
     with pytest.raises(OSError, check=lambda error: error.errno == errno.ENOSPC):
         Path(f"/proc/{process.pid}/root{tmp_path}/filler").write_bytes(bytes(9 * 2**20))
-    assert "free up disk space" in fleet.waits_for("full", "has a full disk").why
+    assert "free up disk space" in fleet.waits_for("full", "has a full disk").cure

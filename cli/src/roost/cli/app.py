@@ -59,6 +59,7 @@ _SECTIONS = {
         "phone": ("phone", "group", "Invite, list, revoke and simulate phones."),
     },
     "Monitoring": {
+        "status": ("status", "status", "Show the services, running work and open problems."),
         "top": ("top", "top", "Show a live view of devices, running tasks and rounds."),
         "doctor": ("doctor", "doctor", "Diagnose problems with this machine and its Roost."),
         "energy": ("energy", "energy", "Show the energy used by experiments, rounds and tasks."),

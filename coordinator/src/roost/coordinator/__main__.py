@@ -2,6 +2,7 @@
 
 import itertools
 import sys
+from functools import partial
 from typing import Final
 
 from roost.chassis.server_imports import server_imports
@@ -9,6 +10,7 @@ from roost.chassis.server_imports import server_imports
 with server_imports():
     from roost.chassis.alerts import AlertChannels
     from roost.chassis.machine_limits import known_proplet_limit
+    from roost.chassis.problems.gauge import register_problem_gauge
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.coordinator.adapters.audit import audit
     from roost.coordinator.adapters.effect_handlers import EffectHandlers
@@ -16,10 +18,12 @@ with server_imports():
     from roost.coordinator.adapters.learning_metrics import GAUGES, LABEL, read_model_gauges
     from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.coordinator.adapters.model_cache import ModelCache
+    from roost.coordinator.adapters.problems import experiment_problems, send_alert
     from roost.coordinator.adapters.update_spool import UpdateSpool
     from roost.coordinator.core.effects import SendAlert
     from roost.coordinator.core.external_state import RetentionLimits
     from roost.coordinator.core.handle import CoordinatorCore
+    from roost.coordinator.core.problems import ExperimentProblemCode
     from roost.coordinator.core.strategy_loader import add_strategy_directory
     from roost.coordinator.settings import CoordinatorSettings
     from roost.protocol.round.topics import OPERATOR, TOPICS
@@ -37,6 +41,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     spool = UpdateSpool(folder / "spool", lambda: f"{process}-{next(count)}", clock, context.files)
     models = ModelCache(folder / "models", clock, spool.unsynced.add, context.files)
     context.metrics.register_gauges(GAUGES, LABEL, lambda: read_model_gauges(context.state))
+    register_problem_gauge(context.metrics, map(str, ExperimentProblemCode), context.state)
     max_bytes = settings.keep_mb * 1_000_000
     keep = RetentionLimits(
         settings.keep_rounds,
@@ -66,10 +71,11 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         user_requests=[row.filter for row in SUBSCRIPTIONS if OPERATOR in row.writers],
         auditor=audit,
-        performers={**performers.table(), SendAlert: lambda alert: alerts.deliver(alert.text)},
+        performers={**performers.table(), SendAlert: partial(send_alert, settings, alerts)},
         workers=_WORKERS,
         before_commit=spool.unsynced.sync_all,
         topics=TOPICS,
+        problems=experiment_problems(settings),
     )
 
 

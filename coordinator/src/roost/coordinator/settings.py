@@ -48,13 +48,21 @@ class CoordinatorSettings(StatefulServiceSettings):
     )
     alert_command: str | None = Field(
         default=None,
-        description="shell command that sends an alert when a candidate is not promoted; it "
-        "receives the text on stdin and in ROOST_ALERT",
+        description="shell command that sends the alerts about problems, and about candidates "
+        "that are not promoted; it receives the text on stdin and in ROOST_ALERT",
     )
     alert_url: str | None = Field(
         default=None,
         pattern="^https?://",
         description="webhook URL that receives each alert by POST",
+    )
+    alert_after_min: float = Field(
+        default=10.0, ge=1, description="minutes that a problem must last before its alert is sent"
+    )
+    alert_info: bool = Field(
+        default=True,
+        description="also send the alerts that need no action: a candidate that is rejected "
+        "within noise of the incumbent",
     )
     outcome_expiry_s: float = Field(
         default=604_800.0,

@@ -39,8 +39,8 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
     )
     alert_command: str | None = Field(
         default=None,
-        description="shell command that sends an alert when a device is offline or reports a "
-        "fault; it receives the text on stdin and in ROOST_ALERT",
+        description="shell command that sends the alerts about problems; it "
+        "receives the text on stdin and in ROOST_ALERT",
     )
     alert_url: str | None = Field(
         default=None,
@@ -48,9 +48,12 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         description="webhook URL that receives each alert by POST, such as an ntfy topic",
     )
     alert_after_min: float = Field(
-        default=10.0,
-        ge=1,
-        description="minutes that a device must be offline before an alert is sent",
+        default=10.0, ge=1, description="minutes that a problem must last before its alert is sent"
+    )
+    watched_certificates: str = Field(
+        default="",
+        description="PEM files whose expiry is reported as a problem, separated as in PATH; "
+        "`roost up` sets it",
     )
     forwarder_username: str | None = Field(
         default=None,

@@ -135,7 +135,7 @@ from roost.supervisor.public_port import parse_public_options
     type=click.FloatRange(min=1),
     metavar="MINUTES",
     show_default="10",
-    help="Minutes that a device must be offline to trigger an alert.",
+    help="Minutes that a problem must last to trigger an alert.",
 )
 @slow_option
 @click.option("--forked", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")

@@ -204,9 +204,15 @@ class Tidy:
 
 @dataclass(frozen=True, slots=True)
 class SendAlert:
-    """Send a line of text to the alert command and webhook, if any are configured."""
+    """Send a line of text to the alert command and webhook, if any are configured.
+
+    Attributes:
+        text: The alert.
+        is_information: Whether it needs no action, so that the operator may silence it.
+    """
 
     text: str
+    is_information: bool = False
 
     lane = "alerts"
 

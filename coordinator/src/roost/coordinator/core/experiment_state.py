@@ -237,6 +237,25 @@ class ScheduleState:
 
 
 @dataclass(frozen=True, slots=True)
+class FailedRounds:
+    """The scheduled rounds that have failed since the last completed one.
+
+    Attributes:
+        count: Their number.
+        since: When the first ended, in epoch seconds.
+        last_at: When the last ended.
+        round_id: The id of the last.
+        cause: Why it failed.
+    """
+
+    count: int
+    since: float
+    last_at: float
+    round_id: str
+    cause: str
+
+
+@dataclass(frozen=True, slots=True)
 class Diagnostics:
     """The notices of an experiment, and the facts from which its final notices follow.
 
@@ -286,6 +305,7 @@ class Experiment:
         diagnostics: Its notices and device failures.
         results: Its objective and scores.
         promotion: The progress of its automatic promotions.
+        failed_rounds: With `cron`, the latest failures, or None if the last round completed.
     """
 
     experiment_id: str
@@ -314,6 +334,7 @@ class Experiment:
     diagnostics: Diagnostics = field(default_factory=Diagnostics)
     results: Results = field(default_factory=Results)
     promotion: PromotionProgress = field(default_factory=PromotionProgress)
+    failed_rounds: FailedRounds | None = None
 
     @property
     def request(self) -> ExperimentStart:

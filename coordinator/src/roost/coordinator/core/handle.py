@@ -14,6 +14,7 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import SetTimer, note
+from roost.chassis.problems.records import OPEN_PROBLEMS, OpenProblems
 from roost.coordinator.core import ancestry, experiment_requests, kinds
 from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
@@ -149,6 +150,7 @@ _STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     device_speeds.KIND: device_speeds.PublishedDeviceSpeeds,
     STATUS: CoordinatorStatus,
     admission.KIND: RoundBindings,
+    OPEN_PROBLEMS: OpenProblems,
 }
 _ON_DISK_ONLY: Final[frozenset[str]] = frozenset(
     {

@@ -58,7 +58,7 @@ def _promotion_alerts(site: ReadModel) -> Iterator[FailureAlert]:
         if message is None or b'"promotion":{' not in message.payload:
             continue
         decision = site.require_message(EXPERIMENT_STATE, ExperimentState, line.id).promotion
-        if decision is not None and decision.needs_attention:
+        if decision is not None and decision.needs_attention and not decision.is_within_noise:
             yield FailureAlert(
                 key=hashlib.sha256(f"{line.id} {decision.candidate}".encode()).hexdigest()[:16],
                 kind=EntityKind.EXPERIMENT,

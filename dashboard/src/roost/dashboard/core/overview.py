@@ -1,13 +1,15 @@
 """The overview: work in progress, and problems that need attention."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, takewhile
 from math import inf
 from typing import Final
 
 from pydantic import Field
+from roost.client.formatting.timestamps import unix_seconds
 from roost.client.state.entity_summaries import EntitySummary, natural_sort_key
-from roost.client.state.read_model import EntityKind, ReadModel, format_topic
+from roost.client.state.problems import read_problems
+from roost.client.state.read_model import PROBLEM_SUBJECTS, EntityKind, ReadModel, format_topic
 from roost.client.state.task_blockers import Blocker, BlockerCause
 from roost.client.state.time_left import estimate_round_time_left
 from roost.dashboard.core.failure_alerts import FailureAlert, build_failure_alerts
@@ -29,15 +31,11 @@ from roost.protocol.round.messages import CoordinatorState, RoundStatus
 from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
-from roost.protocol.task.schedule import ScheduleState
-from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.topics import PRESENCE, PROPLET_STATE, SCHEDULE_STATE, STATE
+from roost.protocol.task.topics import PRESENCE
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.topic import Topic
 
 MAX_SHOWN: Final = 50
-_ALWAYS_REPORTED: Final = (BlockerCause.DISK_FULL, BlockerCause.TROUBLE)
-"""Causes that are reported even if no work is waiting for the device."""
 _NEVER_REPORTED: Final = (BlockerCause.BUSY, BlockerCause.FAILED)
 """Causes that are not reported, because nobody can fix them during a round."""
 
@@ -155,11 +153,35 @@ def _alerts(site: ReadModel, rounds: _Rounds, *, connected: bool) -> Iterator[Al
     yield from _setup_alerts(site)
     yield from _model_alerts(site)
     yield from _last_round_alerts(site)
-    yield from _device_alerts(site)
-    yield from _blocking_device_alerts(site, rounds)
+    blocking = list(_blocking_device_alerts(site, rounds))
+    yield from blocking
+    yield from _published_problems(site, {alert.id for alert in blocking})
     yield from islice(_project_alerts(site), MAX_SHOWN)
-    yield from _service_alerts(site)
-    yield from _schedule_alerts(site)
+
+
+def _published_problems(site: ReadModel, blocking: Container[str | None]) -> Iterator[Alert]:
+    """Yield the services' open problems, except of the devices that are shown as `blocking`."""
+    published = read_problems(site)
+    for problem in published.problems:
+        kind = PROBLEM_SUBJECTS.get(problem.kind)
+        is_device = kind is EntityKind.PROPLET
+        if is_device and problem.subject in blocking:
+            continue
+        subject = problem.subject if is_device else f"{problem.kind.capitalize()} {problem.subject}"
+        yield Alert(
+            what=f"{subject} {problem.text}",
+            why=problem.cause or "",
+            cure=problem.fix,
+            kind=kind,
+            id=kind and problem.subject,
+            since=unix_seconds(problem.since),
+        )
+    for code, count in published.omitted.items():
+        yield Alert(
+            what=f"{count:,} more problems of the type {code}",
+            why="Only the oldest are listed.",
+            cure="Fix those, and the others will be listed.",
+        )
 
 
 def _setup_alerts(site: ReadModel) -> Iterator[Alert]:
@@ -201,33 +223,11 @@ def _ids_with_payload(
     ]
 
 
-def _device_alerts(site: ReadModel) -> Iterator[Alert]:
-    """Yield duplicate device names, and faults that online devices report."""
-    yield from _duplicate_name_alerts(site)
-    lines = site.summaries(EntityKind.PROPLET).ascending()
-    faulty = [(e.id, e.waits) for e in lines if e.waits and e.waits.reason in _ALWAYS_REPORTED]
-    for name, waits in faulty[:MAX_SHOWN]:
-        yield Alert(
-            what=f"{name} {waits.text}",
-            why=site.proplet(name)["trouble"],
-            cure="Fix this on the device; it will resume automatically.",
-            kind=EntityKind.PROPLET,
-            id=name,
-            since=waits.since,
-        )
-    if len(faulty) > MAX_SHOWN:
-        yield Alert(
-            what=f"{len(faulty) - MAX_SHOWN:,} more devices report faults",
-            why="See the device list for details.",
-            cure="Fix these on the devices; they will resume automatically.",
-        )
-
-
 def _blocking_device_alerts(site: ReadModel, rounds: _Rounds) -> Iterator[Alert]:
     """Yield one problem for each device that blocks a round or a task."""
     blocking: dict[str, tuple[Blocker, str]] = {}
     for name, waits, why in chain(_devices_blocking_rounds(rounds), _devices_blocking_tasks(site)):
-        if waits.reason not in (*_ALWAYS_REPORTED, *_NEVER_REPORTED):
+        if waits.reason not in _NEVER_REPORTED:
             blocking.setdefault(name, (waits, why))
     for name in sorted(blocking, key=natural_sort_key)[:MAX_SHOWN]:
         waits, why = blocking[name]
@@ -275,21 +275,6 @@ def _devices_blocking_tasks(site: ReadModel) -> Iterator[tuple[str, Blocker, str
                 break
 
 
-def _duplicate_name_alerts(site: ReadModel) -> Iterator[Alert]:
-    """Yield a problem for each name that two devices use."""
-    rows = site.summaries(EntityKind.PROPLET).ascending()
-    for name in _ids_with_payload(
-        site, rows, PROPLET_STATE, lambda payload: b'"rivals_at"' in payload
-    )[:MAX_SHOWN]:
-        yield Alert(
-            what=f"Two devices use the name {name}",
-            why="They keep disconnecting each other. This can happen after cloning an SD card.",
-            cure="Stop one, delete its `proplet.env`, and enroll it with a new invitation.",
-            kind=EntityKind.PROPLET,
-            id=name,
-        )
-
-
 def _project_alerts(site: ReadModel) -> Iterator[Alert]:
     """Yield the pending approvals and failed installations of each project's newest version."""
     rows, pending = (
@@ -318,63 +303,6 @@ def _project_alerts(site: ReadModel) -> Iterator[Alert]:
             why=f"Not yet approved on {abbreviate_names(devices, MAX_SHOWN)}.",
             cure=f"Each owner runs `roost program review {digest[:SHORT_DIGITS]}`, then "
             "`roost program approve`.",
-        )
-
-
-def _service_alerts(site: ReadModel) -> Iterator[Alert]:
-    """Yield a problem for each long-running task that reports an error."""
-    lines = site.unfinished(EntityKind.TASK)
-    names = _ids_with_payload(
-        site, lines, STATE, lambda payload: b'"service"' in payload and b'"message"' in payload
-    )
-    for name in names[:MAX_SHOWN]:
-        if message := site.task(name).message:
-            yield Alert(
-                what=f"{name} is unhealthy",
-                why=message,
-                cure=f"It restarts automatically. Run `roost task show {name}` to see its output.",
-                kind=EntityKind.TASK,
-                id=name,
-            )
-    if len(names) > MAX_SHOWN:
-        yield Alert(
-            what=f"{len(names) - MAX_SHOWN:,} more services are unhealthy",
-            why="Run `roost task list --all` for details.",
-            cure="They restart automatically.",
-        )
-
-
-def _schedule_alerts(site: ReadModel) -> Iterator[Alert]:
-    """Yield a problem for each unpaused schedule that cannot run or whose last run failed."""
-    lines = site.summaries(EntityKind.SCHEDULE).ascending()
-    for name in _ids_with_payload(
-        site,
-        lines,
-        SCHEDULE_STATE,
-        lambda payload: b'"reason"' in payload or b'"problem"' in payload,
-    ):
-        schedule = site.require_message(SCHEDULE_STATE, ScheduleState, name)
-        if schedule.paused:
-            continue
-        if schedule.problem:
-            yield Alert(
-                what=f"{name} cannot run",
-                why=schedule.problem,
-                cure="Correct it by running `roost schedule add` with the same name.",
-                kind=EntityKind.SCHEDULE,
-                id=name,
-            )
-        last = schedule.last_run
-        if last is None or last.outcome not in {TaskStatus.FAILED, TaskStatus.EXPIRED}:
-            continue
-        run = site.read(STATE, TaskState, last.task_id)
-        yield Alert(
-            what=f"The last run of {name} failed",
-            why=(run and run.message) or last.reason or "No reason was reported.",
-            cure=f"Run `roost task show {last.task_id}` to see its output, or `roost schedule "
-            f"run {name}` to retry.",
-            kind=EntityKind.TASK,
-            id=last.task_id,
         )
 
 

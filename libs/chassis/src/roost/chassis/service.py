@@ -37,6 +37,7 @@ from roost.chassis.objects.durable_files import LOCAL_FILES, DurableFiles
 from roost.chassis.objects.file_storage import create_file_storage
 from roost.chassis.objects.index import KINDS
 from roost.chassis.ports import SessionPort
+from roost.chassis.problems.reporting_core import ProblemReportingCore, ProblemSource
 from roost.chassis.runner import Performer, Runner
 from roost.chassis.runner.event_intake import Decode
 from roost.chassis.settings import ServiceSettings, StatefulServiceSettings
@@ -144,6 +145,7 @@ class ServiceComponents:
         user_requests: The request filters that users may also publish under their own names.
         auditor: Derives the service's audit records, or None if it has no audit trail.
         topics: The topic table of its protocol, which specifies the states to redact for viewers.
+        problems: The definition of the problems that it owns, or None if it owns none.
     """
 
     core: Core
@@ -157,6 +159,7 @@ class ServiceComponents:
     user_requests: Sequence[str] = ()
     auditor: Auditor | None = None
     topics: Sequence[Topic] = ()
+    problems: ProblemSource | None = None
 
 
 class BackgroundComponent:
@@ -318,6 +321,8 @@ class _Process:
         if isinstance(self._settings, StatefulServiceSettings) and self._settings.generated_acl:
             self._session.redacted_topics = topics_with_copies(wiring.topics)
         core = wiring.core
+        if wiring.problems is not None:
+            core = ProblemReportingCore(core, wiring.problems)
         kinds = {**core.kinds, **KINDS}
         store = backend.open_store(kinds, core.effects, migrations_of(core), clock)
         self._files.open(store)

@@ -7,12 +7,10 @@ import sys
 from datetime import datetime
 from pathlib import Path
 
+from roost.chassis.storage.disk_faults import is_low_on_space
 from roost.doctor.finding import modified_at
 
 _MB = 1024 * 1024
-_ENOUGH_MB = 500
-# A disk is low on space if it has less than `_ENOUGH_MB` and less than 1/20 of its size free.
-_LOW_SPACE_DIVISOR = 20
 
 
 def diagnose_unwritable(path: Path) -> tuple[str, str] | None:
@@ -30,7 +28,7 @@ def diagnose_unwritable(path: Path) -> tuple[str, str] | None:
     free, size = (blocks * disk.f_frsize // _MB for blocks in (disk.f_bavail, disk.f_blocks))
     if (why := describe_inode_shortage(path)) is not None:
         return why, suggest_disk_fix(path, is_full=True)
-    if free < _ENOUGH_MB and disk.f_bavail * _LOW_SPACE_DIVISOR < disk.f_blocks:
+    if is_low_on_space(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize):
         return f"{free} of {size} MB are free", suggest_disk_fix(path, is_full=True)
     return None
 

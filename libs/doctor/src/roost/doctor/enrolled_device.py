@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from roost.chassis.logs import LAST_LOG_FILE
 from roost.client.formatting.quantities import format_count
-from roost.doctor import disk_space, log_parser, service_logs, success_messages, task_failures
+from roost.doctor import disk_space, log_parser, service_logs, success_messages
 from roost.doctor.device_health import SET_CLOCK_REMEDY
 from roost.doctor.finding import (
     PROBLEM,
@@ -30,6 +30,7 @@ from roost.doctor.finding import (
 )
 from roost.doctor.log_parser import LogEntry
 from roost.doctor.suspended_processes import check_process_suspended
+from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.site.context import SiteContext
 from roost.site.device_enrollment import DeviceFolder
 from roost.site.state_dir import SYSTEM_DEVICE_DIR, lock_holder_pid
@@ -280,7 +281,7 @@ def check_recent_tasks(device: EnrolledDevice, now: datetime) -> Iterator[Findin
             yield fault_finding(
                 device.subject,
                 f"has failed {format_count(len(failed), 'task')} of one program",
-                task_failures.suggest_remedy(
+                suggest_remedy(
                     why, f"For details, run `roost task show {task}` on the broker's machine"
                 ),
                 since=failed[0].at,
@@ -302,7 +303,7 @@ def check_crash_loops(device: EnrolledDevice, now: datetime) -> Iterator[Finding
             yield fault_finding(
                 f"service {task}",
                 f"exited {len(own)} times",
-                task_failures.suggest_remedy(
+                suggest_remedy(
                     own[-1].why, f"Run `roost task logs {task}` on the broker's machine"
                 ),
                 since=own[0].at,

@@ -3,7 +3,6 @@
 The phrases are those of released services and devices. Never reword them.
 """
 
-import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -23,7 +22,6 @@ _LOG_PHRASES: Final = {
     "another process connected with this client id": LogCause.CLIENT_ID_TAKEN,
     "cannot write to ": LogCause.UNWRITABLE,
 }
-_RESTART: Final = re.compile(r"started again (\d+(?:\.\d+)?) s after")
 
 
 def queued_task_reason_code(task: TaskState) -> str | None:
@@ -39,14 +37,6 @@ def offline_reason_code(state: PropletState) -> str | None:
 def infer_log_event_cause(fields: Mapping[str, str], why: str) -> str | None:
     """Return the cause of a log event, given its fields and message, or None if it has none."""
     return fields.get("cause") or _infer(_LOG_PHRASES, why)
-
-
-def restart_delay_s(task: TaskState) -> float | None:
-    """Return the seconds between a service's last exit and its restart, or None if unknown."""
-    if task.service is not None and task.service.pause_s is not None:
-        return task.service.pause_s
-    match = _RESTART.match(task.message or "")
-    return None if match is None else float(match[1])
 
 
 def _infer(phrases: Mapping[str, str], text: str | None) -> str | None:

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.doctor.finding import WARNING, Finding, fault_finding
-from roost.doctor.task_failures import suggest_remedy
 from roost.protocol.round.messages import (
     ExperimentState,
     ExperimentStatus,
@@ -17,6 +16,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.refusals import BAD_POLICY, UNKNOWN_MODEL, UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL, QUANTIZED_MODEL
+from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.refusal import MALFORMED
 

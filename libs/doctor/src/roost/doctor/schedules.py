@@ -1,4 +1,4 @@
-"""Checks for schedules that cannot run, are paused or skip runs."""
+"""Checks for schedules that target no device, are paused or skip runs."""
 
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -31,8 +31,6 @@ def check_schedules(
         what = f"schedule {schedule.schedule_id}"
         argv = ("roost", "schedule", "add", schedule.schedule_id, schedule.cron, schedule.image)
         replace = f"Replace it with `{shlex.join(argv)}`, its other options and the right"
-        if schedule.problem is not None:
-            yield fault_finding(what, "does not run", f"{replace} times", why=schedule.problem)
         several = schedule.proplets if isinstance(schedule.proplets, tuple) else ()
         unknown = [name for name in (schedule.proplet, *several) if name and name not in devices]
         if unknown:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from roost.client.errors import NoBroker, RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection, broker_settings, decode_received
+from roost.client.state.problems import fetch_problems
 from roost.client.state.queries import load_snapshot, model_index
 from roost.client.state.read_model import EntityKind
 from roost.doctor import (
@@ -29,6 +30,7 @@ from roost.doctor.finding import (
     passed_finding,
 )
 from roost.doctor.models_and_backups import check_broker_retention
+from roost.doctor.open_problems import show_problems
 from roost.doctor.stuck_rounds import check_stuck_rounds
 from roost.doctor.suspended_processes import check_process_suspended
 from roost.protocol.round.messages import CoordinatorState
@@ -102,6 +104,7 @@ def _check_through_broker(
             snapshot = load_snapshot(
                 connection, *(kind for kind in EntityKind if kind is not EntityKind.MODEL)
             )
+            problems = fetch_problems(connection)
             published = {"manager": manager, "coordinator": coordinator, "model-server": index}
             replies = _ping(
                 connection, {name for name, payload in published.items() if payload is not None}
@@ -145,6 +148,7 @@ def _check_through_broker(
     }
     yield from suspended.values()
     yield from stuck_rounds
+    yield from show_problems(problems)
     yield from check_allowed_guests(snapshot, call.state.proplet_names())
     yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time())
 

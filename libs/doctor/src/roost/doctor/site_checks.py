@@ -79,9 +79,12 @@ def check_site(site: ReadModel, explained: Collection[str], now: float) -> Itera
         for task in launched
         if not task_failures.is_old_task_of_revoked_device(task, devices, now)
     ]
-    yield from task_failures.check_tasks(
-        current, {schedule.schedule_id for schedule in planned}, now
-    )
+    projects = {
+        f"program:{project.digest}": project.name
+        for presence in presences
+        for project in presence.projects or ()
+    }
+    yield from task_failures.check_tasks(current, now, projects)
     yield from queued_tasks.check_queued_tasks(launched, unavailable - {*explained}, now)
     yield from streams.check_streams(launched, site.read(WORKLOADS_STATE, WorkloadsState))
     slots = {presence.proplet_id: presence.slots for presence in presences if presence.slots}

@@ -17,8 +17,9 @@ from typing import Final
 
 from roost.manager.core.bindings.topics import RESULTS, USER, WorkloadTopics
 from roost.protocol.phone.topics import BRIDGE as BRIDGE_ROLE
-from roost.protocol.phone.topics import OWNTRACKS
+from roost.protocol.phone.topics import CARD, OWNTRACKS
 from roost.protocol.phone.topics import PHONE as PHONE_ROLE
+from roost.protocol.phone.topics import PHONES as PHONE_LIST
 from roost.protocol.phone.topics import TOPICS as PHONE_TOPICS
 from roost.protocol.round.topics import COORDINATOR_STATE, MODEL, MODEL_INDEX
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
@@ -223,7 +224,7 @@ def _topic_lines(rights: Permissions, prefix: str, keyword: str = "topic") -> It
 
 def _service_permissions(workloads: WorkloadTopics) -> dict[str, Permissions]:
     manager = _table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, *_EVERYONE).for_user(MANAGER)
-    manager.read += (*workloads.launches, *workloads.followed)
+    manager.read += (*workloads.launches, *workloads.followed, CARD.filter, PHONE_LIST.filter)
     # It restores the followed inputs and the projects that the broker has lost.
     manager.write += _followed_outside_tables(workloads)
     manager.write += _table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write

@@ -7,6 +7,7 @@ CA therefore still trusts the broker.
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from pathlib import Path
 
 from roost.client.errors import UsageError
 from roost.site import certificates, key_certificate_issuer
@@ -127,6 +128,11 @@ def rotate_ca(paths: SitePaths, site: SiteSettings, now: datetime) -> None:
     _write_ca(paths, new)
     key_certificate_issuer.create_registrar(paths, [new, old], now)
     renew_server_certificate(paths, site, now)
+
+
+def certificate_files(paths: SitePaths) -> tuple[Path, Path]:
+    """Return the absolute paths of the server and CA certificates, which devices depend on."""
+    return paths.certificate.absolute(), paths.ca_file.absolute()
 
 
 def certificate_expiries(paths: SitePaths) -> list[CertificateExpiry]:

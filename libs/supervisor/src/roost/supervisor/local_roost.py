@@ -29,6 +29,7 @@ from roost.protocol.task.topics import SUM_SERVER
 from roost.site.acl import MANAGER
 from roost.site.broker import BrokerLaunchPlan, plan_broker
 from roost.site.broker_folder import BrokerFolder
+from roost.site.certificate_renewal import certificate_files
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.reporting import Reporter
 from roost.site.service_registry import always_started_services
@@ -337,8 +338,10 @@ class LocalRoost:
             self.state, plan, self.proplets, self.workloads, credentials, bridge, listener
         )
         extra_env = {MANAGER: self.alerts, **(shared.settings if shared else {})}
-        channels = {name: text for name, text in self.alerts.items() if "AFTER" not in name}
-        extra_env["coordinator"] = {**extra_env.get("coordinator", {}), **channels}
+        extra_env["coordinator"] = {**extra_env.get("coordinator", {}), **self.alerts}
+        files = certificate_files(BrokerFolder(self.state.broker).paths)
+        watched = {"ROOST_WATCHED_CERTIFICATES": os.pathsep.join(map(str, files))} if hosted else {}
+        extra_env[MANAGER] = {**extra_env[MANAGER], **watched}
         if any(program.name == "join" for program in extra_programs):
             site = BrokerFolder(self.state.broker).site()
             join = {"ROOST_DESK_JOIN": f"{local_connect_address(site.listen)}:{site.join_port}"}

@@ -18,6 +18,7 @@ from roost.manager.adapters.image_inspector import ImageInspector
 from roost.manager.adapters.input_copies import InputCopies
 from roost.manager.adapters.launch_subscriptions import LaunchSubscriptions
 from roost.manager.adapters.message_decoding import CONTROL
+from roost.manager.adapters.problems import monitor_host, work_problems
 from roost.manager.adapters.proplet_metrics import GAUGES, LABEL, read_proplet_gauges
 from roost.manager.adapters.task_blobs import TaskBlobs
 from roost.manager.adapters.workloads_folder import WorkloadsFolder
@@ -96,7 +97,7 @@ def _attempt_base(context: ServiceContext) -> int:
 
 
 def _alert_after_s(settings: ManagerSettings) -> float | None:
-    """Return the seconds offline that trigger an alert, or None if alerts are not configured."""
+    """Return the seconds after which a problem is alerted, or None without an alert channel."""
     if settings.alert_command is None and settings.alert_url is None:
         return None
     return 60 * settings.alert_after_min
@@ -182,6 +183,8 @@ def build(
         background=(
             _ForwarderComponent(context, bindings, settings.binding_layers.paths, forwarder),
             directory,
+            monitor_host(context, settings, alerts, _alert_after_s(settings)),
         ),
         topics=TOPICS,
+        problems=work_problems(_alert_after_s(settings)),
     )

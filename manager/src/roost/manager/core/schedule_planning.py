@@ -61,6 +61,25 @@ class LastScheduledRun:
 
 
 @dataclass(frozen=True, slots=True)
+class FailedRuns:
+    """The runs of a schedule that have failed since its last success.
+
+    Attributes:
+        count: Their number, which is 0 after a success.
+        since: When the first ended, on the manager's own clock.
+        task_id: The id of the last one's task.
+        cause: Why that task failed.
+        proplet: Its device, or None if it had none or several.
+    """
+
+    count: int = 0
+    since: float = 0.0
+    task_id: str = ""
+    cause: str = ""
+    proplet: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Schedule:
     """The stored state of a schedule.
 
@@ -78,6 +97,7 @@ class Schedule:
         file: The binding file that defines it; None if it was set by a message.
         paused_at: The wall-clock time of the pause; None if active or paused by an older release.
         requester: The user who last set it; None if that request named nobody.
+        failed_runs: The latest failures; None until this release has seen a run end.
     """
 
     request: TaskRequest
@@ -93,6 +113,7 @@ class Schedule:
     file: str | None = None
     paused_at: float | None = None
     requester: Requester | None = None
+    failed_runs: FailedRuns | None = None
 
     @property
     def id(self) -> str:

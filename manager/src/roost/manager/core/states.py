@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from roost.chassis.pending_changes import Kind
+from roost.chassis.problems.records import OPEN_PROBLEMS, OpenProblems
 from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.schedule_planning import ClockReading, Schedule
 from roost.manager.core.task.model import Task
@@ -395,6 +396,7 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     FOLLOWER: Follower,
     INPUT_HISTORY: InputHistory,
     TASK_BLOB: TaskBlob,
+    OPEN_PROBLEMS: OpenProblems,
 }
 # Launches are stored permanently: 427 bytes each on disk, none in memory.
 ON_DISK_ONLY: Final[frozenset[str]] = frozenset({LAUNCH, REQUEST})

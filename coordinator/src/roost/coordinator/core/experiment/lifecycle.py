@@ -21,6 +21,7 @@ from roost.coordinator.core.experiment_state import (
     Comparing,
     Evaluating,
     Experiment,
+    FailedRounds,
     FinalEvaluation,
     Preparing,
     Training,
@@ -88,7 +89,8 @@ def advance_after_round(
         return _after_failed_round(after, round_, at, fleet, last, is_own=is_own)
     # The target of a rollback was already evaluated when it was created.
     after = continue_from(after, _next_base(round_), is_evaluated=round_.needs_rollback)
-    after = time_estimate.record_round_duration(replace(after, completed=after.completed + 1), at)
+    after = replace(after, completed=after.completed + 1, failed_rounds=None)
+    after = time_estimate.record_round_duration(after, at)
     if evaluation_rounds.has_evaluation_rounds(after.request):
         metrics = {}  # They describe an older version and come from different evaluators.
     return _advance(after, at, metrics, fleet, last)
@@ -124,9 +126,14 @@ def _after_failed_round(
         return _abort(experiment, f"{experiment.message}; round {round_.round_id} was cancelled")
     reason = describe_result(round_) if is_own else "its id was used by a different request"
     reason = f"round {round_.round_id}: {reason}"
+    detail = f": {round_.message}" if is_own and round_.message else ""
     if experiment.schedule is not None and not experiment.is_stopping:
-        return _continue_schedule(experiment, reason, at, fleet, last)
-    reason += f": {round_.message}" if is_own and round_.message else ""
+        before = experiment.failed_rounds
+        count, since = (before.count, before.since) if before else (0, at)
+        failed = FailedRounds(count + 1, since, at, round_.round_id, reason + detail)
+        after = replace(experiment, failed_rounds=failed)
+        return _continue_schedule(after, reason, at, fleet, last)
+    reason += detail
     if not experiment.completed:
         return _abort(experiment, reason)
     return conclusion.finish(experiment, _outcome_of_failure(experiment), reason, at, last)

@@ -241,9 +241,10 @@ def _report(
     if not decision.needs_attention:
         changes.emit(note("promotion.decided", experiment_id=name, why=text))
         return experiment
+    mark = " (information: the difference is within noise)" if decision.is_within_noise else ""
     changes.emit(
         note("promotion.rejected", "warning", decision.outcome, experiment_id=name, why=text),
-        SendAlert(f"experiment {name}: {text}"),
+        SendAlert(f"experiment {name}: {text}{mark}", decision.is_within_noise),
     )
     return add_notices(experiment, [Notice.of(NoticeCode.PROMOTION, text)])
 

@@ -35,6 +35,8 @@ _SQLITE: Final = frozenset(
 )
 _PRIMARY: Final = 0xFF
 _MIN_FREE_BYTES: Final = 1_000_000
+_ENOUGH_BYTES: Final = 500 * 1024 * 1024
+_LOW_SPACE_DIVISOR: Final = 20
 _PROBE_BYTES: Final = 65_536
 _FULL: Final = "database or disk is full"
 
@@ -47,6 +49,11 @@ def is_storage_error(error: BaseException) -> bool:
         code = getattr(error, "sqlite_errorcode", None)
         return str(error) == _FULL if code is None else code & _PRIMARY in _SQLITE
     return isinstance(error, StoreUnavailableError)
+
+
+def is_low_on_space(free_bytes: int, size_bytes: int) -> bool:
+    """Return whether a disk has less than 500 MB free, and less than a twentieth of its size."""
+    return free_bytes < _ENOUGH_BYTES and free_bytes * _LOW_SPACE_DIVISOR < size_bytes
 
 
 def _nearest_existing(folder: Path) -> Path:

@@ -50,6 +50,7 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.json import BYTE_ORDER_MARK
 from roost.wire.message import Message
+from roost.wire.problems import ProblemList
 from roost.wire.redaction import redact_payload, topics_with_copies
 from roost.wire.refusal import RejectedError
 from roost.wire.topic import Topic
@@ -96,10 +97,20 @@ SOURCE_TOPICS: Final = (
     (round_topics.SPEEDS, None),
     (round_topics.COORDINATOR_STATE, None),
     (tasks.WORKLOADS_STATE, None),
+    (tasks.PROBLEMS, None),
+    (tasks.HOST_PROBLEMS, None),
+    (round_topics.COORDINATOR_PROBLEMS, None),
     (phones.CARD, None),
     (phones.PHONES, EntityKind.PROPLET),
 )
 """The topics that are read, each with the kind of object it describes, or None for other data."""
+PROBLEM_SUBJECTS: Final = {
+    "proplet": EntityKind.PROPLET,
+    "service": EntityKind.TASK,
+    "schedule": EntityKind.SCHEDULE,
+    "experiment": EntityKind.EXPERIMENT,
+}
+"""The kind of entity that a problem is about, by `Problem.kind`. The server itself has none."""
 _REDACTED_TOPICS: Final = topics_with_copies(topic for topic, _ in SOURCE_TOPICS)
 
 
@@ -160,6 +171,7 @@ class ReadModel:
         self._curves: dict[str, dict[int, RoundResult]] = {}
         self._derived: dict[str, dict[str, Any]] = {}
         self._phones: dict[str, PhoneLine] = {}
+        self._problem_subjects: dict[str, set[tuple[EntityKind | None, str]]] = {}
         self._index = ModelIndex()
         self._lateness: StragglerCounts | None = None
         self._caches_decoded = keeps_read
@@ -435,6 +447,8 @@ class ReadModel:
             yield from self._on_phones_changed()
         elif source is round_topics.EXPERIMENT_CURVE:
             yield from self._on_curve_changed(topic, id_)
+        elif source is not None and source.payload is ProblemList:
+            yield from self._on_problems_changed(source)
         elif kind is not None:
             yield from self._refresh(kind, id_, self._retained.get(topic))
 
@@ -484,6 +498,18 @@ class ReadModel:
         for name in sorted({*before, *self._phones}):
             if before.get(name) != self._phones.get(name):
                 yield from self._refresh(EntityKind.PROPLET, name, None)
+
+    def _on_problems_changed(self, topic: Topic) -> Iterator[EntityChange]:
+        """Yield a change for each entity that has a problem in a list, or had one before."""
+        problems = (self.read(topic, ProblemList) or ProblemList()).problems
+        subjects = {(PROBLEM_SUBJECTS.get(problem.kind), problem.subject) for problem in problems}
+        before, self._problem_subjects[topic.template] = (
+            self._problem_subjects.get(topic.template, set()),
+            subjects,
+        )
+        for kind, id_ in subjects | before:
+            if kind is not None and id_ in self._summaries[kind]:
+                yield EntityChange(kind, id_)
 
     def _on_curve_changed(self, topic: str, experiment_id: str) -> Iterator[EntityChange]:
         """Decode and cache part of a learning curve, since experiment listings need every point."""

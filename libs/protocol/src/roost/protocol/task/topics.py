@@ -27,6 +27,7 @@ from roost.protocol.task.workloads import (
     ReloadWorkloads,
     WorkloadsState,
 )
+from roost.wire.problems import ProblemList, redact_problem_list
 from roost.wire.redaction import hide_message
 from roost.wire.topic import OBSERVER, Topic
 
@@ -352,6 +353,23 @@ CONSUMER_DECISION: Final = Topic(
     (MANAGER,),
     about="Accept or decline a launch message.",
 )
+PROBLEMS: Final = Topic(
+    "tasks/problems",
+    ProblemList,
+    (MANAGER,),
+    (OBSERVER,),
+    retained=True,
+    about="The open problems of devices, services and schedules.",
+    redact=redact_problem_list,
+)
+HOST_PROBLEMS: Final = Topic(
+    "tasks/host-problems",
+    ProblemList,
+    (MANAGER,),
+    (OBSERVER,),
+    retained=True,
+    about="The open problems of the server itself, such as a full disk.",
+)
 
 TOPICS: Final = (
     LAUNCH, LAUNCH_REPLY, CANCEL, RESEND, DISCARD, RERUN, STATE,
@@ -360,5 +378,5 @@ TOPICS: Final = (
     FOLLOW, PRINTED, LOG, LOGGED, FLEET_DIRECTORY, FLEET_QUERY, FLEET_PAGE,
     KEYS, SUM_ORDER, SUM_PLAN, SUM_PART, SUM_AGREE, SUM_AGREED, SUM_OPEN, SUM_OPENED, SUM_STATE,
     SUM_RESEND, SUM_DISCARD,
-    WORKLOADS_RELOAD, WORKLOADS_STATE, CONSUMER, CONSUMER_DECISION,
+    WORKLOADS_RELOAD, WORKLOADS_STATE, CONSUMER, CONSUMER_DECISION, PROBLEMS, HOST_PROBLEMS,
 )  # fmt: skip

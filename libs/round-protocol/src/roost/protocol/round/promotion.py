@@ -1,6 +1,7 @@
 """A model's ``production`` alias, and the evidence behind each of its moves (MODEL-100 ff.)."""
 
 from enum import StrEnum
+from math import sqrt
 from typing import Final
 
 from pydantic import Field
@@ -11,6 +12,9 @@ from roost.wire.message import Count, MessagePart
 PRODUCTION: Final = "production"
 MAX_HISTORY: Final = 20
 MAX_REASON_CHARS: Final = 500
+_STANDARD_ERRORS: Final = 1.96
+_RELATIVE_NOISE: Final = 0.02
+"""The relative difference that counts as noise in a metric with no known standard error."""
 
 
 class VersionScore(MessagePart):
@@ -89,3 +93,15 @@ class PromotionDecision(MessagePart):
     def needs_attention(self) -> bool:
         """Whether the candidate was not promoted for a reason other than a user's request."""
         return self.outcome not in (PromotionOutcome.PROMOTED, PromotionOutcome.SUPERSEDED)
+
+    @property
+    def is_within_noise(self) -> bool:
+        """Whether the candidate was rejected for a difference that sampling noise explains."""
+        evidence = self.evidence
+        if self.outcome != PromotionOutcome.REJECTED or not (evidence and evidence.incumbent):
+            return False
+        new, old = evidence.candidate, evidence.incumbent
+        if metric_of(evidence.objective) != "accuracy":
+            return abs(new.value - old.value) <= _RELATIVE_NOISE * abs(old.value)
+        variance = sum(s.value * (1 - s.value) / max(s.samples, 1) for s in (new, old))
+        return abs(new.value - old.value) <= _STANDARD_ERRORS * sqrt(max(variance, 0.0))

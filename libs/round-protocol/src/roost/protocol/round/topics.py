@@ -21,6 +21,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.redaction import redact_experiment, redact_round, reduce_to_verdicts
 from roost.protocol.round.result_table import ExperimentResults
+from roost.wire.problems import ProblemList, redact_problem_list
 from roost.wire.topic import OBSERVER, Topic
 
 OPERATOR, COORDINATOR, MANAGER, PROPLET = "operator", "coordinator", "manager", "proplet"
@@ -229,6 +230,15 @@ COORDINATOR_STATE: Final = Topic(
     retained=True,
     about="Running rounds and experiments, and rejections that belong to no round.",
 )
+COORDINATOR_PROBLEMS: Final = Topic(
+    "fl/coordinator/problems",
+    ProblemList,
+    (COORDINATOR,),
+    (OBSERVER,),
+    retained=True,
+    about="The open problems of experiments.",
+    redact=redact_problem_list,
+)
 
 ROUNDS_PER_CURVE_PART: Final = 50
 """Number of rounds whose metrics share one topic."""
@@ -257,6 +267,7 @@ TOPICS: Final = (
     EXPERIMENT_START, EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS,
     EXPERIMENT_RESULTS, COORDINATOR_STATE, TABLE, PRODUCTION_MODEL,
     INITIAL_MODEL_START, INITIAL_MODEL, INITIAL_MODEL_CREATOR, MODEL_CATALOG, EXPERIMENT_RESUME,
+    COORDINATOR_PROBLEMS,
 )  # fmt: skip
 
 

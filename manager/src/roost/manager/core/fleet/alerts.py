@@ -1,13 +1,17 @@
 """Alerts for devices that stay offline, report a fault or recover."""
 
+from collections.abc import Mapping
 from dataclasses import replace
+from math import inf
 from typing import Final
 
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import Alert
+from roost.manager.core.fleet.device_faults import find_device_fault
 from roost.manager.core.placement.proplet import LINK
 from roost.manager.core.states import KNOWN_PROPLET, SINGLETON_ID, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.refusals import STALE_INPUT
 from roost.protocol.task.request import TaskRequest
 
@@ -16,20 +20,10 @@ _MANAGER: Final = "the manager"
 _OFFLINE: Final = "is away"
 _FAULT: Final = "has trouble"
 _DUPLICATE_ID: Final = "is the name of two boards"
-_DESCRIPTIONS: Final = {
-    _OFFLINE: "is offline",
-    _FAULT: "reports a fault",
-    _DUPLICATE_ID: "is the id of two devices",
-}
-_HINTS: Final = {
-    _OFFLINE: (
-        "Run `roost proplet list` for details. If it will not return, run `roost proplet revoke "
-        "{id}`"
-    ),
-    _FAULT: "Run `roost doctor` on that device for details",
-    _DUPLICATE_ID: (
-        "Stop one, remove its `proplet.env`, and enroll it again with `roost proplet invite`"
-    ),
+_STORED_NAMES: Final[Mapping[str, str]] = {
+    ProblemCode.DEVICE_OFFLINE: _OFFLINE,
+    ProblemCode.DEVICE_FAULT: _FAULT,
+    ProblemCode.DEVICE_DUPLICATE: _DUPLICATE_ID,
 }
 
 
@@ -41,13 +35,18 @@ def check_alerts(changes: ManagerChanges, at: float) -> None:
     if not changes.link.up:
         _alert_broker_down(changes, at - after_s)
         return
+    # Devices need time to reconnect after the site starts.
+    before = at - after_s if changes.link.since <= at - after_s else -inf
     for id_, known in list(changes.all(KNOWN_PROPLET).items()):
-        problem = _problem(known, at - after_s, changes.link.since)
-        if problem == known.alerted:
+        fault = find_device_fault(id_, known, before)
+        problem = None if fault is None else _STORED_NAMES[fault.code]
+        is_offline = known.card.status is PresenceStatus.OFFLINE
+        if problem == known.alerted or (is_offline and (not fault or known.alerted == _OFFLINE)):
             continue
-        _emit(
-            changes, _recovery_alert(id_, known) if problem is None else _alert(id_, known, problem)
-        )
+        if fault is None:
+            _emit(changes, _recovery_alert(id_, known))
+        else:
+            _emit(changes, Alert(id_, fault.text, fault.since, fault.cause, fault.fix))
         changes.put(KNOWN_PROPLET, id_, replace(known, alerted=problem))
 
 
@@ -85,34 +84,6 @@ def _alert_broker_down(changes: ManagerChanges, before: float) -> None:
         problem, fix = "has no connection to the broker", "Run `roost doctor` to find the cause"
         _emit(changes, Alert(_MANAGER, problem, link.since, cure=fix))
         changes.put(LINK, SINGLETON_ID, replace(link, alerted=True))
-
-
-def _problem(known: KnownProplet, before: float, heard_since: float) -> str | None:
-    """Return a device's current problem, or None. A drained device is offline on purpose."""
-    is_away = known.card.status is PresenceStatus.OFFLINE
-    if is_away and known.alerted == _OFFLINE:
-        return _OFFLINE
-    # Devices need time to reconnect after the site starts. A device that was already offline when
-    # the manager first saw it causes no alert.
-    is_long = is_away and known.since is not None and max(known.since, heard_since) <= before
-    if is_long and not known.card.draining:
-        return _OFFLINE
-    if known.rivals_at is not None:
-        return _DUPLICATE_ID
-    if known.trouble is not None:
-        return _FAULT
-    return known.alerted if is_away else None
-
-
-def _alert(id_: str, known: KnownProplet, problem: str) -> Alert:
-    since, cause = {
-        _OFFLINE: (known.since, known.why),
-        _FAULT: (known.trouble_since, known.trouble),
-        _DUPLICATE_ID: (known.rivals_at, "for example, a memory card was cloned"),
-    }[problem]
-    if problem == _OFFLINE and known.trouble is not None:
-        cause = f"{cause}; before that it reported: {known.trouble}"
-    return Alert(id_, _DESCRIPTIONS[problem], since, cause, _HINTS[problem].format(id=id_))
 
 
 def _recovery_alert(id_: str, known: KnownProplet) -> Alert:

@@ -20,6 +20,7 @@ from roost.manager.core.handlers.ignored_fields import decode_request
 from roost.manager.core.placement.proplet import is_offline
 from roost.manager.core.schedule_planning import (
     ClockReading,
+    FailedRuns,
     LastScheduledRun,
     Schedule,
     due_run_time,
@@ -29,10 +30,17 @@ from roost.manager.core.schedule_planning import (
 from roost.manager.core.states import CLOCK, SCHEDULE, SINGLETON_ID, TASK
 from roost.manager.core.task.model import CancelRequested, Task
 from roost.protocol.task import cron
+from roost.protocol.task.failure_remedies import describe_failure
 from roost.protocol.task.refusals import SCHEDULE_INVALID, UNKNOWN_SCHEDULE
 from roost.protocol.task.schedule import PauseSchedule, SetSchedule
 from roost.protocol.task.state import Launch, TaskStatus
-from roost.protocol.task.topics import SCHEDULE_PAUSE, SCHEDULE_REMOVE, SCHEDULE_SET, SCHEDULE_STATE
+from roost.protocol.task.topics import (
+    SCHEDULE_PAUSE,
+    SCHEDULE_REMOVE,
+    SCHEDULE_RUN,
+    SCHEDULE_SET,
+    SCHEDULE_STATE,
+)
 from roost.wire.ids import derive_id
 from roost.wire.refusal import RejectedError
 from roost.wire.requester import name_of, require_owner
@@ -87,6 +95,7 @@ def _store(changes: ManagerChanges, schedule: Schedule, at: float) -> None:
     if before is not None:
         schedule = replace(schedule, paused=before.paused, paused_at=before.paused_at)
         schedule = replace(schedule, last=before.last, skipped=before.skipped)
+        schedule = replace(schedule, failed_runs=before.failed_runs)
     changes.put(SCHEDULE, id_, schedule)
     changes.emit(note("schedule.set", schedule_id=id_, cron=schedule.cron, zone=schedule.zone))
     _publish(changes, schedule, at)
@@ -289,12 +298,26 @@ def _new_id(changes: ManagerChanges, wanted: str) -> str:
 
 
 def on_task_ended(changes: ManagerChanges, task: Task) -> None:
-    """Record and publish the outcome if a task was a schedule's latest run."""
-    ids = SCHEDULE_SET.match(task.launch.topic) if task.launch is not None else None
-    schedule: Schedule | None = changes.get(SCHEDULE, ids["schedule_id"]) if ids else None
-    if schedule is None or schedule.last is None or schedule.last.task_id != task.id:
+    """Count the outcome of a schedule's run, and publish it if that was the latest planned one."""
+    topic = task.launch.topic if task.launch is not None and task.group is None else ""
+    ids = SCHEDULE_SET.match(topic) or SCHEDULE_RUN.match(topic)
+    schedule = changes.get(SCHEDULE, ids["schedule_id"]) if ids else None
+    if schedule is None:
         return
-    ended = replace(schedule.last, outcome=task.status, reason=task.reason)
-    updated = replace(schedule, last=ended)
-    changes.put(SCHEDULE, schedule.id, updated)
-    changes.emit(_state(updated))
+    schedule = replace(schedule, failed_runs=_count_failure(schedule.failed_runs, task))
+    if schedule.last is not None and schedule.last.task_id == task.id:
+        ended = replace(schedule.last, outcome=task.status, reason=task.reason)
+        schedule = replace(schedule, last=ended)
+        changes.emit(_state(schedule))
+    changes.put(SCHEDULE, schedule.id, schedule)
+
+
+def _count_failure(before: FailedRuns | None, run: Task) -> FailedRuns | None:
+    """Add a failed run to a schedule's failures. A success clears them, on whichever device."""
+    if run.status is TaskStatus.CANCELLED:
+        return before
+    if run.status is TaskStatus.SUCCEEDED:
+        return FailedRuns()
+    count, since = (before.count, before.since) if before and before.count else (0, run.since)
+    cause = describe_failure(run.reason, run.message)
+    return FailedRuns(count + 1, since, run.id, cause, run.proplet)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
+from roost.manager.core.task.error_rate import ErrorRate
 from roost.manager.core.task.group import (
     PROPLET_FIELD,
     GroupExpanded,
@@ -173,6 +174,7 @@ class Task:
         unconfirmed: Whether it needs a confirmation to run on a device with a privacy budget.
         deployment: For a service, its device counts as last published.
         replaced_inputs: The followed inputs of the version that last ran before an update.
+        error_rate: For a stream task, the share of errors in its recent output.
         is_failure_held: Whether its last attempt failed, and its launch's consumer has yet to
             decide on a retry. The task is then queued, and its other fields describe the failure.
     """
@@ -216,6 +218,7 @@ class Task:
     deployment: Deployment | None = None
     replaced_inputs: tuple[TaskInput, ...] = ()
     is_failure_held: bool = False
+    error_rate: ErrorRate | None = None
 
     @property
     def number(self) -> int:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.manager.core.task import group
+from roost.manager.core.task.error_rate import update_error_rate
 from roost.manager.core.task.group import GroupExpanded, MemberEnded, TooFewPropletsMatched
 from roost.manager.core.task.guest_fallback import is_refused_before_start
 from roost.manager.core.task.model import (
@@ -223,6 +224,7 @@ def _reported(task: Task, event: AttemptReported) -> Task:
         None if task.preparing or task.compiling or report.service is not None else task.message
     )
     kept_code = None if previous is None else task.message_code
+    counts = report.progress if task.request.stream else None
     changed = replace(
         task,
         accepted=True,
@@ -235,6 +237,7 @@ def _reported(task: Task, event: AttemptReported) -> Task:
         message_code=report.message_code if report.message else kept_code,
         service=report.service or task.service,
         ends=_crash_loop_times(task, event),
+        error_rate=update_error_rate(task.error_rate, counts, event.at),
     )
     if not report.status.final:
         return changed

@@ -1,0 +1,1 @@
+"""Tracking, publishing and alerting of the problems that a service owns."""

@@ -1,0 +1,19 @@
+"""The codes of the problems that the manager publishes. Readers must accept other codes."""
+
+from enum import StrEnum
+
+
+class ProblemCode(StrEnum):
+    """A type of problem of a device, a service, a schedule or the server."""
+
+    DEVICE_OFFLINE = "device_offline"
+    DEVICE_FAULT = "device_fault"
+    DEVICE_DUPLICATE = "device_duplicate"
+    SERVICE_CRASHING = "service_crashing"
+    SERVICE_NOT_STARTED = "service_not_started"
+    SERVICE_ERRORS = "service_errors"
+    SCHEDULE_FAILING = "schedule_failing"
+    SCHEDULE_INVALID = "schedule_invalid"
+    DISK_FULL = "disk_full"
+    CERTIFICATE_EXPIRING = "certificate_expiring"
+    BRIDGE_DOWN = "bridge_down"

@@ -1,0 +1,99 @@
+"""A summary of a running site: its services, devices, work, models and open problems."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from roost.client.errors import RoostError
+from roost.client.models import list_serving_devices, model_index
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.state.problems import fetch_problems
+from roost.client.state.queries import load_snapshot
+from roost.client.state.read_model import EntityKind, ReadModel
+from roost.protocol.task.state import TaskStatus
+from roost.site.broker.external_broker_checks import ping_services
+from roost.site.service_registry import SERVICES
+from roost.wire.problems import ProblemList
+
+RUNNING, DOWN, UNKNOWN = "running", "not responding", "unknown"
+_REQUIRED: Final = "manager"
+_KINDS: Final = (EntityKind.PROPLET, EntityKind.TASK, EntityKind.EXPERIMENT)
+
+
+@dataclass(frozen=True)
+class ServedModel:
+    """A model's version in production, and the number of devices that serve it."""
+
+    name: str
+    version: int
+    devices: int
+
+
+@dataclass(frozen=True)
+class SiteStatus:
+    """The state of a site at one moment.
+
+    Attributes:
+        services: `RUNNING` or `DOWN` by service, or `UNKNOWN` if this user may not ping them.
+        devices: The number of devices with each presence status.
+        experiments: The ids of the unfinished experiments.
+        tasks: The number of unfinished tasks by status. One with several devices counts once.
+        models: The models that have a version in production.
+        problems: The open problems.
+    """
+
+    services: Mapping[str, str]
+    devices: Mapping[str, int]
+    experiments: tuple[str, ...]
+    tasks: Mapping[str, int]
+    models: tuple[ServedModel, ...]
+    problems: ProblemList
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether no service is down and no problem is open."""
+        return DOWN not in self.services.values() and not self.problems.problems
+
+
+def read_status(connection: BrokerConnection) -> SiteStatus:
+    """Read a site's status from its broker, and ping its services."""
+    site = load_snapshot(connection, *_KINDS)
+    devices = site.summaries(EntityKind.PROPLET).values()
+    return SiteStatus(
+        services=_ping(connection),
+        devices=dict(Counter(str(row.status) for row in devices)),
+        experiments=tuple(row.id for row in site.unfinished(EntityKind.EXPERIMENT)),
+        tasks=dict(Counter(map(str, _task_statuses(site)))),
+        models=tuple(_served_models(connection)),
+        problems=fetch_problems(connection),
+    )
+
+
+def _ping(connection: BrokerConnection) -> dict[str, str]:
+    """Ping the manager, and each other service that has ever published its state."""
+    names = [
+        service.name
+        for service in SERVICES
+        if service.name == _REQUIRED
+        or (service.state is not None and connection.retained(service.state.template) is not None)
+    ]
+    try:
+        running = {reply.service for reply in ping_services(connection, names)}
+    except RoostError:
+        return dict.fromkeys(names, UNKNOWN)
+    return {name: RUNNING if name in running else DOWN for name in names}
+
+
+def _task_statuses(site: ReadModel) -> Iterator[TaskStatus]:
+    tasks = (site.task(row.id) for row in site.unfinished(EntityKind.TASK) if not row.is_of_round)
+    return (task.state for task in tasks if task.group is None)
+
+
+def _served_models(connection: BrokerConnection) -> Iterator[ServedModel]:
+    index = model_index(connection)
+    for name, line in sorted(index.models.items()) if index else ():
+        if line.production is not None:
+            version, devices = line.production.version, list_serving_devices(connection, name)
+            serving = (d for d in devices if d.version == version and d.is_online and not d.message)
+            yield ServedModel(name, version, sum(1 for _ in serving))

@@ -1,0 +1,107 @@
+"""Faults of the server that are not in the manager's state: its disk, certificates and bridge."""
+
+import shlex
+import shutil
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from roost.chassis.ports import AckToken, SessionPort
+from roost.chassis.problems.records import RECONNECT_S, Fault
+from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.storage.disk_faults import is_low_on_space
+from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
+from roost.protocol.phone.topics import CARD, PHONES
+from roost.protocol.task.problem_codes import ProblemCode
+from roost.wire.name_lists import abbreviate_names
+from roost.wire.refusal import RejectedError
+
+CERTIFICATE_NOTICE_S: Final = 21 * 86_400.0
+"""Less than the 30 days at which certificates are usually renewed automatically."""
+_MB: Final = 1024 * 1024
+_MAX_NAMES_SHOWN: Final = 5
+
+
+def find_disk_faults(folder: Path, write_error: str | None) -> Iterator[Fault]:
+    """Yield a fault if the state folder is unwritable, or its disk is nearly full.
+
+    Args:
+        folder: The manager's state folder.
+        write_error: The error that prevents the manager from writing its state, or None.
+    """
+    path = shlex.quote(str(folder.absolute()))
+    text, cause = "cannot be written", write_error
+    if cause is None:
+        try:
+            disk = shutil.disk_usage(folder)
+        except OSError as error:
+            cause = str(error)
+        else:
+            if not is_low_on_space(disk.free, disk.total):
+                return
+            text = "is nearly full"
+            cause = f"{disk.free // _MB} of {disk.total // _MB} MB are free in {path}"
+    fix = "Free up space, for example with `roost clean`; `roost doctor` on the server has details"
+    yield Fault(ProblemCode.DISK_FULL, "server", "disk", text, fix, cause)
+
+
+def find_certificate_faults(files: Iterable[Path], wall: float) -> Iterator[Fault]:
+    """Yield a fault for each PEM file that expires soon after the wall-clock time `wall`.
+
+    Missing and damaged files are skipped. A CA file may also hold earlier CAs, so a file of CAs
+    lasts as long as its newest one, and a chain as long as its first certificate.
+    """
+    for file in files:
+        from cryptography import x509  # noqa: PLC0415 - a site without TLS never needs it
+
+        try:
+            first, *others = x509.load_pem_x509_certificates(file.read_bytes())
+        except (OSError, ValueError):
+            continue
+        chain = (first, *others) if first.issuer == first.subject else (first,)
+        expiry = max(certificate.not_valid_after_utc for certificate in chain)
+        if expiry.timestamp() - wall < CERTIFICATE_NOTICE_S:
+            text = "has expired" if expiry.timestamp() <= wall else "is about to expire"
+            cause = f"{file} is valid until {expiry:%Y-%m-%d}"
+            fix = "Run `roost doctor` on the server for the command that renews it"
+            yield Fault(
+                ProblemCode.CERTIFICATE_EXPIRING, "certificate", file.name, text, fix, cause
+            )
+
+
+class BridgeWatcher:
+    """A reader of the phone bridge's retained topics, since a dead bridge cannot report itself."""
+
+    def __init__(self, session: SessionPort) -> None:
+        """Subscribe to the bridge's status and its list of phones."""
+        self._session = session
+        self._payloads: dict[str, bytes] = {}
+        self._down_since: float | None = None
+        session.subscribe([CARD.template, PHONES.template], self._receive, queued=False)
+
+    def _receive(self, received: ReceivedMessage, token: AckToken) -> None:
+        self._payloads[received.topic] = received.payload
+        self._session.ack(token)
+
+    def find_faults(self, at: float) -> Iterator[Fault]:
+        """Yield a fault if phones are paired and their bridge is offline."""
+        try:
+            phones = PhonesState.decode(self._payloads.get(PHONES.template, b"")).phones
+            status = BridgeCard.decode(self._payloads.get(CARD.template, b"")).status
+        except RejectedError:  # There has never been a bridge.
+            phones, status = (), BridgeStatus.OFFLINE
+        if not phones or status is BridgeStatus.ONLINE:
+            self._down_since = None
+            return
+        self._down_since = self._down_since or at
+        names = abbreviate_names([phone.device for phone in phones], _MAX_NAMES_SHOWN)
+        yield Fault(
+            ProblemCode.BRIDGE_DOWN,
+            "phone",
+            "bridge",
+            "is not running",
+            "Start it with `roost up --phones`",
+            f"these paired phones cannot connect: {names}",
+            self._down_since,
+            RECONNECT_S,
+        )

@@ -1,0 +1,57 @@
+"""The wiring of the manager's two lists of problems: those of its work, and those of its host."""
+
+import os
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from roost.chassis.alerts import AlertChannels
+from roost.chassis.host_problems import FILE_NAME, HostProblemMonitor
+from roost.chassis.problems.gauge import register_problem_gauge
+from roost.chassis.problems.records import Fault
+from roost.chassis.problems.reporting_core import ProblemSource
+from roost.chassis.service import ServiceContext
+from roost.manager.adapters import host_faults
+from roost.manager.core.effects import Alert
+from roost.manager.core.problems import detection
+from roost.manager.settings import ManagerSettings
+from roost.protocol.task.problem_codes import ProblemCode
+from roost.protocol.task.topics import HOST_PROBLEMS, PROBLEMS
+
+
+def work_problems(alert_after_s: float | None) -> ProblemSource:
+    """Define the problems of devices, services and schedules."""
+    return ProblemSource(
+        PROBLEMS,
+        detection.find_faults,
+        detection.SCANNED_KINDS,
+        lambda line: Alert(line.subject, line.predicate),
+        alert_after_s,
+    )
+
+
+def monitor_host(
+    context: ServiceContext,
+    settings: ManagerSettings,
+    alerts: AlertChannels,
+    alert_after_s: float | None,
+) -> HostProblemMonitor:
+    """Create the monitor of the server's own problems, and register the gauge of both lists."""
+    bridge = host_faults.BridgeWatcher(context.session)
+    watched = [Path(name) for name in settings.watched_certificates.split(os.pathsep) if name]
+
+    def find_faults(at: float) -> Iterator[Fault]:
+        yield from host_faults.find_disk_faults(settings.state_dir, context.trouble())
+        yield from host_faults.find_certificate_faults(watched, time.time())
+        yield from bridge.find_faults(at)
+
+    monitor = HostProblemMonitor(
+        context,
+        HOST_PROBLEMS,
+        settings.state_dir / FILE_NAME,
+        find_faults,
+        deliver=alerts.deliver,
+        alert_after_s=alert_after_s,
+    )
+    register_problem_gauge(context.metrics, map(str, ProblemCode), context.state, monitor.problems)
+    return monitor

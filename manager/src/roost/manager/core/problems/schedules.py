@@ -1,0 +1,41 @@
+"""Faults of schedules that are not paused."""
+
+from collections.abc import Iterator
+
+from roost.chassis.pending_changes import TypedChanges
+from roost.chassis.problems.records import Fault
+from roost.manager.core.schedule_planning import FailedRuns, Schedule
+from roost.manager.core.states import SCHEDULE
+from roost.protocol.task.failure_remedies import suggest_remedy
+from roost.protocol.task.problem_codes import ProblemCode
+from roost.protocol.task.state import TaskStatus
+
+
+def find_schedule_faults(state: TypedChanges) -> Iterator[Fault]:
+    """Yield a fault for each schedule that cannot be planned, or whose last run failed."""
+    for id_, schedule in state.all(SCHEDULE).items():
+        if schedule.paused:
+            continue
+        if schedule.problem is not None:
+            code = ProblemCode.SCHEDULE_INVALID
+            fix = f"Replace it with `roost schedule add {id_}`, its options and the right times"
+            yield Fault(code, "schedule", id_, "does not run", fix, schedule.problem)
+        elif (failed := _failed_runs(schedule)) is not None:
+            device = f" on {failed.proplet}" if failed.proplet else ""
+            text = f"fails{device}" + (f", {failed.count} times in a row" * (failed.count > 1))
+            fix = suggest_remedy(
+                failed.cause, f"`roost task show {failed.task_id}` has the details"
+            )
+            fix += f". Then retry with `roost schedule run {id_}`"
+            code = ProblemCode.SCHEDULE_FAILING
+            yield Fault(code, "schedule", id_, text, fix, failed.cause, failed.since)
+
+
+def _failed_runs(schedule: Schedule) -> FailedRuns | None:
+    """Return a schedule's latest failures. An earlier release stored only its last run."""
+    if (failed := schedule.failed_runs) is not None:
+        return failed if failed.count else None
+    last = schedule.last
+    if last is None or last.outcome not in (TaskStatus.FAILED, TaskStatus.EXPIRED):
+        return None
+    return FailedRuns(1, last.at, last.task_id, last.reason or "")

@@ -1,0 +1,64 @@
+"""The dashboard and the doctor display the published problems, and detect none themselves."""
+
+from roost.client.state.problems import read_problems
+from roost.client.state.read_model import EntityChange, EntityKind, ReadModel
+from roost.dashboard.core.overview import build_overview
+from roost.doctor.open_problems import show_problems
+from roost.protocol.round.topics import COORDINATOR_PROBLEMS
+from roost.protocol.task.topics import HOST_PROBLEMS, PROBLEMS
+from roost.wire.problems import ProblemList
+from roost.wire.redaction import HIDDEN
+
+from tests.support.problems import make_problem
+
+from .messages import presence, retained_message, task
+
+
+def publish(site, topic, *problems, **omitted):
+    message = ProblemList(problems=problems, omitted=omitted)
+    return site.apply(retained_message(topic, message), 2.0)
+
+
+def alerts(site):
+    return [
+        (a.what, a.why, a.kind, a.id) for a in build_overview(site, connected=True).needs_a_hand
+    ]
+
+
+def start_site():
+    site = ReadModel()
+    site.apply(presence("p"), 1.0)
+    site.apply(task("camera", proplet="p"), 1.0)
+    return site
+
+
+def test_each_owners_problems_are_shown_until_it_clears_them():
+    site, changed = start_site(), (EntityChange(EntityKind.TASK, "camera"),)
+    assert publish(site, PROBLEMS, make_problem(cause="no lens")) == changed
+    publish(site, HOST_PROBLEMS, make_problem("server", "disk", "disk_full", text="is full"))
+    publish(site, COORDINATOR_PROBLEMS, make_problem("experiment", "e", "new", text="waits"))
+    assert alerts(site) == [
+        ("Server disk is full", "", None, None),
+        ("Service camera exited 3 times", "no lens", "task", "camera"),
+        ("Experiment e waits", "", "experiment", "e"),
+    ]
+    assert alerts(site.redacted())[1][1] == HIDDEN
+    assert [(f.what, f.level) for f in show_problems(read_problems(site))] == [
+        ("server disk", "warning"),
+        ("service camera", "problem"),
+        ("experiment e", "warning"),
+    ]
+    assert publish(site, PROBLEMS) == changed
+    assert len(alerts(site)) == 2
+
+
+def test_a_device_is_shown_once_and_omitted_problems_are_counted():
+    site = start_site()
+    offline = make_problem("proplet", "q", "device_offline", text="is offline")
+    publish(site, PROBLEMS, offline, device_offline=1200)
+    expected = ["q is offline", "1,200 more problems of the type device_offline"]
+    assert [what for what, *_ in alerts(site)] == expected
+    site.apply(presence("q", "offline"), 3.0)
+    site.apply(task("t", "queued", proplet="q"), 3.0)
+    assert [what for what, *_ in alerts(site)] == expected
+    assert alerts(site)[0][1] == "Task t is waiting for it."
