@@ -42,4 +42,4 @@ def test_failed_experiment_resumes():
         fleet.states.put((kind, id_), state)
     assert resume(fleet.connect_and_sync("a", "b", "c")) is None
     state = play(fleet, 2).experiment("e")
-    assert (state.state, state.rounds_completed, state.rounds_failed) == ("completed", 3, 1)
+    assert (state.state, state.rounds_completed, state.rounds_replaced) == ("completed", 3, 1)

@@ -89,7 +89,7 @@ def test_strategy_sees_each_clients_history_after_a_restart(start):
     }
     complete(world, third)
     assert world.experiment("e").state is ExperimentStatus.COMPLETED
-    assert world.states.get("experiment", "e").devices.clients is None
+    assert world.states.get("experiment", "e").devices.clients, "a resumed experiment needs it"
 
 
 def test_evaluation_round_updates_the_clients_that_did_not_train(start):

@@ -99,7 +99,8 @@ def test_failed_experiment_finishes_its_rounds_under_new_ids_and_keeps_its_curve
     assert notices(fleet)[0].startswith("resumed from fl/models/global_model_v1 after 1 completed")
     assert "it had failed: round e:0002" in notices(fleet)[0]
     state = play(fleet, 2).experiment("e")
-    assert (state.state, state.rounds_completed, state.rounds_failed) == ("completed", 3, 1)
+    assert (state.state, state.rounds_completed, state.rounds) == ("completed", 3, 3)
+    assert (state.rounds_replaced, state.rounds_failed, state.message) == (1, None, None)
     curve = ExperimentCurve.decode(fleet.published_on("fl/experiments/e/curve/0")[-1])
     assert [point.outcome for point in curve.points] == ["completed", "failed", *["completed"] * 2]
 
@@ -211,6 +212,39 @@ def test_nightly_experiment_continues_from_the_version_in_production():
     assert site.step().model_uri == site.versions[0].topic
 
 
+def test_resuming_a_rejected_version_says_so():
+    site = start_site(rounds=1, cron=None)
+    site.accuracy = (0.9, 0.1, 0.1)
+    assert site.night() == "rejected"
+    while site.experiment("e").measuring:
+        site.step()
+    resume(site, rounds=2, epsilon=site.experiment("e").privacy and 50.0)
+    assert "global_model_v1 was not promoted" in notices(site)[-1]
+
+
+@pytest.mark.parametrize("keep", [RetentionLimits(spools=1), RetentionLimits(rounds=1)])
+def test_last_version_is_evaluated_although_other_rounds_have_ended_since(keep):
+    """EXP-012."""
+    fleet = play(started(keep=keep), evaluation=SCORE)
+    for name in ("r1", "r2"):
+        fleet.advance_time(1)
+        fleet.start_round(name, "a", 1)
+        send_noisy_update(fleet, name, is_private=False)
+    assert time_out(fleet).experiment("e").current_round == "e:0001.last"
+
+
+def test_estimate_disappears_when_a_round_far_outlasts_the_earlier_ones():
+    """ROUND-144."""
+    fleet = started(timeout_s=9000.0)
+    fleet.advance_time(400)
+    play(fleet).advance_time(700)
+    assert "waiting for a" in fleet.message
+    assert fleet.experiment("e").time_left_s == 800
+    fleet.advance_time(200)
+    assert fleet.message.endswith("much longer than recent rounds")
+    assert fleet.experiment("e").time_left_s is None
+
+
 def test_local_baselines_are_not_repeated():
     fleet = time_out(started(local_baselines=True))
     resume(fleet)
@@ -272,7 +306,7 @@ def test_stop_now_cancels_the_round_publishes_nothing_and_keeps_the_spend():
     stop(fleet)
     send_noisy_update(fleet, "e:0002", "b")
     state = fleet.experiment("e")
-    assert (state.state, state.message) == ("stopped", "enough; round e:0002 was cancelled")
+    assert (state.state, state.message) == ("stopped", "enough during round e:0002")
     assert (state.measuring, state.device_failures, len(fleet.versions)) == (False, (), 2)
     assert (fleet.outcome("e:0002").reason, state.privacy) == ("cancelled", rounds(2))
     assert "e:0002:b" in cancellations(fleet)

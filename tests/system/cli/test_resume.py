@@ -45,7 +45,7 @@ def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
         next(change for change in changes if getattr(change, "rounds_completed", 0))
     stopped = roost("experiment", "stop", "again", "--now", *at)
     assert "stopped, 1 of 2 rounds" in stopped.out, stopped
-    assert "round again:0002 was cancelled" in stopped.out
+    assert "during round again:0002" in stopped.out
 
     fault.write_text("the data is missing")
     failed = roost("experiment", "resume", "again", *at)

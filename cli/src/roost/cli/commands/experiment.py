@@ -510,7 +510,10 @@ def _report_outcome(
 
 
 def _resume_hint(state: ExperimentState) -> list[str]:
-    if state.state is not ExperimentStatus.FAILED or not state.rounds_completed:
+    has_trained = state.rounds_completed or any(
+        failure.round_id for failure in state.device_failures
+    )
+    if state.state is not ExperimentStatus.FAILED or not has_trained:
         return []
     return [f"after a fix, continue with `roost experiment resume {state.experiment_id}`"]
 

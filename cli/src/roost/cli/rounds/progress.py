@@ -233,7 +233,7 @@ def format_experiment_transfers(
     """Format the slowest transfer of an experiment's current round, or else its progress."""
     if not transfers:
         return format_experiment(state)
-    number = min(state.rounds_ended + 1, state.rounds)
+    number = min(state.rounds_completed + (state.rounds_failed or 0) + 1, state.rounds)
     return f"round {number} of {state.rounds}: {format_slowest_transfer(transfers)}"
 
 

@@ -293,6 +293,7 @@ class Experiment:
         current_round: The id of the running or most recent round.
         completed: The number of completed rounds.
         failed: The number of failed rounds that it continued after.
+        replaced: The number of those after which it was resumed. Users do not see them counted.
         restored_uri: The version that a user's rollback created, from which the next round starts.
             None if there was no rollback since the last round was requested.
         traffic: The total bytes transferred for its rounds.
@@ -323,6 +324,7 @@ class Experiment:
     current_round: str | None = None
     completed: int = 0
     failed: int = 0
+    replaced: int = 0
     restored_uri: str | None = None
     traffic: int = 0
     privacy: Spent | None = None

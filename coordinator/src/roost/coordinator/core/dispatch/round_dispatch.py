@@ -12,6 +12,8 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.experiment import event_handlers, timeouts
+from roost.coordinator.core.experiment.start_requests import round_id_of
+from roost.coordinator.core.experiment_state import Ended
 from roost.coordinator.core.model import deletion, rollbacks
 from roost.coordinator.core.model.versioning import active_publications
 from roost.coordinator.core.participants import (
@@ -74,7 +76,7 @@ def dispatch_to_round(changes: StateChanges, round_id: str, event: Event) -> Non
         context = RoundContext(changes, before, event.at)
         commit_round(context, state_machine.step(context, event))
         if context.round.wait_status != before.wait_status and not context.round.status.final:
-            timeouts.publish_wait_status(changes, context.round)
+            timeouts.publish_wait_status(context)
 
 
 def dispatch_to_running_rounds(
@@ -209,17 +211,25 @@ def _ended(changes: StateChanges) -> list[Round]:
 def _evict_old_rounds(changes: StateChanges) -> None:
     """Evict old finished rounds from the coordinator's state to stay within retention limits.
 
-    Their participants go first, then all but a record of their id and result.
+    Their participants go first, then all but a record of their id and result. An experiment that
+    has not ended keeps its last training round, from which it plans its evaluations.
     """
+    in_use = {
+        round_id_of(experiment, experiment.rounds_ended)
+        for experiment in changes.all(kinds.EXPERIMENT).values()
+        if not isinstance(experiment.phase, Ended)
+    }
     ended = [finished for finished in _ended(changes) if not finished.max_staleness]
     trained = [finished for finished in ended if not finished.is_evaluation]
     for round_ in (
         *trained[min(changes.retention.spools, changes.retention.rounds) :],
         *(finished for finished in ended if finished.is_evaluation),
     ):
-        _evict_participants(changes, round_.round_id)
+        if round_.round_id not in in_use:
+            _evict_participants(changes, round_.round_id)
     for round_ in ended[changes.retention.rounds :]:
-        round_id = round_.round_id
+        if (round_id := round_.round_id) in in_use:
+            continue
         event_handlers.archive_round_metrics(changes, round_id)
         forget_round(changes, round_id)
         if not round_.is_id_free:

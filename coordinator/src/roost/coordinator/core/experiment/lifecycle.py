@@ -123,7 +123,7 @@ def _after_failed_round(
     is_own: bool,
 ) -> ExperimentChange:
     if round_.reason == CANCELLED.name:
-        return _abort(experiment, f"{experiment.message}; round {round_.round_id} was cancelled")
+        return _abort(experiment, f"{experiment.message} during round {round_.round_id}")
     reason = describe_result(round_) if is_own else "its id was used by a different request"
     reason = f"round {round_.round_id}: {reason}"
     detail = f": {round_.message}" if is_own and round_.message else ""
@@ -161,11 +161,8 @@ def _continue_schedule(
 
 
 def _failure_summary(experiment: Experiment) -> str | None:
-    return (
-        f"{experiment.failed} of {experiment.rounds_ended} rounds failed"
-        if experiment.failed
-        else None
-    )
+    failed = experiment.failed - experiment.replaced
+    return f"{failed} of {experiment.completed + failed} rounds failed" if failed else None
 
 
 def _record_evaluation(

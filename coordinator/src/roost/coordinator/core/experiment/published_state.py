@@ -50,14 +50,15 @@ def find_model_conflict(experiment: Experiment, running: Iterable[Experiment]) -
     )
     if other is None or not name:
         return None
-    id_, number = other.experiment_id, min(other.rounds_ended + 1, other.rounds)
+    id_, total = other.experiment_id, other.rounds - other.replaced
+    number = min(other.rounds_ended + 1 - other.replaced, total)
     if isinstance(other.phase, Preparing):
         return (
             f"experiment {id_} is already waiting to train {name}; withdraw it with "
             f"`roost experiment stop {id_}`, or train another model"
         )
     return (
-        f"experiment {id_} is already training {name} (round {number} of {other.rounds}), and "
+        f"experiment {id_} is already training {name} (round {number} of {total}), and "
         "concurrent experiments would interleave their versions. Wait for it to finish or run "
         f"`roost experiment stop {id_}`, then retry with a new id; or train a model with a "
         "different name"
@@ -89,9 +90,10 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
     state = ExperimentState(
         experiment_id=experiment.experiment_id,
         state=status,
-        rounds=experiment.rounds,
+        rounds=experiment.rounds - experiment.replaced,
         rounds_completed=experiment.completed,
-        rounds_failed=experiment.failed or None,
+        rounds_failed=experiment.failed - experiment.replaced or None,
+        rounds_replaced=experiment.replaced or None,
         current_round=experiment.current_round,
         model_topic=None if lacks_model else experiment.model_uri or None,
         waiting=step if isinstance(phase, Preparing) else None,

@@ -29,6 +29,7 @@ from roost.coordinator.core.strategy_loader import strategy_class
 from roost.protocol.round.messages import (
     ExperimentResume,
     ExperimentStart,
+    ExperimentStatus,
     ModelIndex,
     ModelVersion,
     ResumeOutcome,
@@ -36,6 +37,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.model_label import is_rollback_publish_id
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
+from roost.protocol.round.promotion import PromotionOutcome
 from roost.protocol.round.refusals import NOT_RESUMABLE
 from roost.protocol.round.request_validation import find_experiment_error
 from roost.protocol.round.topics import model_name
@@ -160,7 +162,9 @@ def _skip_used_round_ids(changes: StateChanges, experiment: Experiment) -> Exper
         stored = changes.get(kinds.ROUND, round_id), changes.get(kinds.USED_ROUND_ID, round_id)
         if stored == (None, None):
             return experiment
-        experiment = replace(experiment, failed=experiment.failed + 1)
+        experiment = replace(
+            experiment, failed=experiment.failed + 1, replaced=experiment.replaced + 1
+        )
 
 
 def _choose_base(changes: StateChanges, experiment: Experiment, index: ModelIndex) -> Experiment:
@@ -205,8 +209,14 @@ def _describe(ended: Experiment, resumed: Experiment) -> list[Notice]:
     """Return the notices that record a resumption, including why the experiment had ended."""
     base, done = resumed.restored_uri or resumed.model_uri, ended.completed
     text = f"resumed from {base} after {done} completed round{'s' * (done != 1)}"
-    cause = f"; it had {ended.status}: {ended.message}" if ended.message else ""
+    cause = f"; it had failed: {ended.message}" if ended.status is ExperimentStatus.FAILED else ""
     notices = [Notice.of(NoticeCode.RESUMED, text + cause, level=INFO)]
+    decision = ended.promotion.decision
+    if decision and decision.candidate == base and decision.outcome != PromotionOutcome.PROMOTED:
+        text = (
+            f"{base} was not promoted; `roost experiment start` continues from production instead"
+        )
+        notices.append(Notice.of(NoticeCode.RESUMED, text, level=WARNING))
     if ended.request.local_baselines:
         text = "local baselines are not repeated, so they do not cover the resumed rounds"
         notices.append(Notice.of(NoticeCode.RESUMED, text, level=WARNING))

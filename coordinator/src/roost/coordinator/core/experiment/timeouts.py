@@ -7,8 +7,9 @@ from roost.coordinator.core.events import ExperimentRequested
 from roost.coordinator.core.experiment.published_state import state_message
 from roost.coordinator.core.experiment.start_requests import experiment_id_of
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.waiting import outlasts_recent_rounds
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Round
 from roost.protocol.round.messages import ExperimentState, UpdateType
 from roost.protocol.round.timeouts import (
     default_timeout_fields,
@@ -36,8 +37,9 @@ def with_default_timeout(changes: StateChanges, event: ExperimentRequested) -> E
     return replace(event, request=request, payload=request.encode().decode())
 
 
-def publish_wait_status(changes: StateChanges, round_: Round) -> None:
+def publish_wait_status(context: RoundContext) -> None:
     """Show whom a round waits for in the state of its experiment, until that changes again."""
+    changes, round_ = context.changes, context.round
     experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
     if experiment is None:
         return
@@ -45,4 +47,6 @@ def publish_wait_status(changes: StateChanges, round_: Round) -> None:
     state = ExperimentState.decode(message.payload)
     if state.current_round == round_.round_id:
         text = "; ".join(filter(None, (state.message, round_.wait_status)))
-        changes.emit(replace(message, payload=state.model_copy(update={"message": text}).encode()))
+        left_s = None if outlasts_recent_rounds(context) else state.time_left_s
+        state = state.model_copy(update={"message": text, "time_left_s": left_s})
+        changes.emit(replace(message, payload=state.encode()))

@@ -5,11 +5,13 @@ periodic check reviews whether the wait is still useful, and otherwise moves the
 """
 
 from dataclasses import replace
+from statistics import median
 from typing import Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.planning.device_readiness import has_all_device_states, is_available
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.reports import fewest_to_unmask, participants_with_masked_updates
 from roost.coordinator.core.round.task_tracking import cancel_running_tasks
 from roost.protocol.round.evaluation_rounds import is_local_baseline, is_promotion_round
@@ -109,7 +111,15 @@ def _describe_wait(context: RoundContext, pending: list[str]) -> str:
     since = format_time(context.changes.clock_steps.wall_time(context.round.started_at), "UTC")
     names = [f"{name} ({_activity(context, name)})" for name in pending[:_MAX_NAMES_SHOWN]]
     whom = abbreviate_names(names, _MAX_NAMES_SHOWN, len(pending)) or "the secure sum's committee"
-    return f"waiting for {whom} since {since[:10]} {since[11:16]} UTC"
+    remark = ", much longer than recent rounds" if outlasts_recent_rounds(context) else ""
+    return f"waiting for {whom} since {since[:10]} {since[11:16]} UTC{remark}"
+
+
+def outlasts_recent_rounds(context: RoundContext) -> bool:
+    """Return whether a round has run so long that its experiment's time estimate is void."""
+    experiment = experiment_of(context)
+    durations = experiment.timing.durations if experiment else ()
+    return bool(durations) and context.at - context.round.started_at > 2 * median(durations)
 
 
 def _activity(context: RoundContext, name: str) -> str:

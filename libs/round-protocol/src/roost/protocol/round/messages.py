@@ -946,8 +946,13 @@ class ExperimentState(Message):
     rounds_completed: Count
     rounds_failed: Count | None = Field(
         default=None,
-        description="the number of failed rounds that it continued after, with cron, after a "
-        "storage fault or when it was resumed; they count toward `rounds`",
+        description="the number of failed rounds that it continued after, with cron or after a "
+        "storage fault; they count toward `rounds`",
+    )
+    rounds_replaced: Count | None = Field(
+        default=None,
+        description="the number of failed or cancelled rounds after which it was resumed; each "
+        "used a round id, but does not count toward `rounds`",
     )
     current_round: str | None = None
     model_topic: str | None = Field(default=None, description="newest version that it produced")
@@ -1017,8 +1022,8 @@ class ExperimentState(Message):
 
     @property
     def rounds_ended(self) -> int:
-        """The number of rounds that completed, or that failed without ending the experiment."""
-        return self.rounds_completed + (self.rounds_failed or 0)
+        """The number of rounds that completed, or that the experiment continued after."""
+        return self.rounds_completed + (self.rounds_failed or 0) + (self.rounds_replaced or 0)
 
 
 class CurvePoint(MessagePart):

@@ -46,7 +46,7 @@ NO_SUM: Final = Refusal(
 MODEL_TOO_LARGE: Final = Refusal(
     312, "model_too_large", "Raise that limit or invite other devices."
 )
-CANCELLED: Final = Refusal(313, "cancelled", "Continue with `roost experiment resume ID`.")
+CANCELLED: Final = Refusal(313, "cancelled", "`roost experiment resume` repeats it.")
 NOT_RESUMABLE: Final = Refusal(314, "not_resumable", "Change the request, or start an experiment.")
 
 # Updates
