@@ -1,6 +1,6 @@
 """Markdown tables: topics and refusals."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from roost.wire.refusal import Refusal
@@ -26,14 +26,14 @@ def _copies(topic: Topic) -> str:
     return " (viewers: `…/redacted`)" if topic.redact else ""
 
 
-def topic_table(topics: Iterable[Topic]) -> str:
-    """Return one row for each topic of a protocol."""
+def topic_table(topics: Iterable[Topic], pages: Mapping[str, str] | None = None) -> str:
+    """Return one row for each topic of a protocol. `pages` locates the types on other pages."""
     rows = (
         (
             f"`{topic.template}`" + (" (retained)" if topic.retained else ""),
             ", ".join(topic.writers),
             ", ".join(topic.readers) + _copies(topic),
-            _payload(topic),
+            _payload(topic, pages or {}),
             topic.about,
         )
         for topic in topics
@@ -41,11 +41,11 @@ def topic_table(topics: Iterable[Topic]) -> str:
     return markdown(("Topic", "Publisher", "Subscribers", "Payload", "Purpose"), rows)
 
 
-def _payload(topic: Topic) -> str:
+def _payload(topic: Topic, pages: Mapping[str, str]) -> str:
     if topic.payload is None:
         return "bytes"
     name = topic.payload.__name__
-    return f"[{name}](#{name.lower()})"
+    return f"[{name}]({pages.get(name, '')}#{name.lower()})"
 
 
 def refusals_page(protocols: Iterable[tuple[str, Iterable[Refusal]]]) -> str:

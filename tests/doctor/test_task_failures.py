@@ -2,6 +2,7 @@
 
 import pytest
 from roost.doctor.task_failures import check_tasks
+from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.protocol.task.state import TaskState, TaskStatus
 
 OLD, NEW = f"program:{'0' * 64}", f"program:{'1' * 64}"
@@ -21,3 +22,7 @@ def test_success_clears_an_earlier_version_and_a_failure_without_a_device(image,
     failures = [run(minute, TaskStatus.FAILED, image, device) for minute in range(3)]
     assert subjects(failures) == ["project study"]
     assert subjects([*failures, run(4, TaskStatus.SUCCEEDED, NEW, "a")]) == []
+
+
+def test_a_failure_that_names_a_command_gets_no_second_remedy():
+    assert suggest_remedy("No such file; run `roost data import`", "details") == "details"

@@ -6,8 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from roost.client.errors import NoBroker, RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection, broker_settings, decode_received
-from roost.client.state.problems import fetch_problems
-from roost.client.state.queries import load_snapshot, model_index
+from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind
 from roost.doctor import (
     disk_space,

@@ -8,8 +8,7 @@ from typing import Final
 from roost.client.errors import RoostError
 from roost.client.models import list_serving_devices, model_index
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.state.problems import fetch_problems
-from roost.client.state.queries import load_snapshot
+from roost.client.state.queries import fetch_problems, load_snapshot
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.protocol.task.state import TaskStatus
 from roost.site.broker.external_broker_checks import ping_services

@@ -14,6 +14,7 @@ from roost.client.mqtt.connection import (
     list_retained,
 )
 from roost.client.state.entities import Proplet, Round, device_budgets
+from roost.client.state.problems import PROBLEM_TOPICS, read_problems
 from roost.client.state.read_model import SOURCE_TOPICS, EntityKind, ReadModel
 from roost.protocol.round import topics as rounds
 from roost.protocol.round.messages import ExperimentState, ModelIndex
@@ -21,6 +22,7 @@ from roost.protocol.task import runtimes
 from roost.protocol.task import topics as tasks
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.state import TaskState
+from roost.wire.problems import ProblemList
 
 _BATCH_SIZE = 50
 _MIN_WAIT_S = 0.1
@@ -33,6 +35,17 @@ def load_snapshot(wire: BrokerConnection, *kinds: EntityKind) -> ReadModel:
     for received in wire.collect(*filters):
         site.apply(received, time.time())
     return site
+
+
+def fetch_problems(connection: BrokerConnection) -> ProblemList:
+    """Return the open problems of all services, oldest first.
+
+    The list of a service that is down is the last one that it published.
+    """
+    site = ReadModel()
+    for received in connection.collect(*(topic.template for topic in PROBLEM_TOPICS)):
+        site.apply(received, time.time())
+    return read_problems(site)
 
 
 def list_proplets(wire: BrokerConnection) -> list[Proplet]:
