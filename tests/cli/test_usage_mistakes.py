@@ -22,7 +22,7 @@ from tests.support.cli import Roost
         ("schedule add night 0 3 * * * program:x", "roost schedule add night '0 3 * * *'"),
         ("run program:disk", "Use `roost task run`"),
         ("logs t-1", "Use `roost task logs`"),
-        ("status", "Use `roost top`"),
+        ("ps", "Use `roost top`"),
         ("task stop t-1", "Use `roost task cancel`"),
         ("schedule rm night", "Use `roost schedule remove`"),
     ],

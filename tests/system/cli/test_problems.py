@@ -134,7 +134,7 @@ def cause_faults(site):
     service = "--restart always --on proplet-1 --detach"
     site.run(f"task run program:flaky --id crasher {service}")
     site.run(f"task run program:echo --id answers --read sensors/a --publish out/a {service}")
-    site.run(f"task run program:echo --id refused --mount absent {service}", code=None)
+    site.run(f"task run program:absent --id refused {service}", code=1)
     site.run(["schedule", "add", "job", "* * * * *", "program:flaky", "--on", "proplet-2"])
     for device in ("proplet-1", "proplet-2"):
         site.run(f"data import {FRUIT} --label kind --dataset fruit --proplet {device}")

@@ -235,7 +235,8 @@ def _copies(fleet: Fleet, found: dict[str, ReceivedMessage]) -> Iterator[str]:
     listed = {each.topic for line in index.models.values() for each in line.versions}
     yield from (f"the index lacks {each}" for each in sorted(wanted_models - listed))
     ours = ("fl/rounds/", "tasks/")
-    for topic in sorted(t for t in found if t.startswith(ours) and t not in wanted):
+    unjournaled = (task_topics.PROBLEMS.template, task_topics.HOST_PROBLEMS.template)  # WIRE-105
+    for topic in sorted(t for t in found.keys() - {*wanted, *unjournaled} if t.startswith(ours)):
         yield f"the broker has {topic}, which nobody owns"
 
 

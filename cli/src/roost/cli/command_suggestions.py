@@ -30,7 +30,6 @@ _TOP_LEVEL_HINTS = {
     "down": "Ctrl-C in the terminal that runs `roost up`",
     "nodes": "`roost proplet list`",
     "ps": "`roost top` or `roost task list`",
-    "status": "`roost top`, or `roost doctor` to diagnose problems",
     "stop": "`roost task cancel` for a task, or Ctrl-C in the terminal that runs `roost up`",
 }
 

@@ -71,7 +71,8 @@ class HostProblemMonitor(BackgroundComponent):
         )
 
     def start(self) -> None:
-        """Start checking."""
+        """Queue the stored list for the first connection, and start checking."""
+        self._publish(1)
         for task in self._tasks:
             task.start()
 
@@ -95,10 +96,17 @@ class HostProblemMonitor(BackgroundComponent):
             problems, alerts = track(self._record.problems, faults, times)
             unsent = (*self._record.unsent, *map(" ".join, alerts))
             self._store(HostRecord(problems, unsent[:MAX_UNSENT]))
-        published = session.generation, problems.message().encode()
-        if session.connected and published != self._published:
-            self._published = published
-            session.publish(Publish(self._topic.template, published[1], retain=True, durable=False))
+        if session.connected:
+            self._publish(session.generation)
+
+    def _publish(self, generation: int) -> None:
+        """Publish the list, unless the connection with this number already has it."""
+        payload = self.problems().message().encode()
+        if (generation, payload) != self._published:
+            self._published = generation, payload
+            self._session.publish(
+                Publish(self._topic.template, payload, retain=True, durable=False)
+            )
 
     def send_alerts(self) -> None:
         """Deliver the pending alerts in order."""

@@ -41,7 +41,7 @@ def find_disk_faults(folder: Path, write_error: str | None) -> Iterator[Fault]:
                 return
             text = "is nearly full"
             cause = f"{disk.free // _MB} of {disk.total // _MB} MB are free in {path}"
-    fix = "Free up space, for example with `roost clean`; `roost doctor` on the server has details"
+    fix = "Free up space on the server; `roost doctor` there has the details"
     yield Fault(ProblemCode.DISK_FULL, "server", "disk", text, fix, cause)
 
 
@@ -100,7 +100,7 @@ class BridgeWatcher:
             "phone",
             "bridge",
             "is not running",
-            "Start it with `roost up --phones`",
+            "Start it with `roost up --phones`; `roost phone revoke` then removes unused phones",
             f"these paired phones cannot connect: {names}",
             self._down_since,
             RECONNECT_S,
