@@ -222,6 +222,9 @@ def test_secure_sum_stays_open_for_a_straggler_and_its_committee() -> None:
         world.task(name, TaskStatus.SUCCEEDED)
     world.advance_time(HOUR_S)
     assert (world.state().message or "").startswith("waiting for the secure sum's committee since")
+    world.handle(PropletPresenceReceived(world.now, "a", offline=True))
+    world.advance_time(HOUR_S)
+    assert "committee (a offline) since" in (world.state().message or "")
 
 
 def test_secure_sum_with_a_phone_gets_only_the_usual_time_to_unmask() -> None:

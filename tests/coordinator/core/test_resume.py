@@ -138,6 +138,7 @@ def test_refusals_name_the_obstacle():
     """EXP-082."""
     fleet = started()
     assert "it has not ended" in resume(fleet)
+    assert fleet.status().last_refusal is None, "the command that started it would exit"
     play(fleet, 3, evaluation=SCORE)
     assert "still being evaluated" in resume(fleet, rounds=4)
     evaluate(fleet)

@@ -65,7 +65,8 @@ def on_resume_requested(changes: StateChanges, event: ExperimentResumeRequested)
         resumed = _resume(changes, known, event.request, at)
     except ResumeError as error:
         problem = f"cannot resume experiment '{name}': {error}"
-        count_refusal(changes, at, NOT_RESUMABLE, problem)
+        # Not the coordinator's last refusal: a command that started it would take that as its own.
+        changes.emit(note("order.refused", "warning", NOT_RESUMABLE.name, why=problem))
         refused = replace(known, last_resume=ResumeOutcome(request_id=request_id, problem=problem))
         changes.put(kinds.EXPERIMENT, name, refused)
         changes.emit(state_message(refused, changes.retention.expiry_s))

@@ -110,9 +110,15 @@ def _describe_wait(context: RoundContext, pending: list[str]) -> str:
     """Describe whom a round waits for, and since when."""
     since = format_time(context.changes.clock_steps.wall_time(context.round.started_at), "UTC")
     names = [f"{name} ({_activity(context, name)})" for name in pending[:_MAX_NAMES_SHOWN]]
-    whom = abbreviate_names(names, _MAX_NAMES_SHOWN, len(pending)) or "the secure sum's committee"
+    whom = abbreviate_names(names, _MAX_NAMES_SHOWN, len(pending)) or _describe_committee(context)
     remark = ", much longer than recent rounds" if outlasts_recent_rounds(context) else ""
     return f"waiting for {whom} since {since[:10]} {since[11:16]} UTC{remark}"
+
+
+def _describe_committee(context: RoundContext) -> str:
+    offline = [name for name in context.invited if context.is_offline(name)]
+    names = f" ({abbreviate_names(offline, _MAX_NAMES_SHOWN)} offline)" if offline else ""
+    return f"the secure sum's committee{names}"
 
 
 def outlasts_recent_rounds(context: RoundContext) -> bool:
