@@ -85,6 +85,20 @@ def test_a_wait_for_devices_is_a_problem_after_a_day():
     assert listed(fleet) == []
 
 
+@pytest.mark.parametrize(("earlier_rounds", "hours"), [(0, 6), (1, 1)])
+def test_a_round_that_waits_far_longer_than_usual_is_a_problem_until_it_ends(earlier_rounds, hours):
+    fleet = start(Fleet(), participants=("a", "b"), k_of_n=2, at_least=None, timeout_s=DAY)
+    for number in range(earlier_rounds):
+        fleet.train(f"e:{number + 1:04d}")
+    fleet.advance_time(400)
+    fleet.now += hours * 3600 - 460
+    assert listed(fleet) == []
+    fleet.now += 60
+    assert listed(fleet) == ["experiment_waiting: has been waiting in a round"]
+    fleet.train(fleet.experiment("e").current_round)
+    assert listed(fleet) == []
+
+
 def test_thirty_healthy_nights_have_no_problem_and_only_informational_alerts():
     """EXP-085."""
     accuracy = (0.9, 0.91, 0.9, 0.92, 0.91, 0.92, 0.9, 0.93, 0.92, 0.91)

@@ -15,6 +15,8 @@ MIN_WAIT_S: Final = 3600.0
 """The shortest wait that counts as unusually long."""
 READINESS_WAIT_S: Final = 86_400.0
 """The same for an experiment that waits for devices by design, such as for charging phones."""
+FIRST_ROUND_WAIT_S: Final = 6 * 3600.0
+"""The same for a running round, while no earlier round shows how long one takes."""
 USUAL_ROUNDS: Final = 3
 """A wait must also outlast this many of the experiment's longest recent rounds."""
 ENDED_FOR_S: Final = 86_400.0
@@ -31,7 +33,8 @@ class ExperimentProblemCode(StrEnum):
 def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
     """Yield the current fault of each experiment that has one."""
     for experiment in state.all(kinds.EXPERIMENT).values():
-        if (fault := _failing_rounds(experiment, at) or _long_wait(experiment)) is not None:
+        fault = _failing_rounds(experiment, at) or _long_wait(experiment)
+        if fault := fault or _long_round(state, experiment):
             yield fault
 
 
@@ -59,7 +62,7 @@ def _long_wait(experiment: Experiment) -> Fault | None:
     if not isinstance(phase, Preparing | Waiting):
         return None
     code = ExperimentProblemCode.EXPERIMENT_WAITING
-    fix = f"`roost experiment show {name}` shows what it waits for"
+    fix = f"`roost experiment watch {name}` shows what it waits for"
     if (schedule := experiment.schedule) is not None:
         if schedule.left_out is None:
             return None
@@ -72,3 +75,21 @@ def _long_wait(experiment: Experiment) -> Fault | None:
     since = max(timing.started_at, timing.round_ended_at)
     cause = experiment.message
     return Fault(code, "experiment", name, "has been waiting", fix, cause, since, grace_s)
+
+
+def _long_round(state: TypedChanges, experiment: Experiment) -> Fault | None:
+    """Return the fault of an experiment whose current round still waits for participants."""
+    round_ = state.get(kinds.ROUND, experiment.current_round or "")
+    if round_ is None or round_.status.final or round_.wait_status is None:
+        return None
+    name, durations = experiment.experiment_id, experiment.timing.durations
+    return Fault(
+        ExperimentProblemCode.EXPERIMENT_WAITING,
+        "experiment",
+        name,
+        "has been waiting in a round",
+        f"Check those devices, or cancel the round with `roost experiment stop {name} --now`",
+        round_.wait_status,
+        round_.started_at,
+        max(MIN_WAIT_S, USUAL_ROUNDS * max(durations)) if durations else FIRST_ROUND_WAIT_S,
+    )
