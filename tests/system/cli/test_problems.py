@@ -131,6 +131,7 @@ def cause_faults(site):
     site.set_bridge(BridgeStatus.OFFLINE)
     site.allow("flaky", "exit 3")
     site.allow("echo", "cat")
+    site.allow("idle", "sleep 3600")
     service = "--restart always --on proplet-1 --detach"
     site.run(f"task run program:flaky --id crasher {service}")
     site.run(f"task run program:echo --id answers --read sensors/a --publish out/a {service}")
@@ -162,7 +163,7 @@ def test_every_display_reports_and_clears_each_fault(tmp_path, roost, monkeypatc
         site.set_bridge(BridgeStatus.ONLINE)
         site.allow("flaky", "sleep 1")
         site.run("task cancel crasher")
-        site.run("task run program:echo --id refused --restart always --on proplet-1 --detach")
+        site.run("task run program:idle --id refused --restart always --on proplet-1 --detach")
         for name in ("nightly", "lonely"):
             site.run(f"experiment stop {name} --now")
         site.await_alerts(EXPECTED, are_cleared=True, reading=b"{}")

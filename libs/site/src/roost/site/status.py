@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from roost.client.errors import RoostError
-from roost.client.models import list_serving_devices, model_index
+from roost.client.models import list_serving_devices
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.state.queries import fetch_problems, load_snapshot
+from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.protocol.task.state import TaskStatus
 from roost.site.broker.external_broker_checks import ping_services

@@ -21,7 +21,7 @@ MIN_EXITS: Final = 3
 START_GRACE_S: Final = 300.0
 """How long a service may take to start, for example to download and compile its image."""
 FAILED_FOR_S: Final = 86_400.0
-"""How long a service that failed for good remains a problem, unless it is launched again."""
+"""How long a service that failed permanently remains a problem, unless it is relaunched."""
 
 
 def find_service_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
