@@ -256,6 +256,13 @@ def test_dry_run_lists_the_steps_that_it_skips(site, run, flags, texts):
     assert_nothing_was_requested(site)
 
 
+def test_dry_run_names_the_participants_that_are_offline(site, run, monkeypatch):
+    assert "offline" not in run("--program p --on a,b --dry-run").err
+    monkeypatch.setattr(site, "reset", lambda: None)
+    site._announce(messages.presence("b", status="offline", **DEVICE))
+    assert "offline now: b. A round waits" in run("--program p --on a,b --dry-run").err
+
+
 def test_command_sdk_and_rest_api_give_the_same_plan(site, run):
     plan = run("--program p --fresh --per-round 2 --epsilon 3 --dry-run --json").json[-1]
     options = {"program": "p", "fresh": True, "epsilon": 3}

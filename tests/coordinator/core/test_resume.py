@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentResumeRequested,
@@ -103,6 +104,14 @@ def test_failed_experiment_finishes_its_rounds_under_new_ids_and_keeps_its_curve
     assert (state.rounds_replaced, state.rounds_failed, state.message) == (1, None, None)
     curve = ExperimentCurve.decode(fleet.published_on("fl/experiments/e/curve/0")[-1])
     assert [point.outcome for point in curve.points] == ["completed", "failed", *["completed"] * 2]
+
+
+def test_failure_in_mid_run_sends_one_alert_with_the_resume_command():
+    """EXP-003."""
+    (alert,) = time_out(play(started(), evaluation=SCORE)).effects_of(SendAlert)
+    assert alert.text.startswith("experiment e failed: round e:0002")
+    assert alert.text.endswith("continue with `roost experiment resume e`")
+    assert not started(k_of_n=5).effects_of(SendAlert), "its user is still there"
 
 
 def test_completed_experiment_needs_a_larger_total():
@@ -259,6 +268,7 @@ def test_private_experiment_runs_only_the_rounds_that_its_epsilon_still_covers()
     assert "covers only 1 of the 2 remaining rounds" in notices(fleet)[0]
     state = play(fleet).experiment("e")
     assert (state.state, state.rounds_completed) == ("completed", 2)
+    assert state.message == "its epsilon did not cover all 3 requested rounds"
     assert state.privacy == fleet.versions[-1].privacy == rounds(3)
     assert "leaves too little for another round; pass a larger --epsilon" in resume(fleet)
 

@@ -14,7 +14,7 @@ from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.preparation_notices import NoticeRecorder
 from roost.client.requests.privacy_notices import log_notice, setup_notice
-from roost.client.state.queries import model_index
+from roost.client.state.queries import list_proplets, model_index
 from roost.client.state.service_faults import Notify
 from roost.client.submissions import SubmissionDraft, draft_submission
 from roost.client.training_requests import complete_fields, report_experiment_notes, resolve_alias
@@ -24,6 +24,7 @@ from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, Mod
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import PresenceStatus
+from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN: Final = 10
 _UNSENT: Final = Approval("unsent", "not sent yet")
@@ -64,6 +65,9 @@ def plan_experiment(
         request = build_request(ExperimentStart, filled)
         check_coordinator_accepts(wire, without_epsilon(request))
     report_experiment_notes(note, wire, request, given)
+    if given.get("participants") and (offline := _list_offline(wire, request)):
+        names = abbreviate_names(offline, _MAX_NAMES_SHOWN)
+        note(f"offline now: {names}. A round waits for the participants that it needs")
     base = _classify_base(model_index(wire) or ModelIndex(), request, given)
     protection = PrivacyProtection.of(filled)
     if base == "new" and draft is None and protection.is_private:
@@ -87,6 +91,12 @@ def plan_experiment(
         notes=tuple(notes),
         request=request.model_dump(mode="json", include=set(changed), exclude_none=True),
     )
+
+
+def _list_offline(wire: BrokerConnection, request: ExperimentStart) -> list[str]:
+    named = frozenset(request.participants)
+    devices = (device for device in list_proplets(wire) if device.name in named)
+    return [device.name for device in devices if device.status is PresenceStatus.OFFLINE]
 
 
 def _classify_base(index: ModelIndex, request: ExperimentStart, given: RequestFields) -> str:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, note
+from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.experiment import early_stopping, phases
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
@@ -135,7 +136,17 @@ def _record_outcome(
         **({"message": message} if message else {}),
     )
     timer = ClearTimer(timer_key(experiment.experiment_id))
-    return replace(experiment, message=message, devices=devices), (timer, log_entry)
+    alerts = _failure_alerts(experiment, message) if outcome is ExperimentStatus.FAILED else ()
+    return replace(experiment, message=message, devices=devices), (timer, log_entry, *alerts)
+
+
+def _failure_alerts(experiment: Experiment, message: str | None) -> tuple[SendAlert, ...]:
+    """Return the alert for a failure in mid-run. A schedule's failures are an open problem."""
+    if experiment.current_round is None or experiment.schedule is not None:
+        return ()
+    name = experiment.experiment_id
+    fix = f"After a fix, continue with `roost experiment resume {name}`"
+    return (SendAlert(f"experiment {name} failed: {(message or '').rstrip('.')}. {fix}"),)
 
 
 def _enter_end(experiment: Experiment, outcome: ExperimentStatus) -> Experiment:

@@ -160,6 +160,14 @@ def _continue_schedule(
     return request_next_round(after, at, fleet)
 
 
+def _describe_budget_cut(experiment: Experiment) -> str | None:
+    """Explain why a resumed private experiment ran fewer rounds than requested, if it did."""
+    requested = experiment.request.rounds
+    if experiment.rounds - experiment.replaced >= requested:
+        return None
+    return f"its epsilon did not cover all {requested} requested rounds"
+
+
 def _failure_summary(experiment: Experiment) -> str | None:
     failed = experiment.failed - experiment.replaced
     return f"{failed} of {experiment.completed + failed} rounds failed" if failed else None
@@ -224,9 +232,8 @@ def finish_or_continue(
     if after.is_stopping:
         return conclusion.finish(after, ExperimentStatus.STOPPED, after.message, at, last)
     if after.rounds_ended == after.rounds or reached is not None:
-        message = (
-            "; ".join(filter(None, (reached or after.message, _failure_summary(after)))) or None
-        )
+        cause = reached or _describe_budget_cut(after) or after.message
+        message = "; ".join(filter(None, (cause, _failure_summary(after)))) or None
         return conclusion.finish(after, ExperimentStatus.COMPLETED, message, at, last)
     return request_next_round(after, at, fleet)
 
