@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from roost.chassis.metrics import Metrics
+from roost.chassis.problems import gauge
 from roost.cli.app import main
 from roost.coordinator.adapters import learning_metrics
 from roost.manager.adapters import proplet_metrics
@@ -101,7 +102,7 @@ def test_prometheus_targets_match_the_service_ports(
 
 def test_metrics_reference_matches_the_registered_metrics() -> None:
     found = Metrics()
-    for each in (learning_metrics, proplet_metrics):
+    for each in (learning_metrics, proplet_metrics, gauge):
         found.register_gauges(each.GAUGES, each.LABEL, dict)
     printed = {family.name for family in found.registry.collect()}
     assert {name.removesuffix("_total") for name, *_ in metrics()} == printed
