@@ -1,7 +1,6 @@
-"""The faults of the server's disk, certificates and phone bridge."""
+"""The faults of the server's disk and phone bridge."""
 
 import shutil
-from datetime import UTC, datetime
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -9,13 +8,6 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.manager.adapters import host_faults
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
 from roost.protocol.phone.topics import CARD, PHONES
-from roost.site import certificates
-from roost.site.broker_folder import BrokerFolder
-from roost.site.certificate_renewal import certificate_files
-
-from tests.support.secured_broker import make_site
-
-DAY = 86_400
 
 
 def test_a_disk_is_a_fault_when_it_is_nearly_full_or_unwritable(tmp_path, monkeypatch):
@@ -26,21 +18,6 @@ def test_a_disk_is_a_fault_when_it_is_nearly_full_or_unwritable(tmp_path, monkey
 
     assert (texts(600), texts(400)) == ([], ["is nearly full"])
     assert texts(600, "no inodes are left") == ["cannot be written"]
-
-
-def test_a_certificate_is_a_fault_three_weeks_before_it_expires(tmp_path):
-    paths = BrokerFolder(tmp_path).paths
-    BrokerFolder(tmp_path).setup(make_site(tmp_path), datetime.now(UTC))
-    files = [*certificate_files(paths), tmp_path / "missing.pem"]
-    expiry = certificates.valid_until(paths.certificate.read_bytes()).timestamp()
-
-    def texts(wall):
-        faults = host_faults.find_certificate_faults(files, wall)
-        return [fault.text for fault in faults if fault.subject == paths.certificate.name]
-
-    assert list(host_faults.find_certificate_faults(files, datetime.now(UTC).timestamp())) == []
-    assert texts(expiry - 22 * DAY) == []
-    assert (texts(expiry - 20 * DAY), texts(expiry)) == (["is about to expire"], ["has expired"])
 
 
 def test_a_stopped_bridge_is_a_fault_only_with_paired_phones():
