@@ -129,6 +129,8 @@ def build_manager(process: Process) -> ServiceComponents:
     with (
         patch.object(manager, "forwarding_session", forwarding_session),
         patch.object(manager, "DirectoryService", _UnthreadedDirectory),
+        # Its real threads would check the real machine, at times that no seed determines.
+        patch.object(manager, "monitor_host", lambda *_: BackgroundComponent()),
     ):
         return manager.build(context, _MANAGER, BINDINGS)
 
