@@ -32,6 +32,6 @@ def test_state_at_the_current_migration_version_is_readable(
 
 
 def test_newer_state_is_rejected_with_the_original_file_path(state: StateDir) -> None:
-    file = written(state, OLDER)
+    file = written(state, *CoordinatorCore.migrations, OLDER)
     with pytest.raises(RoostError, match=f"^{file} was written by a newer Roost"):
         load_stored_updates(state, "r", state.root)
