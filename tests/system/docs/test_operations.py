@@ -102,8 +102,8 @@ def test_prometheus_targets_match_the_service_ports(
 
 def test_metrics_reference_matches_the_registered_metrics() -> None:
     found = Metrics()
-    for each in (learning_metrics, proplet_metrics, gauge):
-        found.register_gauges(each.GAUGES, each.LABEL, dict)
+    for module in (learning_metrics, proplet_metrics, gauge):
+        found.register_gauges(module.GAUGES, module.LABEL, dict)
     printed = {family.name for family in found.registry.collect()}
     assert {name.removesuffix("_total") for name, *_ in metrics()} == printed
 
