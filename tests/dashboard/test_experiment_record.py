@@ -76,7 +76,7 @@ def test_failure_names_the_recorded_devices_and_outlasts_later_rounds(harness):
     harness.publish(round_task("e:0001", "b", "failed"))
     why = "a, b, c and 1 more failed: KeyError. z did not respond in time: no update arrived."
     assert harness.get("experiments/e")["verdict"]["detail"] == why
-    assert [alert["why"] for alert in harness.get("now")["needs_a_hand"]] == [why]
+    assert [alert["why"] for alert in harness.get("now")["failures"]] == [why]
     harness.time += 1
     harness.publish(round_outcome("later"), round_outcome("other:0001.last", "failed"))
     (alert,) = harness.get("now")["failures"]

@@ -11,7 +11,7 @@ from roost.dashboard.core.response_builders import build_entity_response
 from roost.dashboard.core.response_models import ModelItem, TaskItem
 from roost.dashboard.core.round_timeline import build_timeline
 from roost.protocol.round import topics as learning
-from roost.protocol.round.messages import CoordinatorState, ModelIndex, ModelLine, ModelVersion
+from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.task.state import Durations, Tally
 
 from tests.support import model_versions
@@ -84,22 +84,12 @@ def test_task_response_includes_the_stdout_tail() -> None:
     assert shown.stdout_tail == "48% /"
 
 
-def test_failed_round_alert_persists_until_the_next_round_completes() -> None:
+def test_a_failed_round_is_listed_only_among_the_failures() -> None:
     site = site_with(version(0))
     site.apply(round_outcome("r1", "failed", message="too few updates"), 2.0)
-    site.apply(open_round_state("r2"), 3.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert (said.id, said.why) == ("r1", "too few updates")
-    site.apply(round_outcome("r2"), 4.0)
-    assert build_overview(site, connected=True).needs_a_hand == ()
-
-
-def test_unadopted_model_alert_suggests_the_adopt_command() -> None:
-    site = site_with(version(0))
-    state = CoordinatorState(unadopted=("m",))
-    site.apply(retained_message(learning.COORDINATOR_STATE, state), 2.0)
-    (said,) = build_overview(site, connected=True).needs_a_hand
-    assert "`roost model adopt m`" in said.cure
+    overview = build_overview(site, connected=True)
+    assert [(alert.id, alert.why) for alert in overview.failures] == [("r1", "too few updates")]
+    assert overview.needs_a_hand == ()
 
 
 def test_running_list_omits_round_tasks_and_finished_tasks() -> None:

@@ -43,8 +43,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.topics import EXPERIMENT_STATE, ROUND_COMPLETE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
-from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
-from roost.protocol.task.schedule import MissedRule, ScheduledRun, ScheduleState, SkippedRun
+from roost.protocol.task.schedule import MissedRule, ScheduleState
 from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.protocol.task.topics import (
     PRESENCE,
@@ -342,20 +341,6 @@ def runs(
     return seed
 
 
-def run_of(schedule: str, name: str, status: TaskStatus, **more: Any) -> Callable[[Site], None]:
-    """How a task of a schedule stands."""
-    launch = Launch(topic=f"tasks/schedules/{schedule}/set", sha256="0" * 64, key="k")
-    return task(name, status, launch=launch, **more)
-
-
-def went_back(
-    name: str, why: str, state: UpdateState = UpdateState.ROLLED_BACK
-) -> Callable[[Site], None]:
-    """A service of which a new version failed, everywhere or on one board."""
-    update = UpdateStatus(state=state, devices=3, updated=2, message=why, since=AT.moment)
-    return task(name, TaskStatus.RUNNING, update=update)
-
-
 def full_store(site: Site) -> None:
     """The broker's store is on a disk of its own."""
     store = site.broker.folder.paths.store
@@ -407,19 +392,8 @@ def stopped_manager(site: Site) -> None:
     freeze(site.state.service("manager"), site.kept)
 
 
-def failing_participants(site: Site) -> None:
-    """Three participants fail twice: a known one, an unknown one, and one more than a day ago."""
-    why = "exit_code: cannot open /data/train/x.npy"
-    for name in ("barn", "long-ago"):
-        board(name)(site)
-    for n in (1, 2):
-        finished(site, f"barn:000{n}", "barn", barn=why, misspelled=why)
-        old = RoundComplete(
-            round_id=f"old:{n}", outcome=RoundStatus.COMPLETED, verdicts={"long-ago": why}
-        )
-        site.tell(
-            (ROUND_COMPLETE.format(round_id=old.round_id), old), expiry_s=RETENTION_S - 90_000
-        )
+def revoked_device(site: Site) -> None:
+    """A device's tasks failed a day ago, and it has since been revoked."""
     for n in range(3):
         more: dict[str, Any] = {"image": "program:of-revoked", "proplet": "revoked"}
         task(f"revoked-{n}", TaskStatus.FAILED, reason="exit_code", since=AT.earlier, **more)(site)
@@ -501,25 +475,12 @@ def site_faults() -> dict[str, Fault]:
             ),
             "proplet attic", "'fruit' is not for it", "roost data allow",
         ),
-        "a board's owner has not allowed a program": Fault(
-            task(
-                "t-program", TaskStatus.QUEUED, proplet="attic",
-                message="cannot run program:disk: its owner allows it with `roost program allow`",
-            ),
-            "proplet attic", "cannot run program:disk", "roost program allow",
-        ),
         "a new version of a service failed": Fault(
-            went_back("display", "attic: exit code 3"),
+            problem(
+                "service", "display", "update_failed", cause="attic: exit code 3",
+                fix="`roost task show display` has the details",
+            ),
             "service display", "attic: exit code 3", "roost task show display",
-        ),
-        "a new version of a service failed on one board": Fault(
-            went_back("lamp", "attic: exit code 3: it has the version before",
-                UpdateState.COMPLETED),
-            "service lamp", "on 2 of 3 devices since", "roost task show lamp",
-        ),
-        "a new version of Roost failed": Fault(
-            went_back("roost-update", "attic: 0.3.0 ended 5 times"),
-            "Roost on boards", "attic: 0.3.0 ended 5 times", "roost proplet update",
         ),
         "a proplet of the server itself is stopped": Fault(
             lambda site: freeze(site.state.proplet("loft") / "state", site.kept),
@@ -546,15 +507,11 @@ def site_faults() -> dict[str, Fault]:
             lambda _site: None, "3 boards", "gate, roof, shed", "nft list ruleset"
         ),
         "a task is for a board that nobody has": Fault(
-            task(
-                "t-ghost", TaskStatus.QUEUED, proplet="ghost",
-                message="proplet 'ghost' was never seen; known: attic",
+            problem(
+                "task", "t-ghost", "task_waiting", cause="proplet 'ghost' was never seen",
+                fix="To cancel it, run `roost task cancel t-ghost`",
             ),
-            "proplet ghost", "was never seen; known: attic", "roost task cancel t-ghost",
-        ),
-        "a task is for labels that no board has": Fault(
-            task("t-room", TaskStatus.QUEUED, message="no proplet is online with room=attik"),
-            "task t-room", "no proplet is online with room=attik", "roost task cancel t-room",
+            "task t-ghost", "was never seen", "roost task cancel t-ghost",
         ),
         "a schedule is for a board that nobody has": Fault(
             schedule("report", proplet="proplet2"),
@@ -568,48 +525,6 @@ def site_faults() -> dict[str, Fault]:
                 runs("tasks/schedules/lights/set", "program:lights", TaskStatus.QUEUED)(site),
             ),
             "schedule lights", "it needs room=attik", "roost schedule add lights", None,
-        ),
-        "a schedule's run hangs": Fault(
-            lambda site: (
-                *(
-                    schedule(
-                        name,
-                        last_run=ScheduledRun(planned=AT.moment, task_id=f"{name}:1"),
-                        last_skipped=SkippedRun(
-                            planned=AT.later, reason=f"task '{name}:1', had not ended"
-                        ),
-                    )(site)
-                    for name in ("mirror", "held")
-                ),
-                run_of("held", "held:1", TaskStatus.QUEUED, proplet="roof",
-                    message="is away")(site),
-                run_of(
-                    "mirror", "mirror:1:a", TaskStatus.RUNNING, proplet="a", group="mirror:1",
-                    since=AT.later,
-                )(site),
-                run_of("mirror", "mirror:1:b", TaskStatus.SUCCEEDED, proplet="b", group="mirror:1")(
-                    site
-                ),
-            ),
-            "schedule mirror", "has not finished on a since", "roost task cancel mirror:1",
-        ),
-        "a schedule did not run while its manager was away": Fault(
-            lambda site: (
-                *(
-                    schedule(
-                        name,
-                        last_run=ScheduledRun(
-                            planned=AT.earlier, task_id="n:1", outcome=TaskStatus.SUCCEEDED
-                        ),
-                        last_skipped=SkippedRun(
-                            planned=AT.moment, reason="the manager was not running then"
-                        ),
-                    )(site)
-                    for name in ("nightly", "made-up")
-                ),
-                runs("tasks/schedules/made-up/run", "program:late", TaskStatus.SUCCEEDED)(site),
-            ),
-            "schedule nightly", "the manager was not running then", "roost schedule run nightly",
         ),
         "somebody forgot a paused schedule": Fault(
             schedule("rest", paused=True, paused_since=AT.moment), "schedule rest", "is paused",
@@ -651,9 +566,13 @@ def site_faults() -> dict[str, Fault]:
             ),
             "proplet barrow", "r-1:barrow never started", "roost task cancel wedged",
         ),
-        "a participant gives no updates": Fault(
-            failing_participants,
-            "proplet barn", "no update in the last 2 rounds", "`lsblk`", None
+        "a scheduled round failed": Fault(
+            lambda site: (
+                finished(site, "nightly:0002", "retrained", "gate: exit_code"),
+                problem("experiment", "nightly", "rounds_failing", cause="gate: exit_code",
+                    fix="`roost round show nightly:0002` has the details")(site),
+            ),
+            "experiment nightly", "gate: exit_code", "roost round show nightly:0002",
         ),
         "an experiment could not continue": Fault(
             experiment("tune", "round tune:0002: the model is gone"),
@@ -721,6 +640,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, st
     root = tmp_path_factory.mktemp("site")
     with running_broker(root, make_site(root)) as broker, ExitStack() as kept:
         found = Site(broker, StateDir.at(root), kept)
+        revoked_device(found)
         for fault in site_faults().values():
             fault.seed(found)
         url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
@@ -761,15 +681,12 @@ def test_stopped_site_is_reported_as_a_problem_with_the_start_command(
         "repaired",
         "well",
         "stale",
-        "schedule held",
-        "made-up",
+        "retrained",
         "punctual",
         "healed",
         "working",
         "tidied",
         "just-back",
-        "misspelled",
-        "long-ago",
         "revoked",
         "wired",
     ],

@@ -51,33 +51,6 @@ def world() -> World:
 
 
 @both_versions
-@pytest.mark.parametrize(
-    ("request_", "sentence", "reported_after_s"),
-    [
-        ({"proplet": "rooof"}, "proplet 'rooof' was never seen; known: roof", [1, 100]),
-        ({"selector": {"rom": "a"}}, "no proplet is online; none has such a label", [1, 100]),
-        ({"image": "program:x"}, "allows a program there with `roost program allow`", [1, 100]),
-        ({"selector": {"room": "a"}}, "no proplet is online; there are room=roof", [100]),
-        ({"after": ["first"]}, "waits for task 'first' to succeed", []),
-        ({}, "all proplets that can run it are busy: it starts when one of them has room", []),
-    ],
-)
-def test_queued_task_is_reported_after_a_delay_that_depends_on_the_cause(
-    world: World,
-    rewrite: Rewrite,
-    request_: dict[str, Any],
-    sentence: str,
-    reported_after_s: list[int],
-) -> None:
-    """Immediately if action is needed, never if behind other tasks, else after 60 s."""
-    world.launch("t", **request_)
-    task = task_state(rewrite(world.state("t"), "message", sentence))
-    assert [
-        s for s in (1, 100) if list(queued_tasks.check_stuck_tasks([task], world.at + s))
-    ] == reported_after_s
-
-
-@both_versions
 def test_doctor_names_the_task_that_holds_the_slot(world: World, rewrite: Rewrite) -> None:
     """The finding appears after another task has waited for five minutes."""
     world.launch("t")

@@ -10,11 +10,13 @@ from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import ExperimentStopRequested
 from roost.coordinator.settings import CoordinatorSettings
 from roost.protocol.round.topics import COORDINATOR_PROBLEMS
+from roost.protocol.task.state import TaskStatus
 from roost.wire.problems import ProblemList
 
 from tests.coordinator.fleet import Fleet
 from tests.support.problems import last_list
 
+from .test_model_ownership import adopt, world_without_state
 from .test_promotion import _Site, start_site
 from .test_scheduled_rounds import run_night
 
@@ -97,6 +99,39 @@ def test_a_round_that_waits_far_longer_than_usual_is_a_problem_until_it_ends(ear
     assert listed(fleet) == ["experiment_waiting: has been waiting in a round"]
     fleet.train(fleet.experiment("e").current_round)
     assert listed(fleet) == []
+
+
+def test_a_round_that_the_model_server_never_completes_is_a_problem():
+    fleet = start(Fleet(), participants=("a", "b"), k_of_n=2, at_least=None)
+    fleet.server_away = True
+    fleet.train("e:0001")
+    fleet.now += 6 * 3600
+    assert listed(fleet) == ["experiment_waiting: has been waiting in a round"]
+    (problem,) = last_list(fleet.effects, COORDINATOR_PROBLEMS).problems
+    assert problem.cause == "round e:0001 is still publishing"
+
+
+@pytest.mark.parametrize("status", [TaskStatus.FAILED, TaskStatus.EXPIRED])
+def test_a_device_that_fails_in_every_round_is_a_problem_until_it_contributes(status):
+    fleet = start(Fleet(), participants=("a", "b"), k_of_n=1, at_least=None, rounds=9)
+    for number in (1, 2, 3):
+        reason = "exit_code" if status is TaskStatus.FAILED else None
+        fleet.task("b", status, f"e:000{number}", reason=reason)
+        fleet.train(f"e:000{number}", "a")
+        is_open = number > 1 and status is TaskStatus.FAILED
+        assert listed(fleet) == ["participants_failing: gets no updates from b"] * is_open
+    fleet.train("e:0004", "b")
+    assert listed(fleet) == []
+
+
+def test_a_model_without_a_known_history_is_a_problem_until_it_is_adopted():
+    world = world_without_state()
+    world.core = ProblemReportingCore(world.core, experiment_problems(SETTINGS))
+    world.connect()
+    world.index()
+    assert listed(world) == ["model_unadopted: cannot be trained"]
+    adopt(world)
+    assert listed(world) == []
 
 
 def test_thirty_healthy_nights_have_no_problem_and_only_informational_alerts():

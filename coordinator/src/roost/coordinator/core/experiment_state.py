@@ -238,7 +238,7 @@ class ScheduleState:
 
 @dataclass(frozen=True, slots=True)
 class FailedRounds:
-    """The scheduled rounds that have failed since the last completed one.
+    """The rounds that have failed since the last success, of a schedule or of one device.
 
     Attributes:
         count: Their number.
@@ -265,12 +265,14 @@ class Diagnostics:
         contributed: For each device that delivered or failed in a completed training round,
             whether any of those rounds used its update.
         has_metrics: Whether a round had metrics, or may have withheld them for privacy.
+        failing: The training rounds in which each device has failed since its last accepted update.
     """
 
     notices: tuple[Notice, ...] = ()
     device_failures: tuple[DeviceFailure, ...] = ()
     contributed: Mapping[str, bool] = field(default_factory=dict)
     has_metrics: bool = False
+    failing: Mapping[str, FailedRounds] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

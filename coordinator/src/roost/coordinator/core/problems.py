@@ -8,7 +8,9 @@ from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment_state import Experiment, Preparing, Waiting
+from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
+from roost.wire.name_lists import abbreviate_names
 
 SCANNED_KINDS: Final = (kinds.EXPERIMENT,)
 MIN_WAIT_S: Final = 3600.0
@@ -21,21 +23,59 @@ USUAL_ROUNDS: Final = 3
 """A wait must also outlast this many of the experiment's longest recent rounds."""
 ENDED_FOR_S: Final = 86_400.0
 """How long failed rounds remain a problem after they have ended their experiment."""
+MIN_DEVICE_FAILURES: Final = 2
+"""This many failures of one device in a row are unlikely to be a coincidence."""
+_MAX_NAMES_SHOWN: Final = 5
 
 
 class ExperimentProblemCode(StrEnum):
-    """A type of problem of an experiment."""
+    """A type of problem of an experiment or a model."""
 
     ROUNDS_FAILING = "rounds_failing"
     EXPERIMENT_WAITING = "experiment_waiting"
+    PARTICIPANTS_FAILING = "participants_failing"
+    MODEL_UNADOPTED = "model_unadopted"
 
 
 def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
-    """Yield the current fault of each experiment that has one."""
+    """Yield the current fault of each experiment and model that has one."""
     for experiment in state.all(kinds.EXPERIMENT).values():
         fault = _failing_rounds(experiment, at) or _long_wait(experiment)
-        if fault := fault or _long_round(state, experiment):
+        if fault := fault or _long_round(state, experiment) or _failing_devices(experiment):
             yield fault
+    status = state.get(STATUS, "")
+    for name in status.unadopted if status else ():
+        yield Fault(
+            ExperimentProblemCode.MODEL_UNADOPTED,
+            "model",
+            name,
+            "cannot be trained",
+            f"Run `roost restore` to restore the state, or `roost model adopt {name}` to continue "
+            "from the newest version",
+            "the coordinator has no record of its versions: it lost its state, or another "
+            "coordinator created them",
+        )
+
+
+def _failing_devices(experiment: Experiment) -> Fault | None:
+    """Return the fault of an experiment that continues without devices that keep failing."""
+    failing = {
+        name: rounds
+        for name, rounds in experiment.diagnostics.failing.items()
+        if rounds.count >= MIN_DEVICE_FAILURES
+    }
+    if not failing or experiment.status.final:
+        return None
+    name, rounds = min(failing.items(), key=lambda item: item[1].since)
+    return Fault(
+        ExperimentProblemCode.PARTICIPANTS_FAILING,
+        "experiment",
+        experiment.experiment_id,
+        f"gets no updates from {abbreviate_names(sorted(failing), _MAX_NAMES_SHOWN)}",
+        f"`roost round show {rounds.round_id}` has the details",
+        f"{name} failed in {rounds.count} rounds in a row: {rounds.cause}",
+        rounds.since,
+    )
 
 
 def _failing_rounds(experiment: Experiment, at: float) -> Fault | None:
@@ -78,18 +118,24 @@ def _long_wait(experiment: Experiment) -> Fault | None:
 
 
 def _long_round(state: TypedChanges, experiment: Experiment) -> Fault | None:
-    """Return the fault of an experiment whose current round still waits for participants."""
+    """Return the fault of an experiment whose current round takes far longer than usual."""
     round_ = state.get(kinds.ROUND, experiment.current_round or "")
-    if round_ is None or round_.status.final or round_.wait_status is None:
+    if round_ is None or round_.status.final:
         return None
     name, durations = experiment.experiment_id, experiment.timing.durations
+    cause, culprits = round_.wait_status, "those devices"
+    if not round_.is_collecting_updates:
+        cause = f"round {round_.round_id} is still {round_.status}"
+        culprits = "the services with `roost doctor`"
+    if cause is None:
+        return None
     return Fault(
         ExperimentProblemCode.EXPERIMENT_WAITING,
         "experiment",
         name,
         "has been waiting in a round",
-        f"Check those devices, or cancel the round with `roost experiment stop {name} --now`",
-        round_.wait_status,
+        f"Check {culprits}, or cancel the round with `roost experiment stop {name} --now`",
+        cause,
         round_.started_at,
         max(MIN_WAIT_S, USUAL_ROUNDS * max(durations)) if durations else FIRST_ROUND_WAIT_S,
     )

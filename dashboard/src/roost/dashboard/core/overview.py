@@ -13,7 +13,6 @@ from roost.client.state.read_model import PROBLEM_SUBJECTS, EntityKind, ReadMode
 from roost.client.state.task_blockers import Blocker, BlockerCause
 from roost.client.state.time_left import estimate_round_time_left
 from roost.dashboard.core.failure_alerts import FailureAlert, build_failure_alerts
-from roost.dashboard.core.failure_text import explain_round_failure
 from roost.dashboard.core.response_builders import build_entity_response, is_subtask
 from roost.dashboard.core.response_models import (
     DeviceProgress,
@@ -27,8 +26,6 @@ from roost.dashboard.core.round_progress_summary import (
     participant_progress,
     round_progress,
 )
-from roost.protocol.round.messages import CoordinatorState, RoundStatus
-from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.protocol.task.topics import PRESENCE
@@ -151,8 +148,6 @@ def _alerts(site: ReadModel, rounds: _Rounds, *, connected: bool) -> Iterator[Al
         )
         return
     yield from _setup_alerts(site)
-    yield from _model_alerts(site)
-    yield from _last_round_alerts(site)
     blocking = list(_blocking_device_alerts(site, rounds))
     yield from blocking
     yield from _published_problems(site, {alert.id for alert in blocking})
@@ -304,34 +299,3 @@ def _project_alerts(site: ReadModel) -> Iterator[Alert]:
             cure=f"Each owner runs `roost program review {digest[:SHORT_DIGITS]}`, then "
             "`roost program approve`.",
         )
-
-
-def _model_alerts(site: ReadModel) -> Iterator[Alert]:
-    state = site.read(COORDINATOR_STATE, CoordinatorState)
-    for name in state.unadopted if state is not None else ():
-        yield Alert(
-            what=f"No round can start from {name}",
-            why="The coordinator has no record of its versions: it lost its state, or another "
-            "coordinator created them.",
-            cure=f"Run `roost restore` to restore the state, or `roost model adopt {name}` to "
-            "continue from the newest version.",
-            kind=EntityKind.MODEL,
-            id=name,
-        )
-
-
-def _last_round_alerts(site: ReadModel) -> Iterator[Alert]:
-    """Yield a problem if the most recently finished round failed."""
-    finished = (
-        line for line in site.summaries(EntityKind.ROUND).descending() if line.ended_at != inf
-    )
-    for line in islice(finished, 1):
-        round_ = site.round(line.id)
-        if round_.status is RoundStatus.FAILED:
-            yield Alert(
-                what=f"Round {line.id} failed",
-                why=explain_round_failure(site, line.id),
-                cure="Fix the cause and start another round.",
-                kind=EntityKind.ROUND,
-                id=line.id,
-            )

@@ -11,13 +11,7 @@ from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.reason_codes import MessageCode, OfflineCode
 from roost.protocol.task.state import TaskState
 
-_TASK_PHRASES: Final = {
-    "are busy": MessageCode.PROPLETS_BUSY,
-    "waits for task": MessageCode.AWAITING_TASKS,
-    "was never seen": MessageCode.UNKNOWN_PROPLET,
-    "none has such a label": MessageCode.UNKNOWN_LABEL,
-    "`roost program allow`": MessageCode.UNKNOWN_PROGRAM,
-}
+_TASK_PHRASES: Final = {"are busy": MessageCode.PROPLETS_BUSY}
 _LOG_PHRASES: Final = {
     "another process connected with this client id": LogCause.CLIENT_ID_TAKEN,
     "cannot write to ": LogCause.UNWRITABLE,

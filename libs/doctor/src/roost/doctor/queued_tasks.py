@@ -1,8 +1,7 @@
-"""Checks for tasks that are stuck waiting for a device, a slot or an operator."""
+"""Explanations of why tasks wait for a slot. The manager reports tasks that cannot start."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from roost.client.formatting.timestamps import unix_seconds
 from roost.doctor.finding import WARNING, Finding, fault_finding
@@ -11,17 +10,7 @@ from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.name_lists import abbreviate_names
 
-# Further findings of one kind probably have the same cause.
-_MAX_FINDINGS = 5
-_NEEDS_ACTION = (
-    MessageCode.UNKNOWN_PROGRAM,
-    MessageCode.UNKNOWN_PROPLET,
-    MessageCode.UNKNOWN_LABEL,
-)
-"""Reasons that waiting does not resolve."""
-_BEHIND_OTHERS = (MessageCode.PROPLETS_BUSY, MessageCode.AWAITING_TASKS)
-# The time that a newly connected manager needs to discover the devices.
-_DISCOVERY_GRACE_S = 60.0
+_MAX_NAMES_SHOWN = 5
 # Waiting this long behind other tasks is normal.
 _NORMAL_WAIT_S = 300.0
 
@@ -33,38 +22,6 @@ def pending_tasks_by_device(tasks: Iterable[TaskState]) -> Mapping[str, Sequence
         if task.proplet and task.state in (TaskStatus.QUEUED, TaskStatus.DISPATCHED):
             by_device[task.proplet].append(task.task_id)
     return by_device
-
-
-def check_queued_tasks(
-    tasks: Iterable[TaskState], reported: Collection[str], now: float
-) -> Iterator[Finding]:
-    """Report tasks that have been waiting for a long time.
-
-    Args:
-        tasks: All tasks that the broker retains.
-        reported: The devices already reported as keeping tasks waiting.
-        now: The current time, in Unix seconds.
-    """
-    tasks = [task for task in tasks if task.tally is None and task.proplet not in reported]
-    yield from islice(check_stuck_tasks(tasks, now), _MAX_FINDINGS)
-    yield from check_longest_blocked_task(tasks, now)
-
-
-def check_stuck_tasks(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
-    """Report queued tasks that need an operator's action, such as allowing a program."""
-    for task in tasks:
-        why, code = task.message, queued_task_reason_code(task)
-        if task.state is not TaskStatus.QUEUED or not why or code in _BEHIND_OTHERS:
-            continue
-        if code in _NEEDS_ACTION or _waited_s(task, now) > _DISCOVERY_GRACE_S:
-            yield fault_finding(
-                f"task {task.task_id}" if task.proplet is None else f"proplet {task.proplet}",
-                "is waiting" if task.proplet is None else f"cannot get the task {task.task_id}",
-                f"To cancel it, run `roost task cancel {task.task_id}`",
-                since=task.since,
-                why=why,
-                level=WARNING,
-            )
 
 
 def check_longest_blocked_task(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
@@ -108,14 +65,14 @@ def check_saturated_devices(
         ]
         if missed:
             first = busy[0].task_id
+            running = abbreviate_names([other.task_id for other in busy], _MAX_NAMES_SHOWN)
             yield fault_finding(
                 f"proplet {name}",
                 "has no free slot",
                 f"Check the oldest task with `roost task logs {first}`, or stop it with "
                 f"`roost task cancel {first}`",
                 since=since,
-                why=f"{abbreviate_names([other.task_id for other in busy], _MAX_FINDINGS)} still "
-                f"run there, and {missed[-1].task_id} never started",
+                why=f"{running} still run there, and {missed[-1].task_id} never started",
                 level=WARNING,
             )
 

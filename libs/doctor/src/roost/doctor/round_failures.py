@@ -1,8 +1,7 @@
-"""Checks for failed rounds, model regressions and participants that send no updates."""
+"""A summary of rounds that failed recently, or made their model much worse."""
 
 from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
-from itertools import islice
 from math import inf
 from typing import NamedTuple
 
@@ -21,22 +20,8 @@ from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.refusal import MALFORMED
 
 _RECENT_S = 86_400.0
-_MAX_FINDINGS = 5
 _RECOVERED_ACCURACY_RATIO = 0.9
-# This many consecutive failures are unlikely to be a coincidence.
-_MIN_FAILURES = 2
 _REQUEST_MISTAKES = (MALFORMED.name, BAD_POLICY.name, UNKNOWN_MODEL.name, UNKNOWN_PARTICIPANT.name)
-# Prefixes of verdicts that are not failures, as when others were faster or the device was offline.
-_BENIGN_VERDICTS = (
-    "accepted",
-    "missing",
-    "masked",
-    "not_asked",
-    "duplicate",
-    "late",
-    "expired",
-    "cancelled",
-)
 
 
 class _RunOutcome(NamedTuple):
@@ -57,10 +42,13 @@ class _RunOutcome(NamedTuple):
     details_command: str
 
 
-def check_failed_training(site: ReadModel, now: float) -> Iterator[Finding]:
+def check_failed_training(
+    site: ReadModel, now: float, reported: Collection[str] = ()
+) -> Iterator[Finding]:
     """Report models whose most recent round or experiment failed within the last day.
 
-    Older failures are ignored, since the model has probably been abandoned or replaced.
+    Older failures are ignored, since the model has probably been abandoned or replaced. So are the
+    rounds of the experiments in `reported`, which have an open problem.
     """
     failures: dict[str, list[_RunOutcome]] = {}
     for end in sorted((*_training_rounds(site), *_failed_experiments(site))):
@@ -68,7 +56,8 @@ def check_failed_training(site: ReadModel, now: float) -> Iterator[Finding]:
         if end.why is not None:
             failures[end.model] = [*before, end]
     for first, end in ((streak[0], streak[-1]) for streak in failures.values()):
-        if now - end.at < _RECENT_S:
+        experiment = end.subject.removeprefix("round ").rpartition(DERIVED_SEPARATOR)[0]
+        if now - end.at < _RECENT_S and experiment not in reported:
             yield fault_finding(
                 f"model {end.model}",
                 "has failed to train",
@@ -119,34 +108,6 @@ def _outcomes(site: ReadModel) -> Iterator[tuple[float, RoundComplete]]:
         outcome = site.round(line.id).outcome if line.ended_at < inf else None
         if outcome is not None:
             yield line.ended_at, outcome
-
-
-def check_failing_participants(
-    site: ReadModel, devices: Collection[str], now: float
-) -> Iterator[Finding]:
-    """Report known devices that keep failing their rounds, most recently within the last day."""
-    failures: dict[str, list[tuple[float, str]]] = {}
-    for at, outcome in _outcomes(site):
-        for name, verdict in outcome.verdicts.items():
-            if verdict.startswith("accepted"):
-                failures.pop(name, None)
-            elif not verdict.startswith(_BENIGN_VERDICTS):
-                failures.setdefault(name, []).append((at, verdict))
-    repeated = {
-        name: streak
-        for name, streak in failures.items()
-        if name in devices and len(streak) >= _MIN_FAILURES and now - streak[-1][0] < _RECENT_S
-    }
-    for name, streak in islice(repeated.items(), _MAX_FINDINGS):
-        (first, _), (_, why) = streak[0], streak[-1]
-        yield fault_finding(
-            f"proplet {name}",
-            f"has sent no update in the last {len(streak)} rounds",
-            suggest_remedy(why, "Run `roost doctor` on that device for details"),
-            since=datetime.fromtimestamp(first, UTC),
-            why=why,
-            level=WARNING,
-        )
 
 
 def _training_rounds(site: ReadModel) -> Iterator[_RunOutcome]:

@@ -149,7 +149,8 @@ def _check_through_broker(
     yield from stuck_rounds
     yield from show_problems(problems)
     yield from check_allowed_guests(snapshot, call.state.proplet_names())
-    yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time())
+    troubled = {problem.subject for problem in problems.problems if problem.kind == "experiment"}
+    yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time(), troubled)
 
 
 def _find_intended_site(call: SiteContext) -> Finding | None:

@@ -1,6 +1,5 @@
 """Checks based on a site's retained topics: its devices, tasks, schedules and models."""
 
-from collections import defaultdict
 from collections.abc import Collection, Iterator
 
 from roost.client.state.device_rows import proplet_rows
@@ -24,13 +23,16 @@ from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE, WORKLOADS_
 from roost.protocol.task.workloads import WorkloadsState
 
 
-def check_site(site: ReadModel, explained: Collection[str], now: float) -> Iterator[Finding]:
+def check_site(
+    site: ReadModel, explained: Collection[str], now: float, troubled: Collection[str] = ()
+) -> Iterator[Finding]:
     """Run all checks on a snapshot of the site.
 
     Args:
         site: The snapshot.
         explained: The devices whose absence another finding already explains.
         now: The current time, in Unix seconds.
+        troubled: The experiments that have an open problem.
     """
     rows, launched = proplet_rows(site), [site.task(name) for name in site.names(EntityKind.TASK)]
     states = (
@@ -59,12 +61,9 @@ def check_site(site: ReadModel, explained: Collection[str], now: float) -> Itera
         for row in rows
         if row["drain"] or row["status"] == PresenceStatus.OFFLINE
     }
-    runs = defaultdict(list)
-    for task in launched:
-        runs[task_failures.schedule_id_of_task(task)].append(task)
     presences = [*filter(None, map(site.presence, site.names(EntityKind.PROPLET)))]
     labels = {presence.proplet_id: presence.effective_labels for presence in presences}
-    yield from schedules.check_schedules(planned, labels, runs, unavailable)
+    yield from schedules.check_schedules(planned, labels)
     unmatched = {
         schedule.schedule_id
         for schedule in planned
@@ -85,12 +84,14 @@ def check_site(site: ReadModel, explained: Collection[str], now: float) -> Itera
         for project in presence.projects or ()
     }
     yield from task_failures.check_tasks(current, now, projects)
-    yield from queued_tasks.check_queued_tasks(launched, unavailable - {*explained}, now)
+    reported = unavailable - {*explained}
+    yield from queued_tasks.check_longest_blocked_task(
+        (task for task in launched if task.tally is None and task.proplet not in reported), now
+    )
     yield from streams.check_streams(launched, site.read(WORKLOADS_STATE, WorkloadsState))
     slots = {presence.proplet_id: presence.slots for presence in presences if presence.slots}
     yield from queued_tasks.check_saturated_devices(
         launched, {name: slots[name] for name in slots.keys() - unavailable}
     )
-    yield from round_failures.check_failing_participants(site, devices, now)
-    yield from round_failures.check_failed_training(site, now)
+    yield from round_failures.check_failed_training(site, now, troubled)
     yield from round_failures.check_model_regressions(site, now)

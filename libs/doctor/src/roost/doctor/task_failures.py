@@ -1,4 +1,4 @@
-"""Checks for failing tasks and incomplete rollouts. The manager reports services and schedules."""
+"""A summary of tasks that failed recently. The manager reports services and schedules."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -8,9 +8,7 @@ from roost.client.formatting.timestamps import unix_seconds
 from roost.client.state.table_queries import is_table_query
 from roost.doctor.finding import WARNING, Finding, fault_finding
 from roost.protocol.task.failure_remedies import describe_failure, suggest_remedy
-from roost.protocol.task.release import UPDATE
 from roost.protocol.task.report import FailureReason
-from roost.protocol.task.rolling_update import UpdateState
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import SCHEDULE_RUN, SCHEDULE_SET
 
@@ -33,8 +31,6 @@ def check_tasks(
         now: The current time, in Unix seconds.
         projects: The name of each known project version, by its image.
     """
-    tasks = list(tasks)
-    yield from check_incomplete_rollouts(tasks)
     single_device = [
         task
         for task in tasks
@@ -50,26 +46,6 @@ def is_refused_probe(task_id: str, reason: str | None) -> bool:
     That is no fault: the command continues without the reply, or reports the refusal itself.
     """
     return reason == FailureReason.DATA_REFUSED and is_table_query(task_id)
-
-
-def check_incomplete_rollouts(tasks: Iterable[TaskState]) -> Iterator[Finding]:
-    """Report service updates and Roost upgrades that are incomplete or were rolled back."""
-    for task in tasks:
-        update = task.update
-        if task.state.final or update is None or update.message is None:
-            continue
-        cause = f"has its new version on {update.updated} of {update.devices} devices"
-        if update.state is UpdateState.ROLLED_BACK:
-            cause = "was rolled back to the previous version"
-        name, remedy = (
-            f"service {task.task_id}",
-            f"`roost task show {task.task_id}` has the details",
-        )
-        if task.task_id == UPDATE:
-            name, remedy = "Roost on boards", "Retry with `roost proplet update`"
-        yield fault_finding(
-            name, cause, remedy, since=update.since, why=update.message, level=WARNING
-        )
 
 
 def check_rejected_tasks(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:

@@ -130,9 +130,10 @@ def rotate_ca(paths: SitePaths, site: SiteSettings, now: datetime) -> None:
     renew_server_certificate(paths, site, now)
 
 
-def certificate_files(paths: SitePaths) -> tuple[Path, Path]:
-    """Return the absolute paths of the server and CA certificates, which devices depend on."""
-    return paths.certificate.absolute(), paths.ca_file.absolute()
+def certificate_files(paths: SitePaths) -> tuple[Path, ...]:
+    """Return the absolute paths of the server, CA and phone certificates. Some may not exist."""
+    files = paths.certificate, paths.ca_file, paths.bridge_folder / "phones.pem"
+    return tuple(file.absolute() for file in files)
 
 
 def certificate_expiries(paths: SitePaths) -> list[CertificateExpiry]:

@@ -66,7 +66,7 @@ class FailedRuns:
 
     Attributes:
         count: Their number, which is 0 after a success.
-        since: When the first ended, on the manager's own clock.
+        since: When the first ended, or else that success, on the manager's own clock.
         task_id: The id of the last one's task.
         cause: Why that task failed.
         proplet: Its device, or None if it had none or several.

@@ -1,18 +1,22 @@
 """An experiment's notices and device failures, collected from its rounds (NOTICE-004)."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from roost.coordinator.core.experiment_state import Ended, Experiment
+from roost.coordinator.core.experiment_state import Ended, Experiment, FailedRounds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import device_faults
 from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundStatus
 from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
+from roost.protocol.round.refusals import LATE
+from roost.protocol.task.state import TaskStatus
 from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN: Final = 5
+_NOT_FAILURES: Final = (TaskStatus.EXPIRED, TaskStatus.CANCELLED, LATE.name)
+"""The causes of a missing update that only mean that other devices were faster."""
 _NO_METRICS: Final = (
     "No device reported any metrics. In the script, call `fl.log(loss=…)` to report them, "
     "and `fl.evaluate` to evaluate each version"
@@ -40,6 +44,8 @@ def record_round_notices(experiment: Experiment, context: RoundContext) -> Exper
         update.metrics or update.evaluation for update in context.accepted_updates()
     )
     diagnostics = replace(diagnostics, device_failures=failures, has_metrics=has_metrics)
+    if not round_.is_evaluation:
+        diagnostics = replace(diagnostics, failing=_count_failures(diagnostics.failing, context))
     experiment = replace(experiment, diagnostics=diagnostics)
     began_in_earlier_release = experiment.completed and not diagnostics.contributed
     if (
@@ -54,6 +60,26 @@ def record_round_notices(experiment: Experiment, context: RoundContext) -> Exper
     # Only the first devices are tracked: one that was forgotten could be reported as absent.
     tracked = islice({**diagnostics.contributed, **contributed}.items(), MAX_PARTICIPANTS)
     return replace(experiment, diagnostics=replace(diagnostics, contributed=dict(tracked)))
+
+
+def _count_failures(
+    before: Mapping[str, FailedRounds], context: RoundContext
+) -> dict[str, FailedRounds]:
+    """Add a training round to each device's run of failures. Being offline is not a failure."""
+    round_ = context.round
+    at = round_.ended_at or round_.started_at
+    failing = {
+        name: rounds
+        for name, rounds in before.items()
+        if (participant := context.participant(name)) is None or not participant.accepted
+    }
+    for failure in round_.device_failures:
+        if failure.kind != "missing" and failure.cause not in _NOT_FAILURES:
+            earlier = failing.get(failure.device)
+            count, since = (earlier.count, earlier.since) if earlier else (0, at)
+            cause = failure.text or failure.cause
+            failing[failure.device] = FailedRounds(count + 1, since, at, round_.round_id, cause)
+    return dict(sorted(failing.items(), key=lambda item: -item[1].last_at)[:MAX_DEVICES])
 
 
 def list_notices(experiment: Experiment) -> Iterator[Notice]:

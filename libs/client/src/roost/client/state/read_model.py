@@ -107,6 +107,8 @@ SOURCE_TOPICS: Final = (
 PROBLEM_SUBJECTS: Final = {
     "proplet": EntityKind.PROPLET,
     "service": EntityKind.TASK,
+    "task": EntityKind.TASK,
+    "model": EntityKind.MODEL,
     "schedule": EntityKind.SCHEDULE,
     "experiment": EntityKind.EXPERIMENT,
 }

@@ -4,7 +4,7 @@ from enum import StrEnum
 
 
 class ProblemCode(StrEnum):
-    """A type of problem of a device, a service, a schedule or the server."""
+    """A type of problem of a device, a task, a service, a schedule or the server."""
 
     DEVICE_OFFLINE = "device_offline"
     DEVICE_FAULT = "device_fault"
@@ -12,8 +12,11 @@ class ProblemCode(StrEnum):
     SERVICE_CRASHING = "service_crashing"
     SERVICE_NOT_STARTED = "service_not_started"
     SERVICE_ERRORS = "service_errors"
+    UPDATE_FAILED = "update_failed"
+    TASK_WAITING = "task_waiting"
     SCHEDULE_FAILING = "schedule_failing"
     SCHEDULE_INVALID = "schedule_invalid"
+    SCHEDULE_SKIPPING = "schedule_skipping"
     DISK_FULL = "disk_full"
     CERTIFICATE_EXPIRING = "certificate_expiring"
     BRIDGE_DOWN = "bridge_down"

@@ -317,7 +317,7 @@ def _count_failure(before: FailedRuns | None, run: Task) -> FailedRuns | None:
     if run.status is TaskStatus.CANCELLED:
         return before
     if run.status is TaskStatus.SUCCEEDED:
-        return FailedRuns()
+        return FailedRuns(since=run.since)
     count, since = (before.count, before.since) if before and before.count else (0, run.since)
     cause = describe_failure(run.reason, run.message)
     return FailedRuns(count + 1, since, run.id, cause, run.proplet)

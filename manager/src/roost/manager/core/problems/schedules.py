@@ -1,6 +1,7 @@
 """Faults of schedules that are not paused."""
 
 from collections.abc import Iterator
+from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
@@ -10,9 +11,12 @@ from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.state import TaskStatus
 
+LONG_RUN_S: Final = 300.0
+"""How long a run may take before the runs that it displaces are a problem."""
+
 
 def find_schedule_faults(state: TypedChanges) -> Iterator[Fault]:
-    """Yield a fault for each schedule that cannot be planned, or whose last run failed."""
+    """Yield a fault for each schedule that cannot be planned, or fails or skips its runs."""
     for id_, schedule in state.all(SCHEDULE).items():
         if schedule.paused:
             continue
@@ -29,6 +33,30 @@ def find_schedule_faults(state: TypedChanges) -> Iterator[Fault]:
             fix += f". Then retry with `roost schedule run {id_}`"
             code = ProblemCode.SCHEDULE_FAILING
             yield Fault(code, "schedule", id_, text, fix, failed.cause, failed.since)
+        elif (skipping := _skipped_run(state, schedule)) is not None:
+            yield skipping
+
+
+def _skipped_run(state: TypedChanges, schedule: Schedule) -> Fault | None:
+    """Return the fault of a schedule that skipped a run, until another starts or succeeds."""
+    if schedule.skipped is None:
+        return None
+    (planned, cause), last, id_ = schedule.skipped, schedule.last, schedule.id
+    success = schedule.failed_runs
+    if (last and last.planned > planned) or (
+        success and state.clock_steps.wall_time(success.since) >= planned
+    ):
+        return None
+    code = ProblemCode.SCHEDULE_SKIPPING
+    if last is None or last.outcome is not None:
+        fix = f"Run it now with `roost schedule run {id_}`"
+        return Fault(code, "schedule", id_, "skipped its last run", fix, cause)
+    fix = (
+        f"Check its progress with `roost task show {last.task_id}`, or stop it with "
+        f"`roost task cancel {last.task_id}`"
+    )
+    text = "skips runs because one has not finished"
+    return Fault(code, "schedule", id_, text, fix, cause, last.at, LONG_RUN_S)
 
 
 def _failed_runs(schedule: Schedule) -> FailedRuns | None:
