@@ -35,7 +35,11 @@ def test_recorded_baselines_finish_with_the_recorded_results(path):
     for kind, id_, state in load(CoordinatorCore, recording["states"]):
         world.states.put((kind, id_), state)
     results = ExperimentRecord.model_validate_json(recording["results.json"])
-    assert (*scores(run_rounds(world)), *sites(world).values()) == (*results.scores, *results.sites)
+    assert (*scores(run_rounds(world)),) == results.scores
+    for site, recorded in zip(sites(world).values(), results.sites, strict=True):
+        assert site.model_dump(include=recorded.model_fields_set) == recorded.model_dump(
+            exclude_unset=True
+        )
     assert "worse than training alone on 1 of 2 devices: b" in render_report(results)
 
 

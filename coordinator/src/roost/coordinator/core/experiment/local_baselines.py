@@ -13,6 +13,7 @@ from roost.chassis.effects import ClearTimer
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import phases, result_table
+from roost.coordinator.core.experiment.baseline_verdicts import add_verdicts
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     publish_round_start,
@@ -227,7 +228,8 @@ def finish(changes: StateChanges, experiment: Experiment) -> ExperimentChange:
     for number in range(1, experiment.rounds_ended + 1):
         changes.put(KIND, round_id_of(experiment, number), None)
     objective = _objective(experiment)
-    sites = (_compare(name, site, state, objective) for name, site in sorted(state.sites.items()))
+    sites = [_compare(name, site, state, objective) for name, site in sorted(state.sites.items())]
+    sites = add_verdicts(sites, objective, experiment.completed + 1)
     after = _with(result_table.append(changes, experiment, sites), None)
     after = phases.enter(after, Ended(after.status))
     return after, (ClearTimer(timer_key(after.experiment_id)),)

@@ -75,7 +75,7 @@ class ExperimentRecord(BaseModel):
                 "metric": metric,
                 "federated": site.federated.get(metric),
                 "alone": site.alone.get(metric),
-                "federation": site.effect.value if site.effect else None,
+                "federation": str(outcome) if (outcome := site.verdict or site.effect) else None,
                 "best_alone": site.best_alone,
             }
             for site in self.sites

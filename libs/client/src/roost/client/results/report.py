@@ -83,8 +83,8 @@ def _comparison(record: ExperimentRecord) -> Iterator[str]:
     yield (
         "<p><small>Each device trained alone from the same initial model, for as many rounds as it "
         "contributed to this version. Both models were scored on that device's held-out samples. "
-        "“Best alone” is its best score after any round. This is one run, so small differences "
-        "may be due to chance.</small></p>"
+        "“Best alone” is its best score after any round. A difference is unclear if sampling "
+        "error could explain it. Another seed may give other scores.</small></p>"
     )
     curves: dict[str, dict[str, list[Point]]] = defaultdict(lambda: {"federated": [], "alone": []})
     for score in record.scores:

@@ -6,11 +6,16 @@ from roost.client.formatting.text_table import format_table
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.results.record import ExperimentRecord
 from roost.protocol.round.objective import sign_of
-from roost.protocol.round.result_table import Effect
+from roost.protocol.round.result_table import Effect, Verdict
 from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN = 8
-_PHRASES = {Effect.BETTER: "better than", Effect.WORSE: "worse than", Effect.EQUAL: "equal to"}
+_PHRASES: dict[str, str] = {
+    Verdict.BETTER: "is better than",
+    Verdict.WORSE: "is worse than",
+    Verdict.UNCLEAR: "shows no clear difference from",
+    Effect.EQUAL: "is equal to",  # Earlier releases stored only the sign of the difference.
+}
 
 
 def describe_effects(record: ExperimentRecord) -> Iterator[str]:
@@ -19,10 +24,17 @@ def describe_effects(record: ExperimentRecord) -> Iterator[str]:
         yield _explain_absence(record)
         return
     version, result = record.sites[0].version, record.state.result
-    for effect, phrase in _PHRASES.items():
-        if names := [site.device for site in record.sites if site.effect is effect]:
+    compared = [site for site in record.sites if site.overall_verdict]
+    if len(compared) > 1 and (overall := compared[0].overall_verdict):
+        samples = sum(site.samples or 0 for site in compared)
+        yield (
+            f"Overall, version {version} {_PHRASES[overall]} training alone "
+            f"({samples:,} held-out samples)."
+        )
+    for outcome, phrase in _PHRASES.items():
+        if names := [s.device for s in record.sites if (s.verdict or s.effect) == outcome]:
             yield (
-                f"Version {version} is {phrase} training alone on {len(names)} of "
+                f"Version {version} {phrase} training alone on {len(names)} of "
                 f"{len(record.sites)} devices: {abbreviate_names(names, _MAX_NAMES_SHOWN)}."
             )
     if record.metric is None or result is None:
@@ -30,7 +42,8 @@ def describe_effects(record: ExperimentRecord) -> Iterator[str]:
     elif names := [
         site.device
         for site in record.sites
-        if site.effect in (Effect.BETTER, Effect.EQUAL) and site.best_alone is not None
+        if (site.verdict or site.effect) in (Verdict.BETTER, Effect.EQUAL)
+        if site.best_alone is not None
         if sign_of(result.objective or "") * (site.best_alone - site.federated[record.metric]) > 0
     ]:
         devices = abbreviate_names(names, _MAX_NAMES_SHOWN)

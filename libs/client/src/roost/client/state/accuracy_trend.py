@@ -1,12 +1,10 @@
 """Detecting whether a model is still improving, within the precision of its evaluation.
 
-An accuracy `p` on `n` samples has a standard error of `sqrt(p (1 - p) / n)`: 2.3 points for 92% on
-142 samples. The trend changes only when two consecutive versions differ from the earlier level by
-nearly three standard errors, or after a long time without a gain of even one. It depends only on
-the metrics, so it is the same for every reader and after every restart.
+The trend changes only when two consecutive versions differ from the earlier level by nearly three
+standard errors, or after a long time without a gain of even one. It depends only on the metrics, so
+it is the same for every reader and after every restart.
 
-A `measure` is `accuracy`, `loss` or an objective. Other metrics have no known standard error, so
-maximized fractions are treated like an accuracy, and the rest like a loss.
+A `measure` is `accuracy`, `loss` or an objective.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,7 +12,8 @@ from math import sqrt
 from typing import Final, Literal, NamedTuple
 
 from roost.client.formatting.quantities import format_count, format_percent
-from roost.protocol.round.objective import metric_of, sign_of
+from roost.protocol.round.objective import metric_of
+from roost.protocol.round.significance import standardized_gain
 
 Direction = Literal["early", "better", "same", "worse"]
 Metrics = Mapping[str, float]
@@ -27,10 +26,6 @@ if both were evaluated on the same samples, but the means do not show by how muc
 """
 NOTABLE_GAIN: Final = 1.0
 """The gain, in standard errors, at which an improving model still counts as improving."""
-_DEFAULT_SAMPLES: Final = 100
-"""The sample count to assume if none is reported."""
-_MIN_ACCURACY_ERROR, _MIN_LOSS_ERROR = 0.002, 0.01
-"""Floors on the standard error, since training is itself noisy: absolute, and relative for loss."""
 _PATIENCE, _PATIENCE_DIVISOR = 5, 3
 """Gains slow down, so a plateau takes 5 versions plus a third of those before the last change."""
 _MIN_STREAK: Final = 2
@@ -52,29 +47,6 @@ class Trend(NamedTuple):
 def primary_metric(measured: Sequence[Metrics]) -> str | None:
     """Return the metric to compare versions by: accuracy, or loss for regression models."""
     return next((name for name in ("accuracy", "loss") if any(name in m for m in measured)), None)
-
-
-def standardized_gain(before: Metrics, after: Metrics, measure: str) -> float:
-    """Return the improvement from model version `before` to `after`, in standard errors."""
-    samples = max(
-        1,
-        min(
-            before.get("num_samples", _DEFAULT_SAMPLES), after.get("num_samples", _DEFAULT_SAMPLES)
-        ),
-    )
-    name, sign = metric_of(measure), sign_of(measure)
-    was, now = before[name], after[name]
-    if sign < 0 or not (name == "accuracy" or 0 <= min(was, now) <= max(was, now) <= 1):
-        # The mean of n squared errors has a relative error of sqrt(2 / n).
-        mean_loss = (abs(was) + abs(now)) / 2
-        return (
-            sign
-            * (now - was)
-            / (mean_loss * max(_MIN_LOSS_ERROR, sqrt(2 / samples)) or _MIN_LOSS_ERROR)
-        )
-    # Smoothing keeps the standard error above zero at 0% and 100%.
-    share = (min(1.0, max(0.0, (was + now) / 2)) * samples + 1) / (samples + 2)
-    return (now - was) / max(_MIN_ACCURACY_ERROR, sqrt(share * (1 - share) / samples))
 
 
 def is_significantly_better(one: Metrics, other: Metrics, measure: str) -> bool:

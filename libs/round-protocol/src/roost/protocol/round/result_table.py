@@ -38,6 +38,14 @@ class Effect(StrEnum):
     EQUAL = "equal"
 
 
+class Verdict(StrEnum):
+    """Whether the federated model differs from local models by more than chance explains."""
+
+    BETTER = "better"
+    WORSE = "worse"
+    UNCLEAR = "unclear"
+
+
 class SiteComparison(MessagePart):
     """The federated model and a device's local model, both scored on its held-out samples."""
 
@@ -53,7 +61,15 @@ class SiteComparison(MessagePart):
         default=None, description="the local model's best value of the objective in any round"
     )
     effect: Effect | None = Field(
-        default=None, strict=False, description="omitted without an objective or either score"
+        default=None,
+        strict=False,
+        description="the sign of the difference; omitted without an objective or either score",
+    )
+    verdict: Verdict | None = Field(
+        default=None, strict=False, description="`effect`, if it is statistically significant"
+    )
+    overall_verdict: Verdict | None = Field(
+        default=None, strict=False, description="the same for all devices that have an `effect`"
     )
     note: str | None = Field(default=None, description="why a score is missing")
 

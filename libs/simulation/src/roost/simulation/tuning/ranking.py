@@ -10,8 +10,9 @@ from math import hypot, sqrt
 from statistics import mean, variance
 from typing import Final
 
-from roost.client.state.accuracy_trend import NOTABLE_GAIN, SIGNIFICANT_GAIN, standardized_gain
+from roost.client.state.accuracy_trend import NOTABLE_GAIN, SIGNIFICANT_GAIN
 from roost.protocol.round.objective import metric_of, sign_of
+from roost.protocol.round.significance import standardized_gain
 from roost.simulation.tuning.search_grid import STRATEGY, Setting, format_trial_setting, parse_value
 
 Curve = Mapping[int, float]

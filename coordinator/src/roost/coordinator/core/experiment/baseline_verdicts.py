@@ -1,0 +1,69 @@
+"""Whether the federated model and the local baselines differ significantly (EXP-055).
+
+The test is two-sided at the 5% level. It treats the two scores as independent, because devices
+report only means. The compared version is the best of several on the same samples, and several
+devices are compared, so the level is divided by the larger of those numbers (Bonferroni).
+"""
+
+from collections.abc import Sequence
+from math import sqrt
+from statistics import NormalDist
+from typing import Final
+
+from roost.protocol.round.objective import metric_of, sign_of
+from roost.protocol.round.result_table import SiteComparison, Verdict
+from roost.protocol.round.significance import standardized_gain
+
+SIGNIFICANCE_LEVEL: Final = 0.05
+_PERCENT: Final = 100.0
+
+
+def add_verdicts(
+    sites: Sequence[SiteComparison], objective: str | None, versions: int
+) -> list[SiteComparison]:
+    """Add the verdicts to each comparison that has an effect.
+
+    Args:
+        sites: The comparison of each device.
+        objective: The experiment's objective, or None.
+        versions: The number of versions from which the compared one was chosen.
+    """
+    compared = [site for site in sites if site.effect is not None]
+    if objective is None or not compared:
+        return list(sites)
+    comparisons = max(len(compared) + 1, versions)
+    threshold = sqrt(2) * NormalDist().inv_cdf(1 - SIGNIFICANCE_LEVEL / 2 / comparisons)
+
+    def judge(group: Sequence[SiteComparison]) -> Verdict:
+        gain = _pooled_gain(group, objective)
+        if abs(gain) < threshold:
+            return Verdict.UNCLEAR
+        return Verdict.BETTER if gain > 0 else Verdict.WORSE
+
+    overall = judge(compared)
+    return [
+        site.model_copy(update={"verdict": judge([site]), "overall_verdict": overall})
+        if site.effect is not None
+        else site
+        for site in sites
+    ]
+
+
+def _pooled_gain(sites: Sequence[SiteComparison], objective: str) -> float:
+    """Return the federated model's gain on all of these devices' samples, in standard errors."""
+    name = metric_of(objective)
+    counts = [site.samples or 1 for site in sites]
+    alone, federated = (
+        sum(count * score[name] for count, score in zip(counts, scores, strict=True)) / sum(counts)
+        for scores in ([site.alone for site in sites], [site.federated for site in sites])
+    )
+    is_percentage = (
+        sign_of(objective) > 0
+        and min(alone, federated) >= 0
+        and 1 < max(alone, federated) <= _PERCENT
+    )
+    before, after = (
+        {name: value / _PERCENT if is_percentage else value, "num_samples": sum(counts)}
+        for value in (alone, federated)
+    )
+    return standardized_gain(before, after, objective)
