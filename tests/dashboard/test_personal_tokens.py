@@ -61,6 +61,7 @@ def test_each_role_has_its_permissions(dashboard: DashboardHarness) -> None:
     assert statuses("GET", "tasks/t/logs") == [403, 404, 404, 401]
     assert statuses("POST", "tasks/t/restart") == [403, 404, 404, 401]
     assert statuses("POST", "proplets/p/drain") == [403, 403, 404, 401]
+    assert statuses("POST", "proplets/p/labels") == [403, 403, 422, 401]
     assert statuses("POST", "rollouts") == [403, 403, 422, 401]
     session = dashboard.call("GET", "/api/v1/session", headers=bearer("ada")).json()
     assert session == {"role": "analyst", "may_order": True, "user": "ada"}

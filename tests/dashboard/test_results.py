@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.client.formatting.quantities import format_rough_duration, format_size
+from roost.client.requests.guest_compatibility import table_query_images
 from roost.client.state.accuracy_trend import detect_trend
 from roost.client.state.read_model import ReadModel
 from roost.dashboard.core.model_version_history import experiment_version_history
@@ -243,12 +244,25 @@ def test_experiment_list_shows_settings_that_differ_from_the_majority(
     assert found["odd"] == {
         "Differential privacy": "epsilon 3",
         "Updates needed": "1",
-        "Program": "blob:operator/bbbbbbbb…",
+        "Program": "uploaded program bbbbbbbb",
         "Updates travel as": "secure aggregation",
         "Ends at accuracy": "99%",
         "hyperparams.devices": "1",
         "Learning rate": "not set",
     }
+
+
+def test_the_program_of_an_experiment_is_named_without_its_fallbacks(
+    harness: DashboardHarness,
+) -> None:
+    images = {"a": table_query_images(), "b": f"program:{'c' * 64}", "c": "program:train"}
+    for name, image in images.items():
+        harness.publish(experiment(name, order={"task_wasm_image": image}))
+    assert sorted(item["differs"]["Program"] for item in harness.get("experiments")["items"]) == [
+        "program:train",
+        "project cccccccccccc",
+        "the built-in trainer",
+    ]
 
 
 def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) -> None:

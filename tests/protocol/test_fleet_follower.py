@@ -17,6 +17,7 @@ def announce(follower: FleetFollower, sequence: int, at: float = 0) -> Any:
 def answer(follower: FleetFollower, query: FleetQuery, presence: str | None, **fields: Any) -> Any:
     """Answer a query with the presence of proplet `a`."""
     entry = FleetEntry(proplet_id="a", presence=presence, telemetry=fields.pop("telemetry", None))
+    entry = entry.model_copy(update={"labels": fields.pop("labels", None)})
     fields = {"boot_id": "e", "sequence": 2, **fields}
     return follower.on_page(FleetPage(query_id=query.query_id, entries=(entry,), **fields), 0)
 
@@ -66,3 +67,13 @@ def test_an_overtaken_entry_is_requested_again(follower: FleetFollower) -> None:
 def test_a_gap_restarts_the_list(follower: FleetFollower, gap: dict[str, Any]) -> None:
     payloads, query = answer(follower, announce(follower, 2), "new", **gap)
     assert (payloads, query.since, query.after, follower.is_listing) == ({}, None, None, True)
+
+
+def test_missed_operator_labels_are_applied(follower: FleetFollower) -> None:
+    topic = "proplets/a/labels"
+    assert answer(follower, announce(follower, 2), "old", labels="x")[0] == {topic: b"x"}
+    assert answer(follower, announce(follower, 3), "old", labels="x", sequence=3)[0] == {}
+    query = announce(follower, 4)
+    follower.on_message(topic, b"y")
+    assert answer(follower, query, "old", sequence=4)[0] == {}
+    assert answer(follower, announce(follower, 4), "old")[0] == {topic: b""}

@@ -14,6 +14,7 @@ from roost.coordinator.core.events import (
     ExperimentStopRequested,
     ModelAdoptionRequested,
     ModelIndexReceived,
+    OperatorLabelsReceived,
     PropletPresenceCleared,
     PropletPresenceReceived,
     RequestRejected,
@@ -46,6 +47,7 @@ def test_subscriptions_list_the_model_index_before_request_topics() -> None:
     assert [row.filter for row in SUBSCRIPTIONS] == [
         "fl/models/index",
         "workloads/state",
+        "proplets/+/labels",
         "proplets/+/presence",
         "proplets/+/telemetry",
         "tasks/+/state",
@@ -169,6 +171,9 @@ def test_model_index_presence_and_round_task_states_are_decoded(harness: Adapter
         5.0, "p-1"
     )
     assert decode_payload(harness, "proplets/p-1/presence") == PropletPresenceCleared(5.0, "p-1")
+    labeled = decode_payload(harness, "proplets/p-1/labels", b'{"labels": {"a": "b"}}')
+    assert labeled == OperatorLabelsReceived(5.0, "p-1", {"a": "b"})
+    assert decode_payload(harness, "proplets/p-1/labels").labels == {}
     for status, offline in (("online", False), ("asleep", False), ("offline", True)):
         card = json.dumps({"proplet_id": "p-1", "status": status, "boot_id": "b"}).encode()
         capabilities = PropletCapabilities(asleep=status == "asleep", needs_retained_chunks=True)

@@ -6,6 +6,7 @@ import pytest
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentStopRequested,
+    OperatorLabelsReceived,
     PropletPresenceCleared,
 )
 from roost.protocol.round.messages import ExperimentStatus, RoundStatus
@@ -282,3 +283,15 @@ def test_secure_aggregation_with_too_few_devices_suggests_a_fix(who: str, fix: s
     fleet = Fleet()
     fleet.open("r", who, min(2, len(who)), update_type="sum")
     assert fix in str(fleet.outcome().message)
+
+
+def test_a_selector_matches_the_operators_labels() -> None:
+    """TASK-401."""
+    fleet = Fleet().connect_and_sync("a", "b", labels={"room": "attic"})
+    fleet.handle(OperatorLabelsReceived(fleet.now, "a", {"room": "cellar"}))
+    fleet.handle(OperatorLabelsReceived(fleet.now, "c", {"room": "attic"}))
+    fleet.bring_online("c")
+    fleet.start_experiment(among={"labels": {"room": "attic"}})
+    fleet.handle(OperatorLabelsReceived(fleet.now, "a", {}))
+    fleet.train("e:0001")
+    assert [fleet.invited_names(f"e:000{n}") for n in (1, 2)] == ["bc", "abc"]

@@ -77,3 +77,16 @@ def test_an_oversized_entry_does_not_block_the_list(index: FleetIndex) -> None:
     (first,) = ask(index, 2000, telemetry=True).entries
     second = ask(index, 2000, telemetry=True, after="p0")
     assert (first.telemetry, second.entries[0].oversized, second.more) == (None, True, True)
+
+
+def test_pages_select_by_operator_labels_and_carry_them(index: FleetIndex) -> None:
+    """TASK-401."""
+    assert summary(ask(index, labels={"room": "1"}))[0] == "p1 p4 p7 p10"
+    before = index.sequence
+    index.set_labels("p1", {"room": "2"})
+    index.set_labels("new", {"room": "1"})
+    announce(index, "new", labels={"room": "0"})
+    assert summary(ask(index, labels={"room": "1"}))[0] == "new p4 p7 p10"
+    assert '"room":"2"' in (ask(index, since=before).entries[0].labels or "")
+    index.set_labels("p1", {})
+    assert ask(index, labels={"room": "1"}, after="new").entries[0].proplet_id == "p1"

@@ -227,3 +227,12 @@ def test_content_that_takes_two_canaries_offline_stays_rolled_back(world):
     announce(world, "b", status="offline")
     settle(world, "c", 300)
     assert (contents(world), world.state("s")["update"]["state"]) == ("111", "rolled_back")
+
+
+def test_the_requester_words_the_wait_for_the_first_message():
+    """TASK-310."""
+    world = make_fleet()
+    item = {"name": "c", "topic": "config", "follow": True, "if_missing": "publish a config"}
+    declare(world, inputs=[item])
+    assert world.state("s")["message"] == "publish a config"
+    assert world.get("task", "s").request.spec().inputs[0].if_missing is None

@@ -219,3 +219,9 @@ def test_fixed_size_limits_are_published(
     assert world.workloads_state()["bindings"][0].get("limits") == (
         expected and {"jobs/start": {"memory_mb": 256, "stdout_mb": 16, **expected}}
     )
+
+
+def test_a_reload_needs_no_id(world: World) -> None:
+    """TASK-050."""
+    world.receive("workloads/reload", b"{}")
+    assert world.asked[-1] == ReadBindings("unnamed")

@@ -198,6 +198,7 @@ def test_guide_commands_run_in_sequence(site: Path) -> None:
         "manager logs at level info",
     ]
     assert "roost-join://" in said["invite"]
+    assert said["label"].split()[-4:] == ["group", "canary", "operator", "-"]
     assert "proplet-2" in said["drain"]
     assert "attic" in said["replace"]
     assert "roost-join://" in said["replace"]

@@ -1,4 +1,4 @@
-"""`roost proplet`: manage proplets. `update` and `leave` have their own modules."""
+"""`roost proplet`: manage proplets. `label`, `update` and `leave` have their own modules."""
 
 import os
 import platform
@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
+from roost.cli.commands.proplet_label import label
 from roost.cli.commands.proplet_leave import leave_
 from roost.cli.commands.proplet_update import update
 from roost.cli.options import (
@@ -313,6 +314,7 @@ def revoke(call: CommandContext, name: str, folder: Path | None) -> None:
     call.out.result({"proplet": name, "outcome": outcome.name.lower()}, f"{name}: {outcome.value}")
 
 
+group.add_command(label)
 group.command("update")(update)
 group.command("leave")(leave_)
 

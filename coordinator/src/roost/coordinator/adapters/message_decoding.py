@@ -19,6 +19,7 @@ from roost.coordinator.core.events import (
     ExperimentStopRequested,
     ModelAdoptionRequested,
     ModelIndexReceived,
+    OperatorLabelsReceived,
     PropletPresenceCleared,
     PropletPresenceReceived,
     RequestRejected,
@@ -81,6 +82,7 @@ from roost.protocol.round.topics import (
     ROUND_UPDATE,
 )
 from roost.protocol.round.update import is_private, non_finite_metrics, parse_evaluation
+from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.projects import project_digest
@@ -90,7 +92,7 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.sums import SumState, SumStatus
-from roost.protocol.task.topics import PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
+from roost.protocol.task.topics import LABELS, PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
 from roost.protocol.task.topics import STATE as TASK_STATE
 from roost.protocol.task.warnings import warnings_in
 from roost.protocol.task.workloads import MAX_REFUSED_LAUNCHES, WorkloadsState
@@ -106,6 +108,7 @@ from roost.wire.transfers import TransferProgress, largest_by_task
 SUBSCRIPTIONS: Final = (
     MODEL_INDEX,
     WORKLOADS_STATE,  # A large fleet's presences may fill the broker's queue.
+    LABELS,
     PRESENCE,
     TELEMETRY,
     TASK_STATE,
@@ -181,6 +184,9 @@ class MessageDecoder:
             return _sum_state(received, at, ids["sum_id"])
         if (ids := PRESENCE.match(received.topic)) is not None:
             return self._presence(received, at, ids["proplet_id"])
+        if (ids := LABELS.match(received.topic)) is not None:
+            labels = OperatorLabels.decode(received.payload).labels if received.payload else {}
+            return OperatorLabelsReceived(at, ids["proplet_id"], labels)
         if (ids := TELEMETRY.match(received.topic)) is not None:
             return self._telemetry(received, at, ids["proplet_id"])
         if (ids := TROUBLE.match(received.topic)) is not None:

@@ -186,6 +186,14 @@ class PropletPresenceCleared(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class OperatorLabelsReceived(Event):
+    """The manager published or cleared the labels that an operator gave a proplet."""
+
+    proplet_id: str
+    labels: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
 class TelemetryReceived(Event):
     """A device's telemetry changed in a way that may affect rounds.
 
@@ -388,5 +396,11 @@ class FleetPageRead:
     """The events in one of the manager's pages of proplets, and whether the list continues."""
 
     at: float
-    events: tuple[PropletPresenceReceived | PropletPresenceCleared | TelemetryReceived, ...]
+    events: tuple[
+        PropletPresenceReceived
+        | PropletPresenceCleared
+        | TelemetryReceived
+        | OperatorLabelsReceived,
+        ...,
+    ]
     is_listing: bool

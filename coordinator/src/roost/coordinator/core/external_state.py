@@ -37,7 +37,7 @@ class PropletCapabilities:
     Attributes:
         asleep: Whether it is a sleeping phone.
         draining: Whether it is draining and accepts no new tasks.
-        labels: The labels used to select it.
+        labels: Its owner's labels, and its architecture.
         runtimes: The runtimes that it supports.
         programs: The programs that the device owner has allowed.
         mounts: The names of its data mounts.
@@ -78,11 +78,13 @@ class PropletInfo:
         offline: Whether its last presence message reported it as offline.
         capabilities: The other fields of that message.
         unavailable_since: When it was first seen offline or asleep, or None if it is neither.
+        operator_labels: The labels that an operator gave it.
     """
 
     offline: bool = False
     capabilities: PropletCapabilities = field(default_factory=PropletCapabilities)
     unavailable_since: float | None = None
+    operator_labels: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,7 @@ from roost.coordinator.core.events import (
     LostUpdatesFound,
     ModelAdoptionRequested,
     ModelIndexReceived,
+    OperatorLabelsReceived,
     PreparationTaskChanged,
     PropletPresenceCleared,
     PropletPresenceReceived,
@@ -166,6 +167,7 @@ _VOLATILE_KINDS: Final[frozenset[str]] = frozenset(
     {
         kinds.CONNECTION,
         kinds.MODEL_INDEX,
+        kinds.OPERATOR_LABELS,
         kinds.PROPLET,
         POWER,
         kinds.FREE_DISK_MB,
@@ -179,6 +181,7 @@ _VOLATILE_KINDS: Final[frozenset[str]] = frozenset(
         kinds.REJECTED_START,
         kinds.UNBOUND,
         kinds.PROPLET_COUNT,
+        kinds.OPERATOR_LABELS,
         download_queue.FETCHING,
         kinds.FINISHED_TASKS,
         *frozen_downloads.VOLATILE,
@@ -250,7 +253,10 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
 def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None:
     before = changes.get(kinds.PROPLET, event.proplet_id)
     is_away, since = event.offline or event.capabilities.asleep, before and before.unavailable_since
-    info = PropletInfo(event.offline, event.capabilities, (since or event.at) if is_away else None)
+    labels = changes.get(kinds.OPERATOR_LABELS, event.proplet_id) or {}
+    info = PropletInfo(
+        event.offline, event.capabilities, (since or event.at) if is_away else None, labels
+    )
     if before == info:
         return
     count: int = changes.get(kinds.PROPLET_COUNT, "") or 0
@@ -268,6 +274,13 @@ def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None
     if connection is not None:
         changes.put(kinds.CONNECTION, "", replace(connection, last_new_proplet_at=event.at))
     round_dispatch.dispatch_to_running_rounds(changes, event, only=RoundStatus.PREPARING)
+
+
+def _proplet_relabeled(changes: StateChanges, event: OperatorLabelsReceived) -> None:
+    """Record an operator's labels, which may arrive before the proplet's presence."""
+    changes.put(kinds.OPERATOR_LABELS, event.proplet_id, event.labels or None)
+    if (info := changes.get(kinds.PROPLET, event.proplet_id)) is not None:
+        changes.put(kinds.PROPLET, event.proplet_id, replace(info, operator_labels=event.labels))
 
 
 def _fleet_page_read(changes: StateChanges, page: FleetPageRead) -> None:
@@ -481,6 +494,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     PropletPresenceReceived: _proplet_seen,
     FleetPageRead: _fleet_page_read,
     PropletPresenceCleared: _proplet_gone,
+    OperatorLabelsReceived: _proplet_relabeled,
     TelemetryReceived: _telemetry_received,
     ServiceFaultReported: storage_faults.record_service_fault,
     RoundStartsRejected: _starts_rejected,

@@ -1,4 +1,4 @@
-"""Routes that operate a fleet: restarts, program logs, drains and rollouts of Roost."""
+"""Routes that operate a fleet: restarts, program logs, labels, drains and rollouts of Roost."""
 
 import threading
 from collections import deque
@@ -7,6 +7,7 @@ from typing import Annotated, Final
 
 from fastapi import APIRouter, HTTPException, Query, Request, Response
 from pydantic import BaseModel, ConfigDict, Field
+from roost.client.labels import label_proplet
 from roost.client.state.read_model import EntityKind
 from roost.client.state.task_logs import read_task_logs
 from roost.dashboard.adapters.action_routes import LaunchedTask
@@ -36,6 +37,15 @@ class DrainOptions(BaseModel):
     """The requested drain state."""
 
     drain: bool = Field(default=True, description="false lets the device accept tasks again")
+
+
+class LabelChanges(BaseModel):
+    """The operator labels to set and to remove. A device's other labels stay."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    labels: dict[str, str] = Field(default={}, description="labels to add or replace")
+    remove: list[str] = Field(default=[], description="names of the labels to remove")
 
 
 class RolloutOptions(BaseModel):
@@ -120,6 +130,14 @@ def _drain(watch: LiveModelDep, name: Id, body: DrainOptions | None = None) -> R
             raise not_found_error(EntityKind.PROPLET, name)
     with limit_concurrency_and_map_errors(), watch.sharing.wire() as connection:
         request_drain(connection, name, _DEVICE_TIMEOUT_S, drain=body is None or body.drain)
+    return entity_response(watch, EntityKind.PROPLET, name)
+
+
+@router.post("/proplets/{name}/labels", response_model=PropletItem, summary="Label a device")
+def _label(watch: LiveModelDep, name: Id, body: LabelChanges) -> Response:
+    """Requires an administrator. The device may be offline. Labels affect only selection."""
+    with limit_concurrency_and_map_errors(), watch.sharing.wire() as connection:
+        label_proplet(connection, name, body.labels, body.remove, RESPONSE_TIMEOUT_S)
     return entity_response(watch, EntityKind.PROPLET, name)
 
 

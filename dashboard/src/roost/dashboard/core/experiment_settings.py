@@ -2,15 +2,17 @@
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final
 
 from roost.client.formatting.quantities import shorten_digests
+from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import ALL_EXPERIMENTS, EntityKind, ReadModel, format_topic
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
+from roost.protocol.task.projects import format_project, project_digest
 from roost.wire.name_lists import abbreviate_names
 
 _LABELS: Final = {
@@ -61,6 +63,8 @@ _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
     ("on_power", True): "yes",
 }
 _PROGRAM: Final = _LABELS["task_wasm_image"]
+_BUILT_IN, _UPLOADED = "the built-in trainer", "uploaded program"
+_DIGEST_DIGITS: Final = 8
 _DEFAULT_DATASET: Final = ("hyperparams.dataset", "train")
 _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096
 
@@ -68,11 +72,11 @@ _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096
 def describe_settings(site: ReadModel, experiment_id: str) -> dict[str, str]:
     """Return an experiment's non-default settings, keyed by their display label.
 
-    The program's digest is omitted if most experiments use it, because it is uninformative.
+    A built-in or uploaded program is omitted if most experiments use it.
     """
     by_label = dict(_requested_settings(site, experiment_id))
     program = by_label.get(_PROGRAM, "")
-    if program.startswith("blob:") and program == _majority_settings(site)[_PROGRAM]:
+    if program.startswith((_BUILT_IN, _UPLOADED)) and program == _majority_settings(site)[_PROGRAM]:
         del by_label[_PROGRAM]
     return by_label
 
@@ -146,8 +150,8 @@ def _flatten(order: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def _format_setting(name: str, value: Any, order: Mapping[str, Any]) -> str:
-    if name in ("participants", "reserve", "among"):
-        return _devices(value)
+    if name in _FORMATTERS:
+        return _FORMATTERS[name](value)
     if name == "k_of_n":
         invited = order.get("participants_per_round") or len(order.get("participants", ()))
         return "all" if value in (invited, MAX_PARTICIPANTS) else _text(value)
@@ -160,11 +164,31 @@ def _format_setting(name: str, value: Any, order: Mapping[str, Any]) -> str:
     return (isinstance(value, str | bool) and _VALUE_TEXTS.get((name, value))) or _text(value)
 
 
+def _describe_program(images: str) -> str:
+    """Name a request's preferred image. The others are fallbacks, which depend on the devices."""
+    preferred = images.partition(" ")[0]
+    if is_training_guest(preferred):
+        return _BUILT_IN
+    if preferred.startswith("blob:"):
+        return f"{_UPLOADED} {preferred.rpartition('/')[2][:_DIGEST_DIGITS]}"
+    if digest := project_digest(preferred):
+        return format_project("project", digest)
+    return _text(preferred)
+
+
 def _devices(selection: list[str] | Mapping[str, Any]) -> str:
     if isinstance(selection, list):
         return abbreviate_names(sorted(selection, key=natural_sort_key), _MAX_NAMES_SHOWN)
     labels = ", ".join(f"{name}={value}" for name, value in selection.get("labels", {}).items())
     return _text(f"all ready devices with {labels}" if labels else "all ready devices")
+
+
+_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
+    "participants": _devices,
+    "reserve": _devices,
+    "among": _devices,
+    "task_wasm_image": _describe_program,
+}
 
 
 def _text(value: object) -> str:

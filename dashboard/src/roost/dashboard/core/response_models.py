@@ -141,7 +141,11 @@ class PropletItem(ResponseModel):
     last_trouble: str | None = Field(
         default=None, description="the last fault that it reported, also while it is offline"
     )
-    labels: Mapping[str, str] = {}
+    labels: Mapping[str, str] = Field(
+        default={}, description="what selectors match: the owner's, overridden by the operator's"
+    )
+    owner_labels: Mapping[str, str] = Field(default={}, description="labels set on the device")
+    operator_labels: Mapping[str, str] = Field(default={}, description="labels set on the server")
     mounts: tuple[str, ...] = Field(default=(), description="names of its data directories")
     guarded: tuple[str, ...] = Field(
         default=(), description="datasets that only approved programs may read"

@@ -1,11 +1,12 @@
 """The client object for a Roost deployment: its devices, tasks, rounds, experiments and models."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 
 from roost.client.experiments import Experiments
 from roost.client.formatting.text_table import TabularList
+from roost.client.labels import label_proplet
 from roost.client.model_api import Models
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.rounds import ConnectionFactory, Rounds
@@ -48,6 +49,28 @@ class Roost:
         """List every device that has ever connected, whether or not it is online."""
         with self.wire() as wire:
             return TabularList(queries.list_proplets(wire), _COLUMNS)
+
+    def label_proplet(
+        self,
+        name: str,
+        labels: Mapping[str, str] | None = None,
+        *,
+        remove: Iterable[str] = (),
+        timeout_s: float = 30.0,
+    ) -> Proplet:
+        """Set or remove a device's operator labels, online or not. Requires an administrator.
+
+        Args:
+            name: The device.
+            labels: The labels to add or replace. Each overrides an owner's label of that name.
+            remove: The names of the operator labels to remove.
+            timeout_s: How long to wait for the manager's confirmation.
+
+        Returns:
+            The device with its new labels.
+        """
+        with self.wire() as wire:
+            return label_proplet(wire, name, labels or {}, remove, timeout_s)
 
     @property
     def tasks(self) -> Tasks:

@@ -12,13 +12,12 @@ from roost.client.mqtt.connection import (
     get_retained,
     list_retained,
 )
+from roost.client.state.queries import list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.client.state.status_reader import raise_if_rejected
 from roost.protocol.task.cron import find_misleading_steps
-from roost.protocol.task.presence import Presence
 from roost.protocol.task.schedule import PauseSchedule, ScheduleState, SetSchedule
 from roost.protocol.task.topics import (
-    PRESENCE,
     SCHEDULE_PAUSE,
     SCHEDULE_REMOVE,
     SCHEDULE_SET,
@@ -72,7 +71,7 @@ def set_schedule(
     tell = tell or privacy_notices.log_notice
     task = tasks.parse_task({**order.task, "task_id": require_id("schedule", name)})
     tasks.warn_of_denied_topics(wire, task, tell)
-    devices = list_retained(wire, PRESENCE, Presence)
+    devices = list_labeled_presences(wire)
     task = task_sums.use_secure_sum_if_required(tell, devices, task, prefer_sum=prefer_sum)
     task_sums.require_enough_devices(task)
     fields = task.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)

@@ -15,7 +15,6 @@ from roost.client.mqtt.connection import (
     await_state,
     decode_received,
     get_retained,
-    list_retained,
 )
 from roost.client.projects.packing import Project, names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE, deliver_for_task
@@ -29,18 +28,16 @@ from roost.client.rounds import (
     ConnectionFactory,
     watch_existing,
 )
-from roost.client.state.queries import task_states
+from roost.client.state.queries import list_labeled_presences, task_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.status_reader import raise_if_rejected
 from roost.client.state.stream_permissions import denied_topics_warning
 from roost.client.state.watch import subscribe_task, task_changes
-from roost.protocol.task.presence import Presence
 from roost.protocol.task.request import CancelTask, RerunTask, TaskRequest
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import (
     CANCEL,
     LAUNCH,
-    PRESENCE,
     RERUN,
     RESEND,
     SCHEDULE_RUN,
@@ -104,7 +101,7 @@ def prepare_task(
         request = deliver_for_task(wire, request, project, tell)
     if is_update:
         return request, True
-    note, devices = tell or log_notice, list_retained(wire, PRESENCE, Presence)
+    note, devices = tell or log_notice, list_labeled_presences(wire)
     request = task_sums.use_secure_sum_if_required(note, devices, request, prefer_sum=prefer_sum)
     task_sums.require_enough_devices(request)
     task_sums.require_partners(wire, devices, request)

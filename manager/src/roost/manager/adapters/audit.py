@@ -46,6 +46,7 @@ _ACTIONS: Final = {
     topics.SCHEDULE_PAUSE: "pause or resume schedule",
     topics.SCHEDULE_RUN: "run schedule",
     topics.SCHEDULE_REMOVE: "remove schedule",
+    topics.RELABEL: "label device",
     topics.WORKLOADS_RELOAD: "reload workloads",
 }
 _ROUTINE: Final = (_ACTIONS[topics.RESEND], _ACTIONS[topics.DISCARD])

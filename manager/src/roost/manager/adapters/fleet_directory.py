@@ -5,6 +5,7 @@ before the query. A full queue drops messages silently; those topics are read ag
 batches that fit any queue (TASK-273).
 """
 
+import json
 import secrets
 import threading
 from itertools import islice
@@ -17,6 +18,7 @@ from roost.chassis.service import PeriodicTask, ServiceContext
 from roost.manager.adapters.fleet_index import FleetIndex
 from roost.manager.adapters.message_decoding import decode
 from roost.manager.adapters.queue_monitor import SAFE_BACKLOG, QueueMonitor
+from roost.manager.core.effects import IndexLabels
 from roost.manager.core.events import FleetQueried, PresenceArrived, PresenceCleared
 from roost.manager.core.states import KNOWN_PROPLET
 from roost.protocol.task.fleet import MAX_SCANNED_PROPLETS, FleetDirectory, FleetPage, FleetQuery
@@ -59,7 +61,8 @@ class DirectoryService(PeriodicTask):
         self._max_proplets, self._may_drop = max_proplets, may_drop
         self._lock = threading.Condition()
         self._index = FleetIndex(secrets.token_hex(8))
-        for proplet_id, _ in context.state.entities(KNOWN_PROPLET):
+        for proplet_id, record in context.state.entities(KNOWN_PROPLET):
+            self._index.set_labels(proplet_id, json.loads(record).get("operator_labels", {}))
             self._index.set_absent(proplet_id)
         self._unread: dict[str, int] = {}  # The remaining reads, by topic.
         self._awaited: set[str] = set()
@@ -103,6 +106,11 @@ class DirectoryService(PeriodicTask):
             elif ids := TELEMETRY.match(topic):
                 self._on_telemetry(ids["proplet_id"], received, at)
             return event
+
+    def index_labels(self, effect: IndexLabels) -> None:
+        """Select a proplet by its new operator labels from now on."""
+        with self._lock:
+            self._index.set_labels(effect.proplet, effect.labels)
 
     def _check_connection(self) -> None:
         """Mark every topic as unread on a new connection."""

@@ -10,6 +10,7 @@ from math import inf
 from typing import Final
 
 from roost.protocol.task.fleet import FleetEntry, FleetPage, FleetQuery, page_order
+from roost.protocol.task.labels import OperatorLabels, merge_labels
 from roost.protocol.task.presence import Presence, PresenceStatus, matches_labels
 
 MAX_CHANGES: Final = 100_000
@@ -27,6 +28,7 @@ class _Device:
 
     key: str
     presence: bytes = b""
+    own_labels: Mapping[str, str] = field(default_factory=dict)
     labels: Mapping[str, str] = field(default_factory=dict)
     is_available: bool = False
     profile: int = 0
@@ -72,6 +74,7 @@ class FleetIndex:
         """Start without proplets."""
         self.boot_id, self.sequence, self.presences = boot_id, 0, 0
         self._devices: dict[str, _Device] = {}
+        self._operator_labels: dict[str, Mapping[str, str]] = {}
         self._changes: list[str] = []
         self._all, self._available = _View({}, available=False), _View({}, available=True)
         self._labelled: dict[object, _View] = {}
@@ -96,11 +99,19 @@ class FleetIndex:
         after = replace(
             before,
             presence=payload,
-            labels=presence.labels,
+            own_labels=presence.effective_labels,
             is_available=presence.status is PresenceStatus.ONLINE and not presence.draining,
             profile=hash((common, *presence.budgets)),
         )
         self._change(id_, after)
+
+    def set_labels(self, proplet_id: str, labels: Mapping[str, str]) -> None:
+        """Replace a proplet's operator labels, whether or not it is listed."""
+        self._operator_labels.pop(proplet_id, None)
+        if labels:
+            self._operator_labels[proplet_id] = labels
+        if device := self._devices.get(proplet_id):
+            self._change(proplet_id, replace(device))
 
     def set_absent(self, proplet_id: str) -> None:
         """List a known proplet that has no presence."""
@@ -121,6 +132,7 @@ class FleetIndex:
     def _change(self, proplet_id: str, after: _Device | None) -> None:
         before = self._devices.pop(proplet_id, None)
         if after:
+            after.labels = merge_labels(after.own_labels, self._operator_labels.get(proplet_id, {}))
             self._devices[proplet_id] = after
         if _filtered_fields(before) != _filtered_fields(after):
             for view in (self._all, self._available, *self._labelled.values()):
@@ -187,7 +199,9 @@ class FleetIndex:
         for id_ in ids:
             device = self._devices.get(id_) or _Device("")
             telemetry = device.telemetry if at < device.telemetry_until else b""
-            size = len(device.presence) + len(telemetry) + _ENTRY_OVERHEAD_BYTES
+            labels = self._operator_labels.get(id_)
+            encoded = OperatorLabels(labels=dict(labels)).encode() if labels else b""
+            size = len(device.presence) + len(telemetry) + len(encoded) + _ENTRY_OVERHEAD_BYTES
             free_bytes -= size
             if free_bytes < 0:
                 return tuple(entries) or (FleetEntry(proplet_id=id_, oversized=True),)
@@ -196,6 +210,7 @@ class FleetIndex:
                     proplet_id=id_,
                     presence=device.presence.decode() or None,
                     telemetry=telemetry.decode() or None,
+                    labels=encoded.decode() or None,
                 )
             )
         return tuple(entries)

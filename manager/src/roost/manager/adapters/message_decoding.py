@@ -22,6 +22,7 @@ from roost.protocol.task.topics import (
     DISCARD,
     LAUNCH,
     PRESENCE,
+    RELABEL,
     REPORT,
     RERUN,
     RESEND,
@@ -38,6 +39,7 @@ from roost.wire.refusal import MALFORMED, RejectedError
 CONTROL: Final = (
     LAUNCH, CANCEL, RESEND, DISCARD, RERUN, WORKLOADS_RELOAD, REPORT, PRESENCE, TELEMETRY,
     SCHEDULE_SET, SCHEDULE_PAUSE, SCHEDULE_RUN, SCHEDULE_REMOVE, CONSUMER, CONSUMER_DECISION,
+    RELABEL,
 )  # fmt: skip
 
 

@@ -28,6 +28,7 @@ from roost.manager.core.effects import (
     ApplyBindings,
     CopyInput,
     DeleteBlobs,
+    IndexLabels,
     InspectImage,
     OfferImage,
     ReadBindings,
@@ -179,6 +180,7 @@ def build(
             SyncBlobs: blobs.sync,
             DeleteBlobs: blobs.delete,
             Alert: alerts.send,
+            IndexLabels: directory.index_labels,
         },
         background=(
             _ForwarderComponent(context, bindings, settings.binding_layers.paths, forwarder),

@@ -3,6 +3,7 @@
 Every effect has a ``lane`` field, which is stored with it.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -149,7 +150,17 @@ class Alert:
     lane: str = "alerts"
 
 
+@dataclass(frozen=True, slots=True)
+class IndexLabels:
+    """Replace a proplet's operator labels in the directory that answers fleet queries."""
+
+    proplet: str
+    labels: Mapping[str, str]
+    lane: str = "labels"
+
+
 SERVICE_EFFECTS = (
     ReadBindings, ApplyBindings, ResolveImage, OfferImage, WithdrawImage, Alert,
     InspectImage, WatchInput, CopyInput, WithdrawInputs, RestoreInput, SyncBlobs, DeleteBlobs,
+    IndexLabels,
 )  # fmt: skip

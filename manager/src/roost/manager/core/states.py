@@ -13,6 +13,7 @@ from roost.chassis.problems.records import OPEN_PROBLEMS, OpenProblems
 from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.schedule_planning import ClockReading, Schedule
 from roost.manager.core.task.model import Task
+from roost.protocol.task.labels import with_operator_labels
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.workloads import BindingState, LaunchConsumer, RefusedLaunch, ServiceResult
@@ -312,6 +313,7 @@ class KnownProplet:
         lost: The labels, mounts and programs that it lost most recently, and when.
         why_code: The `OfflineCode` of `why`; None unless it is offline.
         idle_period_s: The long heartbeat period that it last reported, or 0 for a short one.
+        operator_labels: The labels that an operator gave it. The owner's are in `card`.
     """
 
     card: Presence
@@ -329,6 +331,12 @@ class KnownProplet:
     lost: tuple[tuple[str, float], ...] = ()
     why_code: str | None = None
     idle_period_s: float = 0.0
+    operator_labels: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def labeled_card(self) -> Presence:
+        """Its last presence, with the labels that selectors match."""
+        return with_operator_labels(self.card, self.operator_labels)
 
 
 @dataclass(frozen=True, slots=True)

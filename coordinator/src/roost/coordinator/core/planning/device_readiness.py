@@ -23,6 +23,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.protocol.round.quorum import exclude_spare_devices
 from roost.protocol.round.topics import MODEL, unquantized_topic
+from roost.protocol.task.labels import merge_labels
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits
 from roost.protocol.task.runtimes import SUMS, can_run_image
@@ -132,7 +133,8 @@ def selected_devices(request: ExperimentStart, fleet: FleetSnapshot) -> list[str
     matching = (
         name
         for name, info in fleet.proplets.items()
-        if not labels or matches_labels(labels, info.capabilities.labels)
+        if not labels
+        or matches_labels(labels, merge_labels(info.capabilities.labels, info.operator_labels))
     )
     return sorted(exclude_spare_devices(matching, request.test_on, set(request.reserve or ())))
 

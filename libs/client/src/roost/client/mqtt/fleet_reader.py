@@ -16,13 +16,19 @@ from roost.protocol.task.topics import (
     FLEET_DIRECTORY,
     FLEET_PAGE,
     FLEET_QUERY,
+    LABELS,
     PRESENCE,
     PROPLET_STATE,
     TELEMETRY,
 )
 from roost.wire.refusal import RejectedError
 
-_TOPICS: Final = {"presence": PRESENCE, "telemetry": TELEMETRY, "state": PROPLET_STATE}
+_TOPICS: Final = {
+    "presence": PRESENCE,
+    "telemetry": TELEMETRY,
+    "state": PROPLET_STATE,
+    "labels": LABELS,
+}
 FLEET_FILTERS: Final = tuple(topic.filter for topic in _TOPICS.values())
 FIRST_ANSWER_S: Final = 3.0
 _SCANNED_PER_S: Final = 5_000

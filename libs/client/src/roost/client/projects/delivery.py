@@ -8,10 +8,11 @@ from typing import Final
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
-from roost.client.mqtt.connection import OPERATOR, BrokerConnection, decode_received, list_retained
+from roost.client.mqtt.connection import OPERATOR, BrokerConnection, decode_received
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.packing import PackedProject
 from roost.client.scratch import scratch_directory
+from roost.client.state.queries import list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
@@ -37,7 +38,7 @@ def select_devices(
     Raises:
         UsageError: If a name is unknown, or no device matches.
     """
-    known = {device.proplet_id: device for device in list_retained(wire, PRESENCE, Presence)}
+    known = {device.proplet_id: device for device in list_labeled_presences(wire)}
     if unknown := [name for name in names if name not in known]:
         raise UsageError(f"unknown proplet {unknown[0]}; `roost proplet list` shows all proplets")
     matching = [

@@ -7,6 +7,7 @@ from roost.protocol.task.presence import PresenceStatus
 
 Row = dict[str, object]
 
+_NEWER_KEYS = ("device_model", "os", "owner_labels", "operator_labels")
 _NO_OUTAGE_S = 1.0
 """After a server restart, a device's last will and its presence arrive within this many seconds."""
 _RECENT_S = 86_400.0
@@ -23,8 +24,8 @@ def proplet_rows(site: ReadModel) -> list[Row]:
     for fields in proplets:
         name = fields.pop("name")
         # New keys go last, because scripts may read the JSON values by position.
-        identity = {key: fields.pop(key) for key in ("device_model", "os")}
-        rows.append({"proplet": name, **fields, "waits": _wait_text(lines[name].waits), **identity})
+        newer = {key: fields.pop(key, {}) for key in _NEWER_KEYS}
+        rows.append({"proplet": name, **fields, "waits": _wait_text(lines[name].waits), **newer})
     return rows
 
 

@@ -38,7 +38,7 @@ class Proplet:
         trouble: A description of the fault that prevents the device from working, or None.
         cpus: The number of processor cores.
         arch: The processor architecture.
-        labels: The labels set by the device owner.
+        labels: The labels that selectors match: `owner_labels`, overridden by `operator_labels`.
         release: The Roost version that it runs; None before 0.2.
         tasks: The IDs of the running tasks.
         memory_mb: The total memory.
@@ -56,6 +56,8 @@ class Proplet:
         budgets: Each mount's privacy budget and the amount spent; empty while offline.
         device_model: The hardware model, or None if the platform does not report it.
         os: The operating system, with its version if known.
+        owner_labels: The labels that its owner set on the device.
+        operator_labels: The labels that were set on the server, with `Roost.label_proplet`.
     """
 
     name: str
@@ -90,6 +92,8 @@ class Proplet:
     budgets: Mapping[str, Budget] = field(default_factory=dict)
     device_model: str | None = None
     os: str | None = None
+    owner_labels: Mapping[str, str] = field(default_factory=dict)
+    operator_labels: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def online(self) -> bool:

@@ -20,6 +20,7 @@ from roost.protocol.round import topics as rounds
 from roost.protocol.round.messages import ExperimentState, ModelIndex
 from roost.protocol.task import runtimes
 from roost.protocol.task import topics as tasks
+from roost.protocol.task.labels import OperatorLabels, with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.state import TaskState
 from roost.wire.problems import ProblemList
@@ -57,6 +58,34 @@ def list_proplets(wire: BrokerConnection) -> list[Proplet]:
     ]
 
 
+def get_proplet(connection: BrokerConnection, name: str) -> Proplet | None:
+    """Return one proplet, or None if the broker does not know it."""
+    site = ReadModel(keeps_read=True)
+    topics = (tasks.PRESENCE, tasks.TELEMETRY, tasks.PROPLET_STATE, tasks.LABELS)
+    for received in connection.collect(*(topic.format(proplet_id=name) for topic in topics)):
+        site.apply(received, time.time())
+    presence = site.presence(name)
+    if presence is None:
+        return None
+    return Proplet(**site.proplet(name), budgets=device_budgets(presence))
+
+
+def list_labeled_presences(connection: BrokerConnection) -> list[Presence]:
+    """Return all retained presences, with the operator's labels, for matching against selectors."""
+    presences, labels = [], {}
+    for received in connection.collect(tasks.PRESENCE.filter, tasks.LABELS.filter):
+        if presence := decode_received(tasks.PRESENCE, received, Presence):
+            presences.append(presence)
+        elif message := decode_received(tasks.LABELS, received, OperatorLabels):
+            labels[received.topic] = message.labels
+    return [
+        with_operator_labels(
+            presence, labels.get(tasks.LABELS.format(proplet_id=presence.proplet_id), {})
+        )
+        for presence in presences
+    ]
+
+
 def online_proplets(
     wire: BrokerConnection,
     *,
@@ -74,7 +103,7 @@ def online_proplets(
     """
     return [
         presence.proplet_id
-        for presence in list_retained(wire, tasks.PRESENCE, Presence)
+        for presence in list_labeled_presences(wire)
         if presence.status is PresenceStatus.ONLINE
         and (draining or not presence.draining)
         and (image is None or can_run_image(presence, image))

@@ -43,6 +43,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.task import topics as tasks
+from roost.protocol.task.labels import OperatorLabels, with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import ScheduleState
@@ -87,6 +88,7 @@ SOURCE_TOPICS: Final = (
     (tasks.PRESENCE, EntityKind.PROPLET),
     (tasks.TELEMETRY, EntityKind.PROPLET),
     (tasks.PROPLET_STATE, EntityKind.PROPLET),
+    (tasks.LABELS, EntityKind.PROPLET),
     (tasks.STATE, EntityKind.TASK),
     (tasks.SCHEDULE_STATE, EntityKind.SCHEDULE),
     (round_topics.ROUND_STATE, EntityKind.ROUND),
@@ -352,18 +354,24 @@ class ReadModel:
 
     def proplet(self, id_: str) -> dict[str, Any]:
         """Return the `Proplet` fields of a listed device."""
-        presence = self.presence(id_)
-        assert presence is not None
+        own, labels = self._own_presence(id_), self._operator_labels(id_)
+        assert own is not None
         telemetry = self.read(tasks.TELEMETRY, Telemetry, id_)
-        return proplet_fields(
-            presence, telemetry, self.read(tasks.PROPLET_STATE, PropletState, id_)
-        )
+        state = self.read(tasks.PROPLET_STATE, PropletState, id_)
+        fields = proplet_fields(with_operator_labels(own, labels), telemetry, state)
+        return {**fields, "owner_labels": own.labels, "operator_labels": labels}
 
     def presence(self, id_: str) -> Presence | None:
-        """Return a device's latest presence, or None if the device is unknown.
+        """Return a device's latest presence with its operator's labels, or None if unknown."""
+        own = self._own_presence(id_)
+        return own and with_operator_labels(own, self._operator_labels(id_))
 
-        If the broker lost the presence or the device's last will, the manager's record is used.
-        """
+    def _operator_labels(self, id_: str) -> Mapping[str, str]:
+        message = self.read(tasks.LABELS, OperatorLabels, id_)
+        return message.labels if message else {}
+
+    def _own_presence(self, id_: str) -> Presence | None:
+        """Return a device's presence, or the manager's copy if the broker lost it or its will."""
         presence = self.read(tasks.PRESENCE, Presence, id_)
         state = self.read(tasks.PROPLET_STATE, PropletState, id_)
         if state is None:

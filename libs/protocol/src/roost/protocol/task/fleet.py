@@ -54,6 +54,7 @@ class FleetEntry(MessagePart):
     presence: str | None = None
     telemetry: str | None = None
     state: str | None = None
+    labels: str | None = None
     oversized: bool | None = Field(default=None, description="if true, read the retained topics")
 
 

@@ -10,7 +10,7 @@ from roost.protocol.task.fleet import (
     FleetPage,
     FleetQuery,
 )
-from roost.protocol.task.topics import PRESENCE, PROPLET_STATE, TELEMETRY
+from roost.protocol.task.topics import LABELS, PRESENCE, PROPLET_STATE, TELEMETRY
 
 RESEND_S: Final = 4.0
 
@@ -28,6 +28,7 @@ class FleetFollower:
         self._nonce, self._with_states, self._queries = nonce, with_states, 0
         self._directory: FleetDirectory | None = None
         self._presences: dict[str, int] = {}
+        self._labels: dict[str, int] = {}
         self._overtaken: set[str] = set()
         self._doubtful: set[str] = set()
         self._sent_at = 0.0
@@ -46,6 +47,8 @@ class FleetFollower:
             self._overtaken.add(topic)
         if self._directory is not None and (ids := PRESENCE.match(topic)):
             self._remember(ids["proplet_id"], payload)
+        elif ids := LABELS.match(topic):
+            self._remember_labels(ids["proplet_id"], payload)
 
     def on_directory(self, directory: FleetDirectory, at: float) -> FleetQuery | None:
         """Return the query to send after an announcement, if any. A lost one is repeated."""
@@ -75,7 +78,7 @@ class FleetFollower:
             return {}, self._next_query(at)
         payloads: dict[str, bytes] = {}
         for entry in page.entries:
-            payloads |= self._missed(entry)
+            payloads |= self._missed(entry) | self._missed_labels(entry)
         if self.is_listing:
             self.is_listing = page.more
             self.is_recovering = page.more or page.sequence > self._sequence
@@ -101,6 +104,22 @@ class FleetFollower:
             if text and (topic := row.format(proplet_id=id_)) not in self._overtaken:
                 payloads[topic] = text.encode()
         return payloads
+
+    def _missed_labels(self, entry: FleetEntry) -> dict[str, bytes]:
+        id_, labels = entry.proplet_id, (entry.labels or "").encode()
+        is_same = self._labels.get(id_, hash(b"")) == hash(labels)
+        if entry.oversized or (is_same and not (labels and self.is_listing)):
+            return {}
+        if (topic := LABELS.format(proplet_id=id_)) in self._overtaken:
+            self._doubtful.add(id_)
+            return {}
+        self._remember_labels(id_, labels)
+        return {topic: labels}
+
+    def _remember_labels(self, proplet_id: str, labels: bytes) -> None:
+        self._labels.pop(proplet_id, None)
+        if labels:
+            self._labels[proplet_id] = hash(labels)
 
     def _remember(self, proplet_id: str, presence: bytes) -> None:
         # The manager limits the total, so invented ids cannot exhaust memory.

@@ -71,6 +71,9 @@ class TaskInput(MessagePart):
     followed_sha256: Sha256 | None = Field(
         default=None, description="digest of the followed content in use; the manager sets it"
     )
+    if_missing: ShortText | None = Field(
+        default=None, description="the service's message while the followed topic is empty"
+    )
 
     @model_validator(mode="after")
     def _one_source(self) -> Self:
@@ -476,6 +479,10 @@ class TaskRequest(Message, TaskSpec):
         """
         fields = {name: getattr(self, name) for name in TaskSpec.model_fields}
         fields |= {"image": image or self.images[0], "requested_by": None}
+        fields["inputs"] = tuple(
+            item.model_copy(update={"if_missing": None}) if item.if_missing else item
+            for item in self.inputs
+        )
         return TaskSpec.model_validate(fields)
 
 

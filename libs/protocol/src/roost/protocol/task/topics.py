@@ -3,6 +3,7 @@
 from typing import Final
 
 from roost.protocol.task.fleet import FleetDirectory, FleetPage, FleetQuery
+from roost.protocol.task.labels import OperatorLabels, RelabelProplet
 from roost.protocol.task.logs import LogPage, ReadLog
 from roost.protocol.task.presence import FleetPace, Presence, Telemetry
 from roost.protocol.task.proplet_requests import DrainProplet, StartTask, StopTask
@@ -155,6 +156,21 @@ PROPLET_STATE: Final = Topic(
     (OBSERVER,),
     retained=True,
     about="Since when a proplet has been online or offline, and why; cleared when it is revoked.",
+)
+RELABEL: Final = Topic(
+    "proplets/{proplet_id}/relabel",
+    RelabelProplet,
+    (OPERATOR,),
+    (MANAGER,),
+    about="Set or remove an operator's labels of a proplet, whether it is online or not.",
+)
+LABELS: Final = Topic(
+    "proplets/{proplet_id}/labels",
+    OperatorLabels,
+    (MANAGER,),
+    (OBSERVER,),
+    retained=True,
+    about="The labels that an operator gave a proplet; cleared if it has none.",
 )
 FLEET_DIRECTORY: Final = Topic(
     "proplets/directory",
@@ -375,7 +391,7 @@ TOPICS: Final = (
     LAUNCH, LAUNCH_REPLY, CANCEL, RESEND, DISCARD, RERUN, STATE,
     SCHEDULE_SET, SCHEDULE_PAUSE, SCHEDULE_RUN, SCHEDULE_REMOVE, SCHEDULE_STATE,
     PRESENCE, TELEMETRY, FLEET_PACE, PROPLET_STATE, DRAIN, START, STOP, RESEND_OUTPUTS, REPORT,
-    FOLLOW, PRINTED, LOG, LOGGED, FLEET_DIRECTORY, FLEET_QUERY, FLEET_PAGE,
+    FOLLOW, PRINTED, LOG, LOGGED, FLEET_DIRECTORY, FLEET_QUERY, FLEET_PAGE, RELABEL, LABELS,
     KEYS, SUM_ORDER, SUM_PLAN, SUM_PART, SUM_AGREE, SUM_AGREED, SUM_OPEN, SUM_OPENED, SUM_STATE,
     SUM_RESEND, SUM_DISCARD,
     WORKLOADS_RELOAD, WORKLOADS_STATE, CONSUMER, CONSUMER_DECISION, PROBLEMS, HOST_PROBLEMS,

@@ -122,4 +122,6 @@ class LaunchDecision(Message):
 class ReloadWorkloads(Message):
     """Request to reload the binding files."""
 
-    reload_id: Id
+    reload_id: Id | None = Field(
+        default=None, description="repeated in the state, so that the sender can find its result"
+    )

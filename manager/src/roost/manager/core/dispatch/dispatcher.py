@@ -509,6 +509,12 @@ def restore_offline_proplets(changes: ManagerChanges, at: float) -> None:
             _update(changes, Proplet(id_, presence=presence), Proplet(id_), at)
 
 
+def on_relabeled(changes: ManagerChanges, proplet_id: str, at: float) -> None:
+    """Apply a proplet's stored operator labels, and dispatch the tasks that now select it."""
+    if (proplet := changes.proplet(proplet_id)) is not None:
+        _apply_change(changes, proplet, proplet, at, again=False)
+
+
 def _update(
     changes: ManagerChanges, proplet: Proplet, before: Proplet, at: float, *, again: bool = False
 ) -> None:
@@ -524,6 +530,8 @@ def _apply_change(
 ) -> None:
     if changes.proplet(proplet.id) is None:
         eviction.evict_if_full(changes, at)
+    known = changes.get(KNOWN_PROPLET, proplet.id)
+    proplet = replace(proplet, operator_labels=known.operator_labels if known else {})
     changes.put(PROPLET, proplet.id, replace(proplet, heard_at=at))
     offline_task_status.update_offline_messages(changes, proplet, before, at)
     changed = proplet.capabilities_differ(before)

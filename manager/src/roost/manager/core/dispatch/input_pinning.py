@@ -15,9 +15,13 @@ def input_wait_reason(changes: ManagerChanges, request: TaskRequest) -> str | No
     for item in request.followed_inputs:
         followed = followed_topic(changes, item.topic)
         if item.followed_sha256 not in followed.stored:
-            return followed.problem or (
-                f"waiting for a retained message on '{item.topic}' for input '{item.name}'; if "
-                "there is one, check that the manager may read the topic"
+            return (
+                followed.problem
+                or item.if_missing
+                or (
+                    f"waiting for a retained message on '{item.topic}' for input '{item.name}'; if "
+                    "there is one, check that the manager may read the topic"
+                )
             )
     return None
 

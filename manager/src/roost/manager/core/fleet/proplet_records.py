@@ -10,6 +10,7 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer
 from roost.chassis.wall_time import ClockSteps
 from roost.manager.core.changes import ManagerChanges
+from roost.manager.core.effects import IndexLabels
 from roost.manager.core.legacy_messages import offline_code
 from roost.manager.core.placement.proplet import (
     NO_TASKS,
@@ -19,11 +20,12 @@ from roost.manager.core.placement.proplet import (
 )
 from roost.manager.core.states import HEARD, KNOWN_PROPLET, SINGLETON_ID, UPDATE, KnownProplet
 from roost.protocol.task.cron import format_time
+from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.reason_codes import OfflineCode
 from roost.protocol.task.release import UPDATE as ROLLOUT
-from roost.protocol.task.topics import PROPLET_STATE
+from roost.protocol.task.topics import LABELS, PROPLET_STATE
 from roost.wire.ids import derive_id
 
 TIMER: Final = "known"
@@ -117,10 +119,25 @@ def record_idle_period(changes: ManagerChanges, proplet: Proplet) -> None:
 
 
 def delete_record(changes: ManagerChanges, proplet_id: str) -> None:
-    """Delete a proplet's record and clear its retained state."""
-    if changes.get(KNOWN_PROPLET, proplet_id) is not None:
+    """Delete a proplet's record and clear its retained state and labels."""
+    if (known := changes.get(KNOWN_PROPLET, proplet_id)) is not None:
+        if known.operator_labels:
+            _publish_labels(changes, proplet_id, {})
         changes.put(KNOWN_PROPLET, proplet_id, None)
         changes.emit(Publish(PROPLET_STATE.format(proplet_id=proplet_id), retain=True))
+
+
+def record_labels(changes: ManagerChanges, known: KnownProplet, labels: dict[str, str]) -> None:
+    """Replace the operator's labels in a proplet's record, and publish them even if unchanged."""
+    _store(changes, replace(known, operator_labels=labels), known)
+    _publish_labels(changes, known.card.proplet_id, labels)
+
+
+def _publish_labels(changes: ManagerChanges, proplet_id: str, labels: dict[str, str]) -> None:
+    """Announce a proplet's operator labels, on their retained topic and in the fleet directory."""
+    payload = OperatorLabels(labels=labels).encode() if labels else b""
+    topic = LABELS.format(proplet_id=proplet_id)
+    changes.emit(IndexLabels(proplet_id, labels), Publish(topic, payload, retain=True))
 
 
 def check_silent_proplets(changes: ManagerChanges, at: float, heard_at: float) -> None:
@@ -290,6 +307,8 @@ def _store(changes: ManagerChanges, after: KnownProplet, before: KnownProplet | 
 def published_state(known: KnownProplet, steps: ClockSteps) -> PropletState:
     """Return the retained state message of a proplet."""
     card = known.card
+    replaced = tuple(f"label {name}=" for name in known.operator_labels)
+    lost = ((what, at) for what, at in known.lost if not what.startswith(replaced))
     return PropletState(
         proplet_id=card.proplet_id,
         status=card.status,
@@ -302,7 +321,7 @@ def published_state(known: KnownProplet, steps: ClockSteps) -> PropletState:
         drained_since=_moment(known.drained_since, steps),
         rivals_at=_moment(known.rivals_at, steps),
         clock_since=_moment(known.clock_since, steps),
-        lost={what: format_time(steps.wall_time(at), "UTC") for what, at in known.lost},
+        lost={what: format_time(steps.wall_time(at), "UTC") for what, at in lost},
         card=card,
     )
 

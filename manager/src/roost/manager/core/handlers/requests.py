@@ -1,4 +1,4 @@
-"""Request handling: launch, cancel, resend, discard, rerun and reload."""
+"""Request handling: launch, cancel, resend, discard, rerun, relabel and reload."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -16,7 +16,7 @@ from roost.manager.core.dispatch.dependencies import admit_tasks, check_dependen
 from roost.manager.core.dispatch.dispatcher import dispatch_or_report_waiting
 from roost.manager.core.effects import ReadBindings
 from roost.manager.core.events import LaunchDecided, RequestReceived
-from roost.manager.core.handlers import held_launches, rolling_updates, schedules
+from roost.manager.core.handlers import held_launches, relabeling, rolling_updates, schedules
 from roost.manager.core.handlers.ignored_fields import decode_request, log_ignored_launch_fields
 from roost.manager.core.handlers.workloads_state import (
     clear_rejected_launch,
@@ -51,6 +51,7 @@ from roost.protocol.task.topics import (
     DISCARD,
     LAUNCH,
     LAUNCH_REPLY,
+    RELABEL,
     RERUN,
     RESEND,
     SCHEDULE_RUN,
@@ -64,6 +65,8 @@ from roost.wire.requester import name_of, require_administrator
 from roost.wire.spelling import check_fields
 
 _REPLY_EXPIRY_S = 60.0
+_UNNAMED_RELOAD = "unnamed"
+"""The id of a reload whose request has none. Bindings without an id are those read at startup."""
 _ENVELOPE_FIELDS = ("v", "batch", "description")
 """Fields of any launch message: its version, and its labels in the audit trail."""
 
@@ -88,9 +91,10 @@ def _execute(changes: ManagerChanges, order: RequestReceived) -> None:
     rule = changes.bindings.find_launch_rule(order.topic)
     if order.topic == WORKLOADS_RELOAD.template:
         require_administrator(order.requester, "reload the workload bindings")
-        changes.emit(
-            ReadBindings(decode_request(changes, ReloadWorkloads, order.payload).reload_id)
-        )
+        reload = decode_request(changes, ReloadWorkloads, order.payload)
+        changes.emit(ReadBindings(reload.reload_id or _UNNAMED_RELOAD))
+    elif ids := RELABEL.match(order.topic):
+        relabeling.on_request(changes, order, ids["proplet_id"])
     elif cancel_ids := CANCEL.match(order.topic):
         _cancel(changes, order, _require_task(changes, cancel_ids["task_id"]))
     elif ids := RESEND.match(order.topic):

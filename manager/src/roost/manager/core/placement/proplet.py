@@ -6,7 +6,7 @@ start requests are repeated, but not to select it for an unpinned task.
 """
 
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from math import inf
 from typing import Any, Final
 
@@ -15,6 +15,7 @@ from roost.manager.core.placement.node_pressure import NodePressure
 from roost.manager.core.placement.stream_support import stream_runtime
 from roost.manager.core.task.transitions import LEASE_S
 from roost.protocol.task import protocol_versions
+from roost.protocol.task.labels import with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.refusals import PROTOCOL_VERSION
 from roost.protocol.task.request import TaskRequest
@@ -63,6 +64,7 @@ class Proplet:
         rests: Why it is paused and gets no unpinned tasks; None if it is not.
         strain: Its resource pressure, which lowers its rank.
         idle_period_s: The long heartbeat period that it last reported, or 0 for a short one.
+        operator_labels: A copy of the operator's labels in its stored record.
     """
 
     id: str
@@ -76,6 +78,12 @@ class Proplet:
     rests: str | None = None
     strain: NodePressure = NodePressure.NONE
     idle_period_s: float = 0.0
+    operator_labels: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def labeled_presence(self) -> Presence | None:
+        """Its presence, with the labels that selectors match."""
+        return self.presence and with_operator_labels(self.presence, self.operator_labels)
 
     @property
     def grace_s(self) -> float:
@@ -167,7 +175,7 @@ class Proplet:
 
     def capabilities_differ(self, before: "Proplet") -> bool:
         """Return whether the proplet's capabilities for placement differ from an earlier state."""
-        presences = [proplet.presence for proplet in (self, before)]
+        presences = [proplet.labeled_presence for proplet in (self, before)]
         traits = [
             p and (p.runtimes, p.programs, p.mounts, p.labels, p.resources, p.slots)
             for p in presences
@@ -214,7 +222,10 @@ class Proplet:
 
     def matches_selector(self, selector: Mapping[str, str]) -> bool:
         """Return whether the proplet's labels match a label selector."""
-        return not selector or (self.presence is not None and self.presence.has_labels(selector))
+        if not selector:
+            return True
+        presence = self.labeled_presence
+        return presence is not None and presence.has_labels(selector)
 
 
 def differ_only_in_tasks(first: Presence, second: Presence) -> bool:

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 from roost.manager.core.placement.outdated_devices import describe_outdated
 from roost.manager.core.placement.proplet import Proplet
 from roost.manager.core.placement.stream_support import stream_runtime
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -66,7 +67,10 @@ class FleetSnapshot:
 
     def outdated_hints(self, request: TaskRequest) -> list[str]:
         """Name the online proplets with a task's labels that lack a feature which it uses."""
-        return describe_outdated(request, (p.presence for p in self._proplets if p.presence))
+        return describe_outdated(request, self._labeled_presences())
+
+    def _labeled_presences(self) -> Iterator[Presence]:
+        return filter(None, (proplet.labeled_presence for proplet in self._proplets))
 
     def _are_busy(self, request: TaskRequest) -> bool:
         return any(
@@ -113,11 +117,7 @@ class FleetSnapshot:
 
     def _labels_named_in(self, request: TaskRequest) -> set[str]:
         """Return the known proplets' ``name=value`` labels whose names are in the selector."""
-        label_sets = [
-            candidate.presence.effective_labels
-            for candidate in self._proplets
-            if candidate.presence is not None
-        ]
+        label_sets = [presence.effective_labels for presence in self._labeled_presences()]
         return {
             f"{label}={labels[label]}"
             for labels in label_sets

@@ -28,7 +28,9 @@ def enrolled_proplet(changes: ManagerChanges, name: str) -> Proplet | None:
     if known is None:
         return None
     proplet = changes.proplet(name)
-    return proplet if proplet and proplet.presence else Proplet(name, known.card)
+    if proplet and proplet.presence:
+        return proplet
+    return Proplet(name, known.card, operator_labels=known.operator_labels)
 
 
 def is_selected(changes: ManagerChanges, request: TaskRequest, name: str) -> bool:

@@ -90,7 +90,9 @@ def track_outdated_device(
     at: float,
 ) -> None:
     """Republish a service's state if a device starts or ceases to lack a feature that it uses."""
-    old, new = (known and missing_feature(service.request, known.card) for known in (before, after))
+    old, new = (
+        known and missing_feature(service.request, known.labeled_card) for known in (before, after)
+    )
     if old != new:
         _schedule_publish(changes, service.id, at)
 
@@ -167,7 +169,7 @@ def _with_counts(changes: ManagerChanges, service: Task, counts: dict[str, int],
         message = f"failed on {names}{', …' if len(failed) > MAX_NAMES_SHOWN else ''}"
     wanted = request.proplets
     if members and (isinstance(wanted, str) or (isinstance(wanted, int) and members < wanted)):
-        cards = (known.card for known in changes.all(KNOWN_PROPLET).values())
+        cards = (known.labeled_card for known in changes.all(KNOWN_PROPLET).values())
         outdated = describe_outdated(request, (card for card in cards if card.supports_services))
         message = "; ".join(filter(None, [message, *outdated])) or None
     tally = Tally(proplets=members, failed=deployment.failed + deployment.stopped)
