@@ -39,7 +39,6 @@ from roost.site.users import (
     new_password,
     password_matches_hash,
 )
-from roost.supervisor.remote_access import remote_access_warning
 
 from tests.support.ports import free_port
 from tests.support.secured_broker import NOW, WORKLOADS, make_site
@@ -445,16 +444,6 @@ def test_ipv6_hosts_are_bracketed_in_urls(tmp_path: Path) -> None:
     assert isinstance(site, SiteSettings)
     assert WORKLOADS.is_dir()
     assert find_mosquitto() is None or site.operator_url.startswith("mqtts://[fd00::1]:")
-
-
-def test_starting_a_configured_site_without_listen_warns(tmp_path: Path) -> None:
-    """Otherwise enrolled devices would silently fail to connect."""
-    assert remote_access_warning(tmp_path) is None
-    folder = BrokerFolder(tmp_path)
-    folder.setup(make_site(tmp_path, listen="0.0.0.0", port=18883), NOW)
-    assert "`roost up --listen 0.0.0.0:18883`" in str(remote_access_warning(tmp_path))
-    folder.paths.site.write_text("?")
-    assert remote_access_warning(tmp_path) is None
 
 
 @pytest.mark.parametrize(

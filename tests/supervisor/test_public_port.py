@@ -15,7 +15,6 @@ from roost.supervisor.public_port import (
     parse_public_options,
     public_url_warning,
 )
-from roost.supervisor.remote_access import remote_access_warning
 from roost.supervisor.site_options import SiteOptions, resolve_site_settings
 
 from tests.support.secured_broker import WORKLOADS
@@ -82,6 +81,5 @@ def test_a_restart_without_the_public_url_warns(folder: BrokerFolder) -> None:
     for warning in (
         public_url_warning(folder, None),
         public_url_warning(folder, replace(PUBLIC, url="https://other.example")),
-        remote_access_warning(folder.paths.root),
     ):
         assert f"--public-url {URL}" in warning

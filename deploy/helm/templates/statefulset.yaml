@@ -94,6 +94,7 @@ spec:
             - {name: ROOST_STATE, value: /state/roost}
             - {name: ROOST_WORKLOADS, value: /workloads}
             - {name: ROOST_BLOB_URL, value: {{ .Values.s3.url | quote }}}
+            - {name: ROOST_NO_SITE_FILE, value: "1"}
             - {name: ROOST_MDNS, value: "off"}
             - {name: ROOST_HTTP_HOST, value: {{ .Values.listenAddress | quote }}}
             - {name: ROOST_HTTP_PORT, value: {{ .Values.metricsPort | quote }}}

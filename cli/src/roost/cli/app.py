@@ -32,6 +32,7 @@ _SECTIONS = {
         "examples": ("examples", "examples", "Copy the example files into ./examples."),
         "try": ("try_script", "try_script", "Train with your script on simulated devices."),
         "up": ("up", "up", "Run the broker, services and proplets on this machine."),
+        "down": ("down", "down", "Stop `roost up`, and wait for its processes."),
     },
     "Federated learning": {
         "experiment": ("experiment", "group", "Run and manage multi-round experiments."),
@@ -79,7 +80,9 @@ _SECTIONS = {
 }
 _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 # Commands that run or maintain a complete Roost on this machine.
-_NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "user", "team", "backup", "restore", "store"}
+_NOT_ON_WINDOWS = {
+    "up", "down", "demo", "try", "broker", "user", "team", "backup", "restore", "store",
+}  # fmt: skip
 _OK, _INTERRUPTED = 0, 130
 _LINUX_ONLY = {"doctor"}
 

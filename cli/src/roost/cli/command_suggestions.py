@@ -27,10 +27,9 @@ _GROUPS = ("task", "schedule", "proplet", "program")
 _TOP_LEVEL_HINTS = {
     "cron": "`roost schedule add`",
     "devices": "`roost proplet list`",
-    "down": "Ctrl-C in the terminal that runs `roost up`",
     "nodes": "`roost proplet list`",
     "ps": "`roost top` or `roost task list`",
-    "stop": "`roost task cancel` for a task, or Ctrl-C in the terminal that runs `roost up`",
+    "stop": "`roost task cancel` for a task, or `roost down` for Roost itself",
 }
 
 

@@ -17,6 +17,7 @@ from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_arch
 from roost.site.backup.restore import list_followed_topics, restore_backup
 from roost.site.backup.snapshot import snapshot
 from roost.site.backup.workloads import restore_workloads, save_workloads
+from roost.site.site_file import RESTORED_NAME
 from roost.site.store_move import move_site
 
 _RETRY_S = 600.0
@@ -202,6 +203,11 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
         call.out.note(
             "devices keep the release of Roost that they run now; the rollout in the backup is "
             "cancelled, and `roost proplet update` starts a new one"
+        )
+    if (options_file := root / RESTORED_NAME).exists():
+        call.out.note(
+            "the restored site accepts no remote devices, and makes no backups or alerts. To run "
+            f"it as before, review {options_file} and rename it to {call.state.site_file.name}"
         )
     missing = "" if label.with_data else "; the backup has no private data"
     call.out.result(

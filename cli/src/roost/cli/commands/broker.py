@@ -17,7 +17,7 @@ from roost.cli.options import (
 )
 from roost.client.errors import UsageError
 from roost.client.formatting.quantities import format_count
-from roost.site import mdns
+from roost.site import mdns, site_file
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificate_renewal import certificate_expiries, renew_server_certificate, rotate_ca
 from roost.site.external_certificate import install_certificate
@@ -126,6 +126,8 @@ def setup(
             install_certificate(broker.paths, site, cert, key, ca)
         broker.setup(site, datetime.now(UTC), release)
     paths = broker.paths
+    if folder is None:
+        _update_site_file(call, requested)
     if is_shared:
         call.out.result({"url": site.url}, f"updated {site.url}; its brokers reload automatically")
         return
@@ -305,6 +307,18 @@ def serve(call: CommandContext, listen: str) -> int:
 
 group.add_command(broker_cluster.cluster)
 group.add_command(user.group)
+
+
+def _update_site_file(call: CommandContext, requested: SiteOptions) -> None:
+    """Copy new addresses to `roost.toml`, whose earlier ones `roost up` would otherwise restore."""
+    stored = site_file.read_options(call.state.site_file)
+    changes: site_file.Options = {}
+    if requested.listen and stored.get("listen") and not stored.get("broker"):
+        changes["listen"] = requested.listen
+    if requested.hosts and "hosts" in stored:
+        changes["hosts"] = list(requested.hosts)
+    if changes:
+        site_file.store_options(call.state.site_file, changes)
 
 
 def _broker_folder(call: CommandContext, folder: Path | None) -> BrokerFolder:

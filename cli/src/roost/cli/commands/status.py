@@ -1,17 +1,23 @@
 """`roost status`: one screen about a running site."""
 
-from collections.abc import Iterator, Mapping
+import os
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
+from math import ceil
 from typing import Final
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
+from roost.client.errors import NoBroker
 from roost.client.state.problems import format_problem
+from roost.site.lockout import find_lockout
 from roost.site.status import SiteStatus, read_status
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.problems import Problem
 
-_MAX_NAMES: Final = 5
-_MAX_PROBLEMS: Final = 10
+_MAX_NAMES: Final = 3
+_SCREEN_ROWS, _SCREEN_COLUMNS, _LABEL_WIDTH = 22, 80, 12
 
 
 @click.command("status")
@@ -19,30 +25,63 @@ _MAX_PROBLEMS: Final = 10
 def status(call: CommandContext) -> int:
     """Show the services, devices, running work, served models and open problems.
 
-    Exits with 1 if a problem is open or a service does not respond, and also fails if the broker
-    is unreachable. With --json, it lists all problems.
+    Exits with 1 if a problem is open, a service does not respond or enrolled devices are locked
+    out, and with 3 if the broker is unreachable. With --json, it lists all problems.
     """
-    with call.connect() as connection:
-        site = read_status(connection)
+    state = None if call.broker or os.environ.get("ROOST_BROKER") else call.state
+    try:
+        with call.connect() as connection:
+            site = read_status(connection, state)
+    except NoBroker as error:
+        if state is not None and (lockout := find_lockout(state)):
+            error.args = (f"{error}\n{lockout}",)
+        raise
     fields = asdict(site)
     fields |= site.problems.model_dump(mode="json", include={"problems", "omitted"})
-    call.out.result(fields, "\n".join(f"{name:<12}{text}" for name, text in _rows(site)))
+    call.out.result(fields, format_status(site))
     return 0 if site.is_healthy else 1
 
 
-def _rows(site: SiteStatus) -> Iterator[tuple[str, str]]:
+def format_status(site: SiteStatus) -> str:
+    """Format a status for an 80 by 24 terminal, with the problems that fit, and at least one."""
+    problems = _interleave_codes(site.problems.problems)
+    total = len(problems) + sum(site.problems.omitted.values())
+    rows = [*_summary_rows(site), ("problems", f"{total:,}" if total else "none")]
+    last = [("warning", str(site.lockout))] if site.lockout else []
+    free, shown = _SCREEN_ROWS - 1 - sum(_height(text) for _, text in (*rows, *last)), 0
+    for text in map(format_problem, problems):
+        free -= _height(text)
+        if free < 0 and shown:
+            break
+        rows.append(("", text))
+        shown += 1
+    if total > shown:
+        rows.append(("", f"and {total - shown:,} more; see `roost status --json`"))
+    return "\n".join(f"{name:<{_LABEL_WIDTH}}{text}" for name, text in (*rows, *last))
+
+
+def _summary_rows(site: SiteStatus) -> Iterator[tuple[str, str]]:
     yield "services", ", ".join(f"{name} {state}" for name, state in site.services.items())
     yield "devices", _format_counts(site.devices)
     yield "experiments", abbreviate_names(site.experiments, _MAX_NAMES) or "none"
     yield "tasks", _format_counts(site.tasks)
     models = [f"{model.name} v{model.version} (devices: {model.devices})" for model in site.models]
     yield "production", abbreviate_names(models, _MAX_NAMES) or "none"
-    problems = site.problems.problems
-    total = len(problems) + sum(site.problems.omitted.values())
-    yield "problems", f"{total:,}" if total else "none"
-    yield from (("", format_problem(problem)) for problem in problems[:_MAX_PROBLEMS])
-    if total > _MAX_PROBLEMS:
-        yield "", f"and {total - _MAX_PROBLEMS:,} more; see `roost status --json`"
+
+
+def _interleave_codes(problems: Sequence[Problem]) -> list[Problem]:
+    """Order problems so that many of one code, such as offline devices, do not hide the others."""
+    counts, ranked = Counter[str](), []
+    for problem in problems:
+        counts[problem.code] += 1
+        ranked.append((counts[problem.code], problem))
+    return [problem for _, problem in sorted(ranked, key=lambda pair: pair[0])]
+
+
+def _height(text: str) -> int:
+    """Return the number of terminal rows that a text takes after its label."""
+    lines = (" " * _LABEL_WIDTH + text).splitlines()
+    return sum(ceil(len(line) / _SCREEN_COLUMNS) or 1 for line in lines)
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:

@@ -1,6 +1,7 @@
 """`roost up`: run a complete Roost on this machine."""
 
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterator, Mapping
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -8,19 +9,24 @@ from typing import Any
 import click
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, broker_hosts_option, slow_option, with_local_options
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
+from roost.site import site_file
 from roost.site.broker_folder import BrokerFolder
+from roost.supervisor.detach import READY_OPTION, DetachedConsole, start_detached
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
 from roost.supervisor.public_port import parse_public_options
+from roost.supervisor.startup import Startup
+from roost.supervisor.stored_options import MergedOptions, merge_options
 
 
 @click.command(
     "up",
     cls=SectionedCommand,
     example="--listen 0.0.0.0 --proplets 0",
-    common="--host --public-url --phones --port --dashboard-port --backups",
+    common="--detach --host --public-url --phones --port --dashboard-port --backups",
     sections={
+        "Running": "--detach --no-site-file",
         "Local devices": "--proplets --slow",
         "Broker and network": "--broker --port --listen --host --phones --dashboard-port",
         "One HTTPS port": "--public-url --public-listen --public-cert --public-key",
@@ -29,6 +35,19 @@ from roost.supervisor.public_port import parse_public_options
         "Backups and alerts": "--backups --alert-command --alert-url --alert-after",
     },
 )
+@click.option(
+    "--detach",
+    "-d",
+    is_flag=True,
+    help="Run in the background, and return when the site is ready. `roost down` stops it.",
+)
+@click.option(
+    "--no-site-file",
+    is_flag=True,
+    envvar="ROOST_NO_SITE_FILE",
+    help="Neither read nor write roost.toml.",
+)
+@click.option(READY_OPTION, type=int, hidden=True, help="Used by --detach.")
 @click.option(
     "--proplets",
     type=click.IntRange(min=0, max=100),
@@ -43,7 +62,7 @@ from roost.supervisor.public_port import parse_public_options
 )
 @click.option(
     "--broker",
-    default="auto",
+    show_default="auto",
     metavar="auto|embedded|mosquitto|URL",
     help="Broker to start, or the URL of a running one. With auto, use Mosquitto if installed, "
     "else the embedded broker.",
@@ -61,7 +80,7 @@ from roost.supervisor.public_port import parse_public_options
 )
 @click.option(
     "--listen",
-    metavar="ADDRESS[:PORT]",
+    metavar="ADDRESS[:PORT]|off",
     show_default="this machine only",
     help="Accept devices and phones on this address, with TLS and passwords. The port defaults to "
     "8883. Use 127.0.0.1 to try enrollment on one machine.",
@@ -81,20 +100,14 @@ from roost.supervisor.public_port import parse_public_options
 )
 @click.option(
     "--public-cert",
-    type=click.Path(path_type=Path),
     metavar="FILE",
     show_default="issued by the site's CA",
     help="TLS certificate chain for the public URL. It is reloaded when it changes.",
 )
+@click.option("--public-key", metavar="FILE", help="Private key of --public-cert.")
 @click.option(
-    "--public-key",
-    type=click.Path(path_type=Path),
-    metavar="FILE",
-    help="Private key of --public-cert.",
-)
-@click.option(
-    "--phones",
-    is_flag=True,
+    "--phones/--no-phones",
+    default=None,
     help="Accept iPhones and iPads on port 8470: over HTTPS with --listen, else over HTTP.",
 )
 @click.option(
@@ -118,7 +131,6 @@ from roost.supervisor.public_port import parse_public_options
 )
 @click.option(
     "--backups",
-    type=click.Path(path_type=Path),
     metavar="FOLDER",
     help="Back up the state to this folder daily, and keep the last 14 backups.",
 )
@@ -140,11 +152,16 @@ from roost.supervisor.public_port import parse_public_options
 @slow_option
 @click.option("--forked", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @with_local_options
-def up(call: CommandContext, **options: Any) -> int:
+def up(
+    call: CommandContext, *, detach: bool, no_site_file: bool, ready_fd: int | None, **options: Any
+) -> int:
     """Run the broker, services and proplets on this machine.
 
-    Each runs as a separate process until Ctrl-C. They store their files in the state folder, and
-    the next `roost up` resumes from there.
+    Each runs as a separate process until Ctrl-C or `roost down`. They store their files in the
+    state folder, and the next `roost up` resumes from there.
+
+    The listener, hosts, public URL, phones, backups and alerts are stored in that folder's
+    roost.toml, and apply until you change them. The value `off` turns one off, as does --no-phones.
 
     By default, the broker accepts only local connections, without passwords. With --listen, other
     devices can enroll: invite one with `roost proplet invite`. With --phones, phones can enroll:
@@ -152,22 +169,79 @@ def up(call: CommandContext, **options: Any) -> int:
     """
     if find_spec("msgpack") is None:  # On roost-board, fail before any process starts.
         raise ModuleNotFoundError(name="msgpack")
-    alerts = _alert_settings(
-        COMMAND=options.pop("alert_command"),
-        URL=options.pop("alert_url"),
-        AFTER_MIN=options.pop("alert_after"),
+    state = call.state
+    if detach:
+        return start_detached([sys.executable, "-m", "roost.cli", "up", *_arguments()], state.logs)
+    given = {key: options.pop(key, None) for key in site_file.KEYS if key != "broker"}
+    merged = merge_options(
+        {**given, "hosts": list(given["hosts"]) or None},
+        {} if no_site_file else site_file.load_trusted_options(state.site_file),
+        options["broker"],
+        has_cluster=state.site is None and BrokerFolder(state.broker).has_cluster,
     )
+    if keys := [key for key, value in merged.stored.items() if value]:
+        text = f"options from {state.site_file}: {', '.join(keys)}"
+        call.out.result({"event": "options", "file": str(state.site_file), "stored": keys}, text)
+    for note in merged.notes:
+        call.out.note(f"{state.site_file}: {note}")
+    console = None if ready_fd is None else DetachedConsole(ready_fd, state.logs)
+    startup = Startup(call.out, state, None if no_site_file else merged.changes, console)
+    try:
+        plan = _plan(call, options, merged, startup)
+        raise_open_file_limit()
+        return plan.run(call.out)
+    except RoostError as error:
+        if named := [key for key in keys if site_file.option_flag(key) in str(error)]:
+            origin = f"{state.site_file} sets {', '.join(named)}"
+            off = (
+                "--no-phones" if named[0] == "phones" else f"{site_file.option_flag(named[0])} off"
+            )
+            error.args = (f"{error}. {origin}: edit it, or use {off}",)
+        raise
+
+
+def _plan(
+    call: CommandContext, options: dict[str, Any], merged: MergedOptions, startup: Startup
+) -> LocalRoost:
+    values = merged.values
+    cert, key, backups = (
+        Path(path) if (path := values.get(name)) else None
+        for name in ("public_cert", "public_key", "backups")
+    )
+    options = options | {
+        "broker": options["broker"] or values.get("broker") or "auto",
+        "listen": values.get("listen"),
+        "hosts": tuple(values.get("hosts", ())),
+        "resets_hosts": values.get("hosts") == [],
+        "phones": values.get("phones", False),
+        "backups": backups,
+    }
     if call.state.site is not None:
-        _reject_site_options(options)
+        _reject_site_options({**options, "public_url": values.get("public_url")})
         options["proplets"] = options["proplets"] or 0
     folder = BrokerFolder(call.state.broker)
-    public = parse_public_options(
-        *(options.pop(f"public_{name}") for name in ("url", "listen", "cert", "key")),
-        site=folder.site().listen if folder.has_cluster else options["listen"],
+    listen = folder.site().listen if folder.has_cluster else options["listen"]
+    url, address = values.get("public_url"), values.get("public_listen")
+    public = parse_public_options(url, address, cert, key, site=listen)
+    return LocalRoost.plan(
+        call.state, **options, alerts=merged.alert_settings, public=public, startup=startup
     )
-    plan = LocalRoost.plan(call.state, **options, alerts=alerts, public=public)
-    raise_open_file_limit()
-    return plan.run(call.out)
+
+
+def _arguments() -> Iterator[str]:
+    """Yield the options of this command line, except `--detach`."""
+    context = click.get_current_context()
+    for option in context.command.params:
+        name = option.name or ""
+        source = context.get_parameter_source(name)
+        if source is not click.core.ParameterSource.COMMANDLINE or name in ("detach", "forked"):
+            continue
+        value = context.params[name]
+        if isinstance(value, bool):
+            yield (option.opts if value else option.secondary_opts)[0]
+        else:
+            items = value if isinstance(value, tuple) else (value,)
+            yield from (f"{option.opts[0]}={item}" for item in items)
 
 
 def _reject_site_options(options: Mapping[str, Any]) -> None:
@@ -177,17 +251,3 @@ def _reject_site_options(options: Mapping[str, Any]) -> None:
     for name in ("listen", "host", "public-url", "port", "broker", "phones", "upstream", "backups"):
         if values[name]:
             raise UsageError(f"--{name} applies to the whole site and cannot be used with --team")
-
-
-def _alert_settings(**options: object) -> dict[str, str]:
-    """Return the alert settings as environment variables.
-
-    Raises:
-        UsageError: If the URL is not an HTTP or HTTPS URL.
-    """
-    url = options["URL"]
-    if url is not None and not str(url).startswith(("http://", "https://")):
-        raise UsageError("--alert-url must start with http:// or https://")
-    return {
-        f"ROOST_ALERT_{name}": str(value) for name, value in options.items() if value is not None
-    }

@@ -185,10 +185,14 @@ def _setup_alerts(site: ReadModel) -> Iterator[Alert]:
         line.status == PresenceStatus.ONLINE
         for line in site.summaries(EntityKind.PROPLET).ascending()
     ):
+        has_devices = bool(site.summaries(EntityKind.PROPLET))
         yield Alert(
             what="No device is online",
             why="Rounds and tasks will wait until a device connects.",
-            cure="Run `roost up --proplets 3` to simulate devices on this machine, or `roost "
+            cure="Run `roost status` on the server. If Roost was started without `--listen` or "
+            "`--phones`, that shows the command that lets the enrolled devices connect."
+            if has_devices
+            else "Run `roost up --proplets 3` to simulate devices on this machine, or `roost "
             "proplet invite` to enroll one.",
         )
     if not site.summaries(EntityKind.MODEL) and not site.summaries(

@@ -1,6 +1,7 @@
 """Checks for the site's broker: configuration, certificates, network and upstream link."""
 
 import ipaddress
+import os
 import re
 import shutil
 import socket
@@ -30,9 +31,17 @@ from roost.site.broker import parse_broker_url
 from roost.site.broker_folder import BrokerFolder, workload_topics
 from roost.site.certificate_renewal import RENEW_BEFORE, certificate_expiries
 from roost.site.context import SiteContext
+from roost.site.lockout import describe_restored_options, find_lockout
 from roost.site.mdns import discover_brokers, format_discovered_broker
-from roost.site.mosquitto import MosquittoRelease, detect_release, find_config_error, find_mosquitto
+from roost.site.mosquitto import (
+    MosquittoRelease,
+    detect_release,
+    find_config_error,
+    find_mosquitto,
+    is_loopback_config,
+)
 from roost.site.mosquitto_secure_config import render_secure_config
+from roost.site.site_file import read_options
 from roost.site.users import Role
 from roost.supervisor.upstream_link import UpstreamLink
 from roost.wire.name_lists import abbreviate_names
@@ -73,6 +82,8 @@ def _check_manual_edits(
         actual = config.read_text(errors="replace").splitlines()
     except OSError:
         return  # It belongs to another user.
+    if is_loopback_config(config):  # `check_lockout` reports the devices that this affects.
+        return
     expected = render_secure_config(folder.site(), folder.paths, release).splitlines()
     changes = [
         *(f"`{line}` was added" for line in actual if line.strip() and line not in expected),
@@ -87,6 +98,24 @@ def _check_manual_edits(
             why=f"in {config} {abbreviate_names(changes, _MAX_NAMES_SHOWN)}",
             level=WARNING,
         )
+
+
+def check_lockout(call: SiteContext) -> Iterator[Finding]:
+    """Check that `roost up` opens the ports that the enrolled devices and paired phones need."""
+    if (lockout := find_lockout(call.state)) is not None:
+        yield Finding("listener", PROBLEM if call.state.running_pid() else WARNING, str(lockout))
+
+
+def check_site_file(call: SiteContext) -> Iterator[Finding]:
+    """Check that the next `roost up` can parse `roost.toml`, and that a restore lost no option."""
+    if not os.access(call.state.site_file, os.R_OK) and os.access(call.state.site_file, os.F_OK):
+        return  # It belongs to another user.
+    try:
+        read_options(call.state.site_file)
+    except UsageError as error:
+        yield Finding("site file", PROBLEM, str(error))
+    if (warning := describe_restored_options(call.state)) is not None:
+        yield Finding("site file", WARNING, warning)
 
 
 def check_permissions(call: SiteContext) -> Iterator[Finding]:

@@ -41,11 +41,16 @@ def _run_checks(call: SiteContext, reported: Sequence[Finding]) -> Iterator[Find
             _check_site(call),
             service_logs.check_site_logs(call.state, reported),
             enrolled_device.check_folder_access(),
+            broker.check_lockout(call),
         )
     device_findings = chain(
         _check_device(call, device), enrolled_device.check_log_errors(device, reported)
     )
-    site_findings = chain(_check_site(call), service_logs.check_site_logs(call.state, reported))
+    site_findings = chain(
+        _check_site(call),
+        service_logs.check_site_logs(call.state, reported),
+        broker.check_lockout(call),
+    )
     return chain(device_findings, site_findings) if _has_site(call) else device_findings
 
 
@@ -89,6 +94,7 @@ def _check_site(call: SiteContext) -> Iterator[Finding]:
         programs_and_mounts.check_private_data(call),
         models_and_backups.check_model_files(call.state),
         models_and_backups.check_backup_space(call.state),
+        broker.check_site_file(call),
         broker.check_config(call),
         broker.check_permissions(call),
         broker.check_broker_disk_space(call),

@@ -42,6 +42,7 @@ from roost.site.broker.feature_probe import FEATURES, find_missing_features
 from roost.site.broker_folder import BrokerFolder
 from roost.site.context import SiteContext
 from roost.site.local_broker_url import ForeignBrokerError
+from roost.site.lockout import find_lockout
 from roost.site.ports import PortOwner, find_port_owner
 from roost.site.state_dir import SERVICES, StateDir, lock_holder_pid
 from roost.site.supervision import (
@@ -222,7 +223,8 @@ def explain_unreachable_broker(state: StateDir, url: str, error: RoostError) -> 
         return Finding("broker", PROBLEM, str(error) + (hint if is_local else ""))
     if instance is None or instance.broker != url:
         return Finding("broker", WARNING, str(error))
-    remedy = f"Start it with `roost up{state.option}`"
+    lockout = find_lockout(state)
+    remedy = f"Start it with `{lockout.command if lockout else f'roost up{state.option}'}`"
     if instance.kind == "external":
         remedy = f"Start that broker, then run `roost up{state.option} --broker {url}`"
     return fault_finding(

@@ -33,6 +33,7 @@ announced to MQTT 5 clients, which check it before sending, whereas `message_siz
 acknowledge a message and then drop it.
 """
 
+_LOOPBACK_HEADER = "# Written by `roost up`; changes are overwritten."
 MOSQUITTO_ENV: Final = {
     "MALLOC_MMAP_THRESHOLD_": str(8 * 1024**2),
     "MALLOC_TRIM_THRESHOLD_": str(16 * 1024**2),
@@ -187,7 +188,7 @@ def mosquitto_config(folder: Path, port: int, release: MosquittoRelease = BASELI
     if "\n" in store or store != store.strip():
         raise UsageError(f"mosquitto cannot keep its store in {folder!s}: choose another --state")
     lines = [
-        "# Written by `roost up`; changes are overwritten.",
+        _LOOPBACK_HEADER,
         f"listener {port} 127.0.0.1",
         "allow_anonymous true",
         "allow_zero_length_clientid true",
@@ -197,3 +198,8 @@ def mosquitto_config(folder: Path, port: int, release: MosquittoRelease = BASELI
         # Otherwise it would switch to the user `mosquitto`, which cannot write the store.
         lines.append("user root")
     return "\n".join(lines) + "\n"
+
+
+def is_loopback_config(file: Path) -> bool:
+    """Return whether a configuration is the one that `roost up` writes without `--listen`."""
+    return file.read_text(errors="replace").startswith(_LOOPBACK_HEADER)

@@ -37,6 +37,21 @@ if sys.platform == "linux":
             with suppress(OSError):
                 yield ProcessStats(member, resident_bytes(member), _state(member) in "RD")
 
+    def has_open_file(pid: int, file: Path) -> bool:
+        """Return whether a process has a file open; False if this user cannot inspect it."""
+        with suppress(OSError):
+            for descriptor in list(Path(f"/proc/{pid}/fd").iterdir()):
+                with suppress(OSError):
+                    if descriptor.samefile(file):
+                        return True
+        return False
+
+    def command_line(pid: int) -> list[str]:
+        """Return the arguments of a process, or none if it has exited."""
+        with suppress(OSError):
+            return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")
+        return []
+
     def _state(pid: int) -> str:
         return Path(f"/proc/{pid}/stat").read_text("utf-8", "replace").rpartition(") ")[2][0]
 
@@ -57,6 +72,18 @@ else:
                 with suppress(psutil.Error):
                     is_busy = process.status() in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
                     yield ProcessStats(process.pid, process.memory_info().rss, is_busy)
+
+    def has_open_file(pid: int, file: Path) -> bool:
+        """Return whether a process has a file open; False if this user cannot inspect it."""
+        with suppress(psutil.Error):
+            return str(file.resolve()) in {item.path for item in psutil.Process(pid).open_files()}
+        return False
+
+    def command_line(pid: int) -> list[str]:
+        """Return the arguments of a process, or none if it has exited."""
+        with suppress(psutil.Error):
+            return list(psutil.Process(pid).cmdline())
+        return []
 
 
 class StartupTimeout:

@@ -10,6 +10,7 @@
     programs.toml     commands that tasks may run on this machine's proplets
     teams/NAME/       the state folder of each team that shares the broker
     logs/             one file per service
+    roost.toml        the stored options of `roost up`
     roost.json        the running instance: pid, broker, port
     lock              held while an instance runs
 
@@ -41,6 +42,7 @@ SERVICES = service_names(always_started_services())
 """The services that `roost up` always runs, each in a folder named after it."""
 
 RELEASES = "releases"
+SITE_FILE = "roost.toml"
 _TEAMS = "teams"
 SYSTEM_DEVICE_DIR = Path("/var/lib/roost")
 
@@ -144,6 +146,11 @@ class StateDir:
         """The file in which the running instance records how to reach it."""
         return self.root / INSTANCE_FILE
 
+    @property
+    def site_file(self) -> Path:
+        """The file with the stored options of `roost up`."""
+        return self.root / SITE_FILE
+
     def service(self, name: str) -> Path:
         """Return the state folder of a service."""
         return self.root / name
@@ -233,7 +240,7 @@ class StateDir:
             if holder is not None:
                 raise UsageError(
                     f"Roost is already running in {self.root} (pid {holder}); stop it with Ctrl-C "
-                    f"or `kill {holder}`, or run a second one with --state and --port",
+                    f"or `roost down{self.option}`, or run a second one with --state and --port",
                     pid=holder,
                 )
             os.ftruncate(lock.fileno(), 0)

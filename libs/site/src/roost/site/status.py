@@ -1,7 +1,8 @@
 """A summary of a running site: its services, devices, work, models and open problems."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -12,7 +13,10 @@ from roost.client.state.queries import fetch_problems, load_snapshot, model_inde
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.protocol.task.state import TaskStatus
 from roost.site.broker.external_broker_checks import ping_services
+from roost.site.lockout import Lockout, find_lockout
 from roost.site.service_registry import SERVICES
+from roost.site.state_dir import SERVICES as ALWAYS_STARTED
+from roost.site.state_dir import StateDir
 from roost.wire.problems import ProblemList
 
 RUNNING, DOWN, UNKNOWN = "running", "not responding", "unknown"
@@ -40,6 +44,7 @@ class SiteStatus:
         tasks: The number of unfinished tasks by status. One with several devices counts once.
         models: The models that have a version in production.
         problems: The open problems.
+        lockout: The enrolled devices for which `roost up` has opened no port, or None.
     """
 
     services: Mapping[str, str]
@@ -48,33 +53,51 @@ class SiteStatus:
     tasks: Mapping[str, int]
     models: tuple[ServedModel, ...]
     problems: ProblemList
+    lockout: Lockout | None = None
 
     @property
     def is_healthy(self) -> bool:
-        """Whether no service is down and no problem is open."""
-        return DOWN not in self.services.values() and not self.problems.problems
+        """Whether no service is down, no problem is open and no device is locked out."""
+        return not (DOWN in self.services.values() or self.problems.problems or self.lockout)
 
 
-def read_status(connection: BrokerConnection) -> SiteStatus:
-    """Read a site's status from its broker, and ping its services."""
+def read_status(connection: BrokerConnection, state: StateDir | None = None) -> SiteStatus:
+    """Read a site's status from its broker, and ping its services.
+
+    Args:
+        connection: The connection to the site's broker.
+        state: The site's state folder, or None if it may be on another machine.
+    """
     site = load_snapshot(connection, *_KINDS)
     devices = site.summaries(EntityKind.PROPLET).values()
     return SiteStatus(
-        services=_ping(connection),
+        services=_ping(connection, _started_services(state)),
         devices=dict(Counter(str(row.status) for row in devices)),
         experiments=tuple(row.id for row in site.unfinished(EntityKind.EXPERIMENT)),
         tasks=dict(Counter(map(str, _task_statuses(site)))),
         models=tuple(_served_models(connection)),
         problems=fetch_problems(connection),
+        lockout=None if state is None else find_lockout(state),
     )
 
 
-def _ping(connection: BrokerConnection) -> dict[str, str]:
-    """Ping the manager, and each other service that has ever published its state."""
+def _started_services(state: StateDir | None) -> set[str]:
+    """Return the services that the folder's running `roost up` has started, or else the manager.
+
+    The phone bridge is optional: its absence is a problem only while phones are paired.
+    """
+    with suppress(OSError):  # The folder belongs to another user.
+        if state is not None and state.running_pid() and (instance := state.read_instance()):
+            return set(ALWAYS_STARTED) - (set() if instance.dashboard else {"dashboard"})
+    return {_REQUIRED}
+
+
+def _ping(connection: BrokerConnection, required: Container[str]) -> dict[str, str]:
+    """Ping the required services, and each other service that has ever published its state."""
     names = [
         service.name
         for service in SERVICES
-        if service.name == _REQUIRED
+        if service.name in required
         or (service.state is not None and connection.retained(service.state.template) is not None)
     ]
     try:

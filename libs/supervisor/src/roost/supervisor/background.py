@@ -103,7 +103,7 @@ def local_storage_environment() -> dict[str, str]:
 def running_roost(
     state: StateDir, *options: str, env: Mapping[str, str] | None = None
 ) -> Iterator[BackgroundRoost]:
-    """Run `roost up` for the duration of the `with` block.
+    """Run `roost up` for the duration of the `with` block, without `roost.toml`.
 
     Args:
         state: The state folder.
@@ -111,7 +111,8 @@ def running_roost(
         env: The environment, or None to inherit this process's.
     """
     state.logs.mkdir(parents=True, exist_ok=True)
-    argv = [sys.executable, "-m", "roost.cli", "up", "--json", "--state", str(state.root), *options]
+    argv = [sys.executable, "-m", "roost.cli", "up", "--json", "--no-site-file"]
+    argv += ["--state", str(state.root), *options]
     with (state.logs / "up.log").open("a") as log:
         process = subprocess.Popen(  # noqa: S603 - our own program
             argv,

@@ -33,7 +33,7 @@ from roost.site.certificate_renewal import certificate_files
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.reporting import Reporter
 from roost.site.service_registry import always_started_services
-from roost.site.settings import local_connect_address
+from roost.site.settings import SiteSettings, local_connect_address, parse_listen_address
 from roost.site.shared.membership import FILE_NAME as MEMBERSHIP_FILE
 from roost.site.shared.membership import PASSPHRASE_VARIABLE
 from roost.site.state_dir import StateDir
@@ -49,6 +49,7 @@ from roost.supervisor.dashboard_port import (
     dashboard_folder_env,
     open_dashboard_port,
 )
+from roost.supervisor.open_ports import format_open_ports, list_open_ports
 from roost.supervisor.phone_bridge import BRIDGE, FIRST_PHONE, bridge_ports, bridge_settings
 from roost.supervisor.processes.child_process import ProcessSpec
 from roost.supervisor.processes.forked_process import preload_modules
@@ -65,7 +66,6 @@ from roost.supervisor.remote_access import (
     enable_remote_access,
     plan_cluster,
     plan_team_broker,
-    remote_access_warning,
     set_up_cluster_access,
     set_up_team_access,
 )
@@ -79,6 +79,7 @@ from roost.supervisor.upstream_link import UpstreamLink
 
 if TYPE_CHECKING:
     from roost.supervisor.shared_site import SharedSite
+    from roost.supervisor.startup import Startup
 
 DEFAULT_PROPLETS = 3
 DEFAULT_PORT = 1883
@@ -104,8 +105,10 @@ class LocalRoost:
         site: This site's name at the upstream Roost.
         backups: The folder for daily backups, or None for no backups.
         slow: The simulated slowdown factor of the last proplet, or None.
-        alerts: The alert settings of the manager and the coordinator.
+        alerts: The alert settings of the manager and the coordinator; empty to unset one.
         public: The options of the public URL, or None if the site has none.
+        resets_hosts: Whether to replace hosts that were chosen earlier with this machine's.
+        startup: The steps that follow a successful start, or None for none.
     """
 
     state: StateDir
@@ -123,6 +126,8 @@ class LocalRoost:
     slow: float | None = None
     alerts: Mapping[str, str] = field(default_factory=dict)
     public: PublicPort | None = None
+    resets_hosts: bool = False
+    startup: Startup | None = None
 
     @classmethod
     def plan(
@@ -249,11 +254,6 @@ class LocalRoost:
         out.result({"event": "starting", "broker": plan.url, "kind": plan.kind}, plan.description)
         if hosted is not None:
             out.result({"event": "listening", "url": hosted.url}, hosted.description)
-        elif (
-            plan.kind != "external"
-            and (closed := remote_access_warning(self.state.broker)) is not None
-        ):
-            out.note(closed)
         paths = self.workloads.paths
         out.result({"event": "workloads", "folders": paths}, describe_binding_folders(paths))
         for warning in startup_warnings(self.workloads):
@@ -318,6 +318,7 @@ class LocalRoost:
             prefix=broker_settings().topic_prefix,
             workloads=self.workloads.folder,
             builtin_workloads=str(self.workloads.builtin or ""),
+            resets_hosts=self.resets_hosts,
         )
         return enable_remote_access(requested, plan, self.state.broker, states)
 
@@ -337,11 +338,14 @@ class LocalRoost:
         services = build_process_specs(
             self.state, plan, self.proplets, self.workloads, credentials, bridge, listener
         )
+        turned_off = tuple(name for name, value in self.alerts.items() if not value)
+        services = [replace(spec, withheld=(*spec.withheld, *turned_off)) for spec in services]
         extra_env = {MANAGER: self.alerts, **(shared.settings if shared else {})}
         extra_env["coordinator"] = {**extra_env.get("coordinator", {}), **self.alerts}
         files = certificate_files(BrokerFolder(self.state.broker).paths)
         watched = {"ROOST_WATCHED_CERTIFICATES": os.pathsep.join(map(str, files))} if hosted else {}
         extra_env[MANAGER] = {**extra_env[MANAGER], **watched}
+        site = None
         if any(program.name == "join" for program in extra_programs):
             site = BrokerFolder(self.state.broker).site()
             join = {"ROOST_DESK_JOIN": f"{local_connect_address(site.listen)}:{site.join_port}"}
@@ -356,43 +360,80 @@ class LocalRoost:
         preload_modules(module for service in services if (module := service.forked_module))
         names = (["broker"] if broker else []) + [p.name for p in services]
         address = plan.host, plan.port
+        self._report_ports(out, plan, site, bridge, listener, services)
         if has_cluster := self._has_cluster:  # Logins need `join`: it starts first and stops last.
+            assert site is not None
             broker, address = services.pop(names.index("join")), (site.listen, site.login_port)
-        sink = LogSink(self.state.logs, None if out.as_json else sys.stdout, names)
+        detached = self.startup.console if self.startup else None
+        sink = LogSink(self.state.logs, None if out.as_json or detached else sys.stdout, names)
 
         def on_event(event: str, name: str, fields: dict[str, object]) -> None:
+            if detached and event == "ended":
+                detached.on_exit(name)
             out.result(
                 {"event": event, "service": name, **fields}, _format_event(event, name, fields)
             )
 
         def on_report(_name: str, report: dict[str, object]) -> None:
-            if report.get("event") == "role":
-                out.result(report, _format_roles(report))
-                return
-            if report.get("event") == "phones":
-                out.result(report, "\n" + format_phone_status(report, self.state))
-                return
-            if report.get("event") == "unadopted":
-                out.result(
-                    report,
-                    "\n".join(["", *format_model_adoption_hints(report["models"], self.state)]),
-                )
-                return
-            url = None if listener is None else listener.url
-            public_url = self.public.url if self.public else None
-            page = [] if listener is None else listener.access_hints(self.state, public_url)
-            lines = [format_startup_message(report, plan.url, self.state), *page]
-            problems = cast("list[str]", report.get("broker_problems", []))
-            lines += [f"The broker loses data: {problem}." for problem in problems]
             # Otherwise, Mosquitto's clients would need credentials.
-            if (shared is None or hosted is None) and not has_cluster:
-                lines += format_next_steps(plan, report, self.state)
-            out.result({"event": "ready", "dashboard": url, **report}, "\n" + "\n".join(lines))
+            has_next_steps = (shared is None or hosted is None) and not has_cluster
+            self._show_report(out, report, plan, listener, has_next_steps=has_next_steps)
 
         stop_signal = Supervisor(
             broker, services, address, sink, on_event=on_event, on_report=on_report
         ).run()
         return 128 + signal.SIGINT if stop_signal == signal.SIGINT else 0  # as shells expect
+
+    def _show_report(
+        self,
+        out: Reporter,
+        report: dict[str, object],
+        plan: BrokerLaunchPlan,
+        listener: DashboardListener | None,
+        *,
+        has_next_steps: bool,
+    ) -> None:
+        """Print a report of one of the processes, and complete the start once it is ready."""
+        startup = self.startup
+        if report.get("event") == "role":
+            out.result(report, _format_roles(report))
+            return
+        if report.get("event") == "phones":
+            out.result(report, "\n" + format_phone_status(report, self.state))
+            if startup:
+                startup.finish()
+            return
+        if report.get("event") == "unadopted":
+            out.result(
+                report, "\n".join(["", *format_model_adoption_hints(report["models"], self.state)])
+            )
+            return
+        if startup:
+            startup.on_ready(cast("list[str]", report["missing"]))
+        url = None if listener is None else listener.url
+        public_url = self.public.url if self.public else None
+        page = [] if listener is None else listener.access_hints(self.state, public_url)
+        lines = [format_startup_message(report, plan.url, self.state), *page]
+        problems = cast("list[str]", report.get("broker_problems", []))
+        lines += [f"The broker loses data: {problem}." for problem in problems]
+        if has_next_steps:
+            lines += format_next_steps(plan, report, self.state)
+        out.result({"event": "ready", "dashboard": url, **report}, "\n" + "\n".join(lines))
+        if startup and not self.phones:  # Otherwise, the phones' report follows.
+            startup.finish()
+
+    def _report_ports(
+        self,
+        out: Reporter,
+        plan: BrokerLaunchPlan,
+        site: SiteSettings | None,
+        bridge: Mapping[str, str] | None,
+        dashboard: DashboardListener | None,
+        services: Sequence[ProcessSpec],
+    ) -> None:
+        listen = parse_listen_address(self.listen)[0] if self.listen else None
+        ports = list_open_ports(plan, site, listen, self.public, bridge, dashboard, services)
+        out.result({"event": "ports", "ports": ports}, format_open_ports(ports))
 
 
 def _is_shared(broker: str, listen: str | None) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from roost.client.errors import NoBroker, RoostError, UsageError
+from roost.client.errors import NoBroker, UsageError
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.manager.binding_layers import BindingLayers
 from roost.site.acl import BRIDGE, OPERATOR, SERVICES
@@ -167,26 +167,6 @@ def _credentials(
     )
     certify_local_proplets(folder.paths, proplets, now)
     return credentials
-
-
-def remote_access_warning(root: Path) -> str | None:
-    """Return a warning if an earlier `roost up` accepted remote devices but this one does not.
-
-    Args:
-        root: The broker's folder.
-    """
-    folder = BrokerFolder(root)
-    if not folder.exists:
-        return None
-    try:
-        site = folder.site()
-    except RoostError:
-        return None  # `roost up --listen` will report the error.
-    public = f" --public-url {site.public_url}" if site.public_url else ""
-    return (
-        f"remote devices and sites can no longer connect at {site.url}; to accept them, run `roost "
-        f"up --listen {site.listen}:{site.port}{public}`"
-    )
 
 
 def _describe_site(site: SiteSettings) -> str:

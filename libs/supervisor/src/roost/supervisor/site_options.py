@@ -32,6 +32,7 @@ class SiteOptions:
         workloads: The folder of workload bindings. Required for a new broker folder.
         builtin_workloads: The folder of the bindings that `workloads` extends; empty for none.
         run_as: The user that mosquitto switches to when started as root.
+        resets_hosts: Whether to replace hosts that were chosen earlier with this machine's.
     """
 
     listen: str | None = None
@@ -41,6 +42,7 @@ class SiteOptions:
     workloads: Path | None = None
     run_as: str | None = None
     builtin_workloads: str | None = None
+    resets_hosts: bool = False
 
 
 def resolve_site_settings(options: SiteOptions, folder: BrokerFolder) -> SiteSettings:
@@ -60,6 +62,8 @@ def resolve_site_settings(options: SiteOptions, folder: BrokerFolder) -> SiteSet
         else (before.listen, before.port)  # type: ignore[union-attr] # one of them is there
     )
     same_address_site = before if before is not None and before.listen == listen else None
+    if options.resets_hosts and before and before.chosen_hosts and not before.given_certificate:
+        same_address_site = None
     loopback = options.loopback_port
     if loopback is None:
         loopback = before.loopback_port or 0 if before else _LOOPBACK_PORT

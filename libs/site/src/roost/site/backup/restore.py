@@ -14,6 +14,8 @@ from roost.manager.core.states import FOLLOWED, TASK
 from roost.protocol.task.release import UPDATE
 from roost.site.backup.archive import BackupMetadata, extract_archive
 from roost.site.backup.file_selection import find_databases, parts_within_site
+from roost.site.site_file import RESTORED_NAME
+from roost.site.state_dir import SITE_FILE
 from roost.site.store.migrations import MIGRATIONS
 
 
@@ -30,6 +32,7 @@ def restore_backup(file: Path, root: Path) -> tuple[BackupMetadata, bool]:
         label = extract_archive(file, partial)
         check_database_versions(partial)
         _restrict_state(partial)
+        _disable_site_files(partial)
         had_rollout = cancel_rollouts(partial)
         partial.rename(root)
     except StateTooNewError as error:
@@ -50,6 +53,13 @@ def _restrict_state(folder: Path) -> None:
         restrict_database(path)
         if path.parent.name != "state":  # The users of a proplet's programs pass through it.
             restrict_to_owner(path.parent)
+
+
+def _disable_site_files(folder: Path) -> None:
+    """Rename each `roost.toml`, so that a restored site opens no port and runs no command."""
+    for file in [*folder.rglob(SITE_FILE)]:
+        if parts_within_site(file.relative_to(folder)) == (SITE_FILE,):
+            file.replace(file.with_name(RESTORED_NAME))
 
 
 def check_database_versions(folder: Path) -> None:

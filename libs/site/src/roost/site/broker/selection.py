@@ -142,14 +142,8 @@ def _require_free_port(port: int, own: StateDir) -> None:
     Raises:
         NoBroker: If another process listens on the port.
     """
+    stop_orphaned_broker(port, own)
     holder = find_port_owner(port)
-    if holder is not None and holder.pid is not None and _state_dir_in(holder.command) == own:
-        # We hold the folder's lock, so this broker's supervisor was killed. It is saving its store.
-        if holder.command.endswith("mosquitto.conf"):  # Switching users cancels the death signal.
-            with suppress(OSError):
-                os.kill(holder.pid, signal.SIGTERM)
-        _wait_for_exit(holder.pid)
-        holder = find_port_owner(port)
     if holder is None and not is_port_open("127.0.0.1", port):
         return
     if holder is not None and (other := _running_owner(holder.command)) and other != own:
@@ -168,6 +162,21 @@ def _require_free_port(port: int, own: StateDir) -> None:
         port=port,
         pid=holder.pid if holder else None,
     )
+
+
+def stop_orphaned_broker(port: int, state: StateDir) -> int | None:
+    """Stop the broker of a killed supervisor, and return its pid, or None if there is none.
+
+    The caller ensures that no other supervisor runs on the state folder.
+    """
+    holder = find_port_owner(port)
+    if holder is None or holder.pid is None or _state_dir_in(holder.command) != state:
+        return None
+    if holder.command.endswith("mosquitto.conf"):  # Switching users cancels the death signal.
+        with suppress(OSError):
+            os.kill(holder.pid, signal.SIGTERM)
+    _wait_for_exit(holder.pid)  # It is saving its store.
+    return holder.pid
 
 
 def _wait_for_exit(pid: int) -> None:

@@ -20,9 +20,13 @@ def edit_toml(file: Path, change: Callable[[Table], None]) -> bytes:
     Raises:
         UsageError: If the result is not valid UTF-8, or does not parse as intended.
     """
-    import tomlkit  # noqa: PLC0415 - only commands that edit a policy need it
+    return edit_toml_text(file, file.read_bytes() if file.exists() else b"", change)
 
-    old = file.read_bytes() if file.exists() else b""
+
+def edit_toml_text(file: Path, old: bytes, change: Callable[[Table], None]) -> bytes:
+    """Like `edit_toml`, but start from the content `old`. `file` is only named in errors."""
+    import tomlkit  # noqa: PLC0415 - only commands that edit a file need it
+
     text = old.decode("utf-8-sig").replace("\r\n", "\n")
     expected = tomllib.loads(text)
     change(expected)

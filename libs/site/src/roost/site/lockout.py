@@ -1,0 +1,141 @@
+"""Detection of enrolled devices that cannot connect, because `roost up` opens no port for them."""
+
+import shlex
+import sqlite3
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from roost.chassis.settings import format_url_host
+from roost.client.errors import RoostError
+from roost.client.formatting.quantities import format_count
+from roost.site import site_file
+from roost.site.acl import BRIDGE
+from roost.site.broker_folder import BrokerFolder
+from roost.site.mosquitto import is_loopback_config
+from roost.site.settings import SiteSettings
+from roost.site.state_dir import StateDir, is_numbered_proplet, lock_holder_pid
+from roost.site.supervision import RoostUp, find_supervisor
+from roost.site.users import Role
+
+_PHONE_KIND: Final = "phone"
+_EASILY_MISSED: Final = ("backups", "alert_command", "alert_url")
+_PUBLIC_KEYS: Final = ("public_listen", "public_cert", "public_key")
+
+
+@dataclass(frozen=True)
+class Lockout:
+    """Enrolled devices that a site does not accept.
+
+    Attributes:
+        text: Who cannot connect, and why.
+        fix: The advice, which ends with `command`.
+        command: The `roost up` command that accepts them from then on.
+    """
+
+    text: str
+    fix: str
+    command: str
+
+    def __str__(self) -> str:
+        """Return the text and the fix as one line."""
+        return f"{self.text}. {self.fix}"
+
+
+def find_lockout(state: StateDir) -> Lockout | None:
+    """Return the devices that the running or else the next `roost up` locks out, or None.
+
+    Unreadable and damaged files give None; `roost up` and the doctor report those themselves.
+    """
+    with suppress(OSError, UnicodeError, RoostError):
+        return _find_lockout(state)
+    return None
+
+
+def _find_lockout(state: StateDir) -> Lockout | None:
+    instance, folder = state.read_instance(), BrokerFolder(state.broker)
+    if instance is None or instance.kind == "external" or state.site is not None:
+        return None
+    if folder.has_cluster or not isinstance(find_supervisor(state), RoostUp):
+        return None
+    stored, is_running = site_file.read_options(state.site_file), state.running_pid() is not None
+    if is_running:
+        listens = instance.kind == "mosquitto" and not is_loopback_config(folder.paths.config)
+    else:
+        listens = bool(stored.get("listen"))
+    devices = 0 if listens or not folder.exists else _count_remote_devices(folder)
+    has_bridge = "phones" in stored or lock_holder_pid(state.service(BRIDGE)) is not None
+    phones = 0 if has_bridge else _count_paired_phones(state)
+    if not devices and not phones:
+        return None
+    words, caveat = [], ""
+    if (devices or not listens) and folder.exists and not stored.get("listen"):
+        restored = _read_restored_options(state)
+        if devices or ("listen" not in stored and (folder.paths.root / "phones.pem").exists()):
+            words = _listener_options(folder.site(), stored, restored)  # Phones paired over HTTPS.
+        if "--public-url" in words and not restored:
+            caveat = " (add --public-listen, or --public-cert and --public-key, if you used them)"
+    command = shlex.join(["roost", "up", *words, *(["--phones"] if phones else [])]) + state.option
+    groups = {"--listen": (devices, "enrolled device"), "--phones": (phones, "paired phone")}
+    who = {flag: format_count(*group) for flag, group in groups.items() if group[0]}
+    verb = "was started" if is_running else "starts"
+    stop = f"stop it with `roost down{state.option}`, then " if is_running else ""
+    return Lockout(
+        f"{' and '.join(who.values())} cannot connect, because this site {verb} without "
+        f"{' and '.join(who)}",
+        f"To accept them from now on{caveat}, {stop}run `{command}`",
+        command,
+    )
+
+
+def describe_restored_options(state: StateDir) -> str | None:
+    """Return a warning if the site had backups or alerts before its restore, and now has none."""
+    restored = _read_restored_options(state)
+    try:
+        stored = site_file.read_options(state.site_file) if restored else {}
+    except RoostError:
+        return None
+    keys = [key for key in _EASILY_MISSED if restored.get(key) and key not in stored]
+    if not keys:
+        return None
+    return (
+        f"these options are off since the restore: {', '.join(keys)}. Review them in "
+        f"{state.root / site_file.RESTORED_NAME}, then give them to `roost up` or delete that file"
+    )
+
+
+def _read_restored_options(state: StateDir) -> site_file.Options:
+    """Return the options of the backup that the folder was restored from, which have no effect."""
+    with suppress(RoostError):
+        return site_file.read_options(state.root / site_file.RESTORED_NAME)
+    return {}
+
+
+def _listener_options(
+    site: SiteSettings, stored: site_file.Options, restored: site_file.Options
+) -> list[str]:
+    """Return the options that reopen the addresses in the site's invitations."""
+    words = ["--listen", f"{format_url_host(site.listen)}:{site.port}"]
+    for host in site.hosts if site.chosen_hosts and "hosts" not in stored else ():
+        words += ["--host", host]
+    if site.public_url and "public_url" not in stored:
+        words += ["--public-url", site.public_url]
+        for key in filter(restored.get, _PUBLIC_KEYS):
+            words += [site_file.option_flag(key), restored[key]]
+    return words
+
+
+def _count_remote_devices(folder: BrokerFolder) -> int:
+    return sum(
+        not (is_numbered_proplet(name) and folder.paths.settings("services", name).exists())
+        for name in folder.users().names_with_role(Role.DEVICE)
+    )
+
+
+def _count_paired_phones(state: StateDir) -> int:
+    """Count the phones in the stopped bridge's database; 0 if it has none on this machine."""
+    uri = f"{(state.service(BRIDGE).absolute() / 'state.sqlite').as_uri()}?mode=ro"
+    with suppress(sqlite3.Error), closing(sqlite3.connect(uri, uri=True)) as database:
+        query = "SELECT count(*) FROM entities WHERE kind=?"
+        return int(database.execute(query, (_PHONE_KIND,)).fetchone()[0])
+    return 0

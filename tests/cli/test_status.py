@@ -1,0 +1,73 @@
+"""`roost status` fits one screen, and its exit code tells whether anything is wrong."""
+
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from roost.cli.commands import status as command
+from roost.client.mqtt.broker_discovery import LocalInstance
+from roost.site import status
+from roost.site.context import SiteContext
+from roost.site.lockout import Lockout
+from roost.site.status import DOWN, RUNNING, ServedModel, SiteStatus
+from roost.wire.problems import Problem, ProblemList
+
+from tests.support.ports import free_port
+
+HEALTHY = SiteStatus({"manager": RUNNING}, {"online": 1000}, (), {}, (), ProblemList())
+LOCKOUT = Lockout("1 enrolled device cannot connect", "Run `roost up --listen ::`", "")
+
+
+def problem(code: str, subject: str) -> Problem:
+    since, fix = "2026-01-06T02:00:00+00:00", "Check its power and its network. " * 4
+    return Problem(code=code, kind="x", subject=subject, since=since, text="fails", fix=fix)
+
+
+@pytest.mark.parametrize(
+    ("changes", "code"),
+    [
+        ({}, 0),
+        ({"services": {"manager": DOWN}}, 1),
+        ({"problems": ProblemList(problems=(problem("disk_full", "disk"),))}, 1),
+        ({"lockout": LOCKOUT}, 1),
+    ],
+)
+def test_exit_code(roost, monkeypatch, changes, code) -> None:
+    monkeypatch.setattr(SiteContext, "connect", lambda _: nullcontext())
+    monkeypatch.setattr(command, "read_status", lambda *_: replace(HEALTHY, **changes))
+    assert roost("status").code == code
+    assert roost("status", "--json").json[0]["devices"] == {"online": 1000}
+
+
+def test_a_dead_server_exits_with_3(roost) -> None:
+    assert roost("status", "--broker", f"mqtt://127.0.0.1:{free_port()}").code == 3
+
+
+def test_a_large_fleet_fits_one_screen_and_hides_no_other_problem() -> None:
+    offline = [problem("device_offline", f"pi-{n}") for n in range(100)]
+    problems = ProblemList(
+        problems=(*offline, problem("disk_full", "disk")), omitted={"device_offline": 900}
+    )
+    site = replace(
+        HEALTHY,
+        experiments=tuple(f"experiment-{n}" for n in range(50)),
+        models=tuple(ServedModel(f"model-{n}", 1, 1000) for n in range(50)),
+        problems=problems,
+        lockout=LOCKOUT,
+    )
+    text = command.format_status(site)
+    assert sum(-(-len(line) // 80) for line in text.splitlines()) < 24
+    assert all(part in text for part in ("problems    1,001", "x disk fails", "more; see"))
+    assert text.endswith(LOCKOUT.fix)
+
+
+def test_only_the_services_that_roost_up_started_must_respond(state, monkeypatch) -> None:
+    """A bridge or dashboard that was turned off is not missed, but a dead sum server is."""
+    replies = [SimpleNamespace(service=name) for name in ("manager", "coordinator", "model-server")]
+    monkeypatch.setattr(status, "ping_services", lambda *_: replies)
+    connection = SimpleNamespace(retained=lambda _topic: object())
+    with state.locked():
+        state.write_instance(LocalInstance(1, "", "embedded", 1, 0, {"ROOST_PHONE_PORT": 8470}))
+        services = status._ping(connection, status._started_services(state))
+    assert [name for name, value in services.items() if value != RUNNING] == ["sum-server"]

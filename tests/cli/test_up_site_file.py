@@ -1,0 +1,199 @@
+"""`roost up` stores its options, and names the command that ends a lockout. No process starts."""
+
+import os
+import shlex
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from roost.client.errors import NoBroker
+from roost.doctor import broker as broker_checks
+from roost.ios_bridge.core.state_changes import PHONE
+from roost.site.broker_folder import BrokerFolder
+from roost.site.lockout import find_lockout
+from roost.site.mosquitto import detect_release, find_mosquitto
+from roost.site.site_file import read_options
+from roost.site.state_dir import StateDir
+from roost.site.users import Role
+from roost.supervisor import local_roost
+from roost.supervisor.stored_options import merge_options
+
+from tests.support.cli import CommandResult
+from tests.support.ports import free_port
+
+Roost = Callable[..., CommandResult]
+needs_mosquitto = pytest.mark.skipif(
+    find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed"
+)
+
+
+class Site:
+    """`roost up` in the default folder, with a supervisor that only reports readiness."""
+
+    def __init__(self, roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.roost, self.state, self.error = roost, StateDir.at(".roost"), None
+        self.listen = f"127.0.0.1:{free_port(others=2)}"
+        for name, value in {"DASHBOARD_PORT": "off", "PHONE_HOST": "127.0.0.1"}.items():
+            monkeypatch.setenv(f"ROOST_{name}", value)
+        monkeypatch.setattr(local_roost, "Supervisor", self._supervisor)
+        monkeypatch.setattr(local_roost, "preload_modules", lambda _: None)
+        monkeypatch.setattr(local_roost, "format_next_steps", lambda *_: [])
+
+    def _supervisor(self, _broker, programs, *_, on_report, **__):
+        self.programs = {program.name: program for program in programs}
+
+        def run():
+            if self.error:
+                raise self.error
+            on_report("readiness", {"missing": [], "proplets": []})
+            if "ios-bridge" in self.programs:
+                on_report("readiness", {"event": "phones", "known": 1, "url": "URL"})
+
+        return SimpleNamespace(run=run)
+
+    def up(self, *options: object, code: int = 0) -> CommandResult:
+        """Run `roost up`, and check its exit code."""
+        result = self.roost("up", "--proplets", 1, "--port", free_port(), *options)
+        assert result.code == code, result
+        return result
+
+    def enroll(self, *options: object) -> None:
+        """Start with a listener, and add a remote device."""
+        self.up("--listen", self.listen, *options)
+        BrokerFolder(self.state.broker).add_user("attic", Role.DEVICE, "password")
+
+
+@pytest.fixture
+def site(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> Site:
+    return Site(roost, monkeypatch)
+
+
+@needs_mosquitto
+def test_a_plain_start_uses_the_stored_options(site: Site) -> None:
+    """UPKEEP-020. Regression: it forgot `--listen`, and locked out the fleet."""
+    site.enroll("--host", "localhost", "--phones", "--backups", "b", "--alert-command", "true")
+    out = site.up().out
+    assert {"join", "ios-bridge", "backup"} <= set(site.programs)
+    assert str(Path("b").absolute()) in site.programs["backup"].argv
+    assert site.programs["coordinator"].env["ROOST_ALERT_COMMAND"] == "true"
+    assert all(text in out for text in (f"{site.listen} (devices)", "(enrollment)", "(phones)"))
+    assert "cannot connect" not in out
+
+    site.up("--host", "off", "--backups", "off", "--alert-command", "off")
+    assert BrokerFolder(site.state.broker).site().hosts[0] == "127.0.0.1"
+    site.up("--listen", "off")
+    site.up()
+    assert not {"join", "ios-bridge", "backup"} & set(site.programs)
+    assert "ROOST_ALERT_COMMAND" in site.programs["manager"].withheld
+
+
+def test_a_failed_start_stores_nothing(site: Site) -> None:
+    site.up()
+    assert not site.state.site_file.exists()
+    site.up("--phones")
+    before, site.error = site.state.site_file.read_bytes(), NoBroker("the broker did not start")
+    site.up("--no-phones", "--backups", "b", code=3)
+    assert "must start with http:// or https://" in site.up("--alert-url", "x", code=2).err
+    assert site.state.site_file.read_bytes() == before
+
+
+def test_an_error_about_a_stored_option_names_the_file(site: Site) -> None:
+    site.up("--phones")
+    site.state.site_file.write_text(f"listen = '{site.listen}'")
+    assert "roost.toml sets listen: edit it, or use --listen off" in (
+        site.up("--broker", "embedded", code=2).err
+    )
+
+
+def test_the_environment_ranks_between_options_and_the_file(site: Site, monkeypatch) -> None:
+    site.up("--alert-url", "http://127.0.0.1/file")
+    with site.state.site_file.open("a") as file:
+        file.write("alert_info = false\n")
+    monkeypatch.setenv("ROOST_ALERT_URL", "http://127.0.0.1/environment")
+    assert "ROOST_ALERT_URL is set" in site.up().err
+    env = site.programs["coordinator"].env
+    assert ("ROOST_ALERT_URL" in env, env["ROOST_ALERT_INFO"]) == (False, "False")
+    site.up("--alert-url", "http://127.0.0.1/option")
+    assert site.programs["manager"].env["ROOST_ALERT_URL"] == "http://127.0.0.1/option"
+
+
+def test_no_site_file_neither_reads_nor_writes_it(site: Site, monkeypatch) -> None:
+    site.up("--phones")
+    site.state.site_file.write_text("not TOML")
+    site.up("--no-site-file", "--backups", "b")
+    monkeypatch.setenv("ROOST_NO_SITE_FILE", "1")
+    site.up("--backups", "b")
+    assert site.state.site_file.read_text() == "not TOML"
+
+
+@needs_mosquitto
+def test_a_restored_site_opens_nothing_and_names_the_command(site: Site, tmp_path: Path) -> None:
+    """UPKEEP-022, UPKEEP-023."""
+    site.enroll("--host", "localhost", "--alert-command", "true")
+    assert site.roost("backup", "saved").code == 0
+    site.state.root.rename(tmp_path / "lost")
+    assert "roost.toml.restored" in site.roost("restore", "saved").err
+    command = f"roost up --listen {site.listen} --host localhost"
+    started = site.up()
+    assert started.out.endswith(f"`{command}`\n")
+    assert "off since the restore: alert_command" in started.err
+    assert "join" not in site.programs
+    assert "ROOST_ALERT_COMMAND" not in site.programs["manager"].env
+
+    status = site.roost("status")
+    assert (status.code, f"`{command}`" in status.err.splitlines()[-1]) == (3, True)
+    call, folder = SimpleNamespace(state=site.state), BrokerFolder(site.state.broker)
+    assert [f.found.endswith(f"`{command}`") for f in broker_checks.check_lockout(call)] == [True]
+    os.utime(folder.paths.site, (0, 0))
+    assert not [*broker_checks._check_manual_edits(folder, detect_release(None), "")]
+
+    assert "cannot connect" not in site.up(*shlex.split(command)[2:]).out
+    assert find_lockout(site.state) is None
+
+
+def test_paired_phones_are_locked_out_unless_turned_off(site: Site) -> None:
+    site.up()
+    site.state.service("ios-bridge").mkdir()
+    with closing(sqlite3.connect(site.state.service("ios-bridge") / "state.sqlite")) as database:
+        database.executescript(f"CREATE TABLE entities AS SELECT '{PHONE}' AS kind")
+    assert site.up().out.endswith("`roost up --phones`\n")
+    assert "cannot connect" not in site.up("--no-phones").out
+
+
+@needs_mosquitto
+def test_broker_setup_updates_the_stored_hosts(site: Site) -> None:
+    site.up("--listen", site.listen, "--host", "old.example")
+    assert site.roost("broker", "setup", "--host", "new.example").code == 0
+    assert read_options(site.state.site_file)["hosts"] == ["new.example"]
+
+
+LISTEN = {"listen": "127.0.0.1"}
+PUBLIC = {"public_url": "https://a.example", "public_cert": "/c", "public_key": "/k"}
+PROXIED = {"public_url": "https://a.example", "public_listen": "http://127.0.0.1:8880"}
+STANDBY = {**LISTEN, "broker": "mqtts://a.example"}
+
+
+@pytest.mark.parametrize(
+    ("file", "given", "broker", "expected"),
+    [
+        (LISTEN | PUBLIC, {"listen": "off"}, None, {}),
+        (LISTEN | PUBLIC, {"public_url": "off"}, None, LISTEN),
+        (LISTEN | PUBLIC, PROXIED, None, LISTEN | PROXIED),
+        (LISTEN | PROXIED, PUBLIC, None, LISTEN | PUBLIC),
+        ({}, LISTEN, STANDBY["broker"], STANDBY),
+        (STANDBY, {}, None, STANDBY),
+        (STANDBY, LISTEN, None, LISTEN),
+        ({}, {}, STANDBY["broker"], {}),
+    ],
+)
+def test_dependent_options_follow(file, given, broker, expected, monkeypatch) -> None:
+    monkeypatch.setenv("ROOST_STORE_URL", "postgresql://unused")
+    values = merge_options(given, file, broker).values
+    assert {key: value for key, value in values.items() if value} == expected
+
+
+def test_a_cluster_overrides_the_stored_listener() -> None:
+    assert merge_options({}, LISTEN | PUBLIC, None, has_cluster=True).values == PUBLIC

@@ -1,0 +1,25 @@
+"""A recorded `roost.toml` keeps its meaning."""
+
+from pathlib import Path
+
+from roost.site.site_file import read_options
+
+RECORDED = Path(__file__).with_name("site_file") / "1" / "roost.toml"
+
+
+def test_the_recorded_options_are_read() -> None:
+    assert read_options(RECORDED) == {
+        "listen": "0.0.0.0:8883",
+        "hosts": ["roost.example"],
+        "broker": None,
+        "public_url": "https://roost.example",
+        "public_listen": "https://0.0.0.0:8443",
+        "public_cert": "/etc/c.pem",
+        "public_key": "/etc/k.pem",
+        "phones": True,
+        "backups": "/backup",
+        "alert_command": 'mail -s "$ROOST_ALERT" me',
+        "alert_url": "https://hook.example/t",
+        "alert_after": 30.0,
+        "alert_info": False,
+    }
