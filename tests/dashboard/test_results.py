@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.client.formatting.quantities import format_rough_duration, format_size
-from roost.client.requests.guest_compatibility import table_query_images
+from roost.client.requests.guest_compatibility import earlier_guest_images, table_query_images
 from roost.client.state.accuracy_trend import detect_trend
 from roost.client.state.read_model import ReadModel
 from roost.dashboard.core.model_version_history import experiment_version_history
@@ -263,6 +263,13 @@ def test_the_program_of_an_experiment_is_named_without_its_fallbacks(
         "project cccccccccccc",
         "the built-in trainer",
     ]
+
+
+def test_every_release_of_the_guest_is_the_same_program(harness: DashboardHarness) -> None:
+    """After rebuilding the guest, add its digest to `experiment_settings`."""
+    for number, image in enumerate([table_query_images(), *earlier_guest_images()]):
+        harness.publish(experiment(f"e{number}", order={"task_wasm_image": image}))
+    assert not any(item["differs"] for item in harness.get("experiments")["items"])
 
 
 def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) -> None:

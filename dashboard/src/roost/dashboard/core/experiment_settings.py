@@ -7,7 +7,6 @@ from functools import lru_cache
 from typing import Any, Final
 
 from roost.client.formatting.quantities import shorten_digests
-from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import ALL_EXPERIMENTS, EntityKind, ReadModel, format_topic
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ExperimentState
@@ -65,6 +64,10 @@ _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
 _PROGRAM: Final = _LABELS["task_wasm_image"]
 _BUILT_IN, _UPLOADED = "the built-in trainer", "uploaded program"
 _DIGEST_DIGITS: Final = 8
+_TRAINING_GUESTS: Final = (
+    "53a08cc825d6", "c2e725bee793", "194a8a96c5a1", "701c8990fe10", "db9afb645da0", "980de94c756b",
+)  # fmt: skip
+"""The first digits of the digests of the built-in guest's releases. A test keeps them complete."""
 _DEFAULT_DATASET: Final = ("hyperparams.dataset", "train")
 _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096
 
@@ -167,10 +170,10 @@ def _format_setting(name: str, value: Any, order: Mapping[str, Any]) -> str:
 def _describe_program(images: str) -> str:
     """Name a request's preferred image. The others are fallbacks, which depend on the devices."""
     preferred = images.partition(" ")[0]
-    if is_training_guest(preferred):
-        return _BUILT_IN
     if preferred.startswith("blob:"):
-        return f"{_UPLOADED} {preferred.rpartition('/')[2][:_DIGEST_DIGITS]}"
+        blob = preferred.rpartition("/")[2]
+        is_built_in = blob.startswith(_TRAINING_GUESTS)
+        return _BUILT_IN if is_built_in else f"{_UPLOADED} {blob[:_DIGEST_DIGITS]}"
     if digest := project_digest(preferred):
         return format_project("project", digest)
     return _text(preferred)

@@ -272,6 +272,7 @@ class Roost(_AsyncWrapper[deployment.Roost]):
     """An async client for one Roost deployment. It needs no closing and works on any event loop."""
 
     proplets = _wrap_method(deployment.Roost.proplets)
+    label_proplet = _wrap_method(deployment.Roost.label_proplet)
 
     def __init__(self, plain: deployment.Roost) -> None:
         super().__init__(plain)
