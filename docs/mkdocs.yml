@@ -134,6 +134,7 @@ nav:
           - guides/devices/upgrades.md
       - Operations:
           - guides/operations/running.md
+          - guides/operations/site-file.md
           - guides/operations/deployment.md
           - guides/operations/public-url.md
           - guides/operations/cloud-vm.md

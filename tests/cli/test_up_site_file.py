@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from roost.client.errors import NoBroker
@@ -18,7 +19,7 @@ from roost.site.mosquitto import detect_release, find_mosquitto
 from roost.site.site_file import read_options
 from roost.site.state_dir import StateDir
 from roost.site.users import Role
-from roost.supervisor import local_roost
+from roost.supervisor import background, local_roost
 from roost.supervisor.stored_options import merge_options
 
 from tests.support.cli import CommandResult
@@ -197,3 +198,13 @@ def test_dependent_options_follow(file, given, broker, expected, monkeypatch) ->
 
 def test_a_cluster_overrides_the_stored_listener() -> None:
     assert merge_options({}, LISTEN | PUBLIC, None, has_cluster=True).values == PUBLIC
+
+
+def test_temporary_sites_and_helm_do_not_use_the_file(state: StateDir, monkeypatch) -> None:
+    popen = Mock(side_effect=OSError)
+    monkeypatch.setattr(background.subprocess, "Popen", popen)
+    with pytest.raises(OSError, match=r"^$"), background.running_roost(state):
+        pass
+    assert "--no-site-file" in popen.call_args.args[0]
+    chart = Path(__file__).parents[2] / "deploy" / "helm" / "templates" / "statefulset.yaml"
+    assert '{name: ROOST_NO_SITE_FILE, value: "1"}' in chart.read_text()

@@ -194,3 +194,10 @@ def test_timeline_of_a_retained_round_infers_its_start_from_tasks() -> None:
     assert found is not None
     assert (found.from_, found.to) == (100.0, 109.0)
     assert [(lane.proplet, len(lane.bars)) for lane in found.devices] == [("p", 4), ("q", 0)]
+
+
+def test_a_site_whose_devices_are_all_offline_is_not_told_to_add_more() -> None:
+    site = ReadModel()
+    site.apply(presence("attic", "offline"), 1.0)
+    alert = build_overview(site, connected=True).needs_a_hand[0]
+    assert ("--listen" in alert.cure, "--proplets" in alert.cure) == (True, False)

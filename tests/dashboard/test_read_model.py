@@ -14,6 +14,14 @@ from roost.dashboard.core.list_pagination import Filters, list_page
 from roost.dashboard.core.response_builders import build_entity_response
 from roost.dashboard.core.response_models import PropletItem, RoundDetail, TaskItem
 from roost.dashboard.core.round_timeline import build_timeline
+from roost.protocol.phone import topics as phone_topics
+from roost.protocol.phone.messages import (
+    BridgeCard,
+    BridgeStatus,
+    PhoneLine,
+    PhonesState,
+    Wakefulness,
+)
 from roost.protocol.round import topics as learning
 from roost.protocol.round.messages import CurvePoint, ExperimentCurve, MeasureOn, RoundStatus
 from roost.protocol.task.state import Durations
@@ -329,3 +337,24 @@ def test_end_times_are_read_from_retained_messages_whatever_their_expiry(expiry_
         site.apply(replace(message, retain=True, expiry_s=expiry_s), 1_800_000_000.0)
     for kind, name in ((EntityKind.TASK, "t"), (EntityKind.ROUND, "r")):
         assert site.summaries(kind)[name].ended_at == 1_767_664_800
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_phone_is_offline_while_its_bridge_is(order: int) -> None:
+    """PHONE-060. Regression: its retained presence and telemetry kept it online."""
+    phone = PhoneLine(device="phone", presence=Wakefulness.AWAKE, readiness="eligible", why="ok")
+    messages = [
+        *(presence("board"), presence("phone"), telemetry("phone")),
+        retained_message(phone_topics.PHONES, PhonesState(phones=(phone,))),
+        retained_message(phone_topics.CARD, BridgeCard(status=BridgeStatus.OFFLINE, boot_id="b")),
+    ]
+    site = ReadModel()
+    for message in messages[::order]:
+        site.apply(message, 1.0)
+    rows = site.summaries(EntityKind.PROPLET)
+    assert (rows["board"].status, rows["phone"].status) == ("online", "offline")
+    site.apply(
+        retained_message(phone_topics.CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="c")),
+        2.0,
+    )
+    assert rows["phone"].status == "online"

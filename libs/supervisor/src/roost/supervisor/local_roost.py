@@ -32,7 +32,7 @@ from roost.site.broker_folder import BrokerFolder
 from roost.site.certificate_renewal import certificate_files
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.reporting import Reporter
-from roost.site.service_registry import always_started_services
+from roost.site.service_registry import always_started_services, service_names
 from roost.site.settings import SiteSettings, local_connect_address, parse_listen_address
 from roost.site.shared.membership import FILE_NAME as MEMBERSHIP_FILE
 from roost.site.shared.membership import PASSPHRASE_VARIABLE
@@ -350,6 +350,10 @@ class LocalRoost:
             site = BrokerFolder(self.state.broker).site()
             join = {"ROOST_DESK_JOIN": f"{local_connect_address(site.listen)}:{site.join_port}"}
             extra_env["readiness"] = {**extra_env.get("readiness", {}), **join}
+        detached = self.startup.console if self.startup else None
+        if detached and (plan.argv or hosted is None):  # Otherwise, the ACL may forbid pings.
+            pinged = ",".join(spec.name for spec in services if spec.name in service_names())
+            extra_env["readiness"] = {**extra_env.get("readiness", {}), "ROOST_DESK_PING": pinged}
         if self.slow is not None and self.proplets:
             extra_env[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
         services = [
@@ -364,7 +368,6 @@ class LocalRoost:
         if has_cluster := self._has_cluster:  # Logins need `join`: it starts first and stops last.
             assert site is not None
             broker, address = services.pop(names.index("join")), (site.listen, site.login_port)
-        detached = self.startup.console if self.startup else None
         sink = LogSink(self.state.logs, None if out.as_json or detached else sys.stdout, names)
 
         def on_event(event: str, name: str, fields: dict[str, object]) -> None:

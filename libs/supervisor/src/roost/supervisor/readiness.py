@@ -60,6 +60,8 @@ JOIN_VARIABLE = "ROOST_DESK_JOIN"
 """The environment variable with the HOST:PORT of the join server to wait for, if there is one."""
 PROBE_VARIABLE = "ROOST_DESK_PROBE"
 """The environment variable that is set if the broker admitted nobody before the site started."""
+PING_VARIABLE = "ROOST_DESK_PING"
+"""The environment variable that lists the services that must respond, separated by commas."""
 _READY_WAIT_S = 60.0
 _INVITED_MINUTES = 60.0
 _RETRY_S = (0.2, 5.0)
@@ -154,6 +156,7 @@ def _wait_until_ready(connection: BrokerConnection, expected: list[str]) -> dict
     start, timeout = time.monotonic(), StartupTimeout(os.getppid(), _READY_WAIT_S)
     connection.subscribe(*_SERVICES)
     seen: set[str] = set()
+    silent = [name for name in os.environ.get(PING_VARIABLE, "").split(",") if name]
     join_host, _, join_port = os.environ.get(JOIN_VARIABLE, "").rpartition(":")
     while True:
         seen |= _live_topics(connection, accept_retained=time.monotonic() - start > _SETTLE_S)
@@ -162,6 +165,8 @@ def _wait_until_ready(connection: BrokerConnection, expected: list[str]) -> dict
         missing += [name for name in expected if name not in online]
         if join_port and not is_port_open(join_host, int(join_port)):
             missing.append("join")
+        if not missing and silent:  # A retained state may be from an earlier run.
+            missing = silent = _find_silent_services(connection, silent)
         if not missing or timeout.has_expired():
             break
     connection.unsubscribe(*_SERVICES)
@@ -177,6 +182,13 @@ def _wait_until_ready(connection: BrokerConnection, expected: list[str]) -> dict
         "round_id": _next_round_id({state.round_id for state in list_rounds(connection)}),
         "unadopted": _unadopted(connection),
     }
+
+
+def _find_silent_services(connection: BrokerConnection, services: list[str]) -> list[str]:
+    from roost.site.broker.external_broker_checks import ping_services  # noqa: PLC0415 - only with --detach
+
+    responding = {reply.service for reply in ping_services(connection, services)}
+    return [name for name in services if name not in responding]
 
 
 def _unadopted(connection: BrokerConnection) -> list[str]:

@@ -16,6 +16,7 @@ from roost.client.mqtt.connection import (
 from roost.client.state.entities import Proplet, Round, device_budgets
 from roost.client.state.problems import PROBLEM_TOPICS, read_problems
 from roost.client.state.read_model import SOURCE_TOPICS, EntityKind, ReadModel
+from roost.protocol.phone import topics as phones
 from roost.protocol.round import topics as rounds
 from roost.protocol.round.messages import ExperimentState, ModelIndex
 from roost.protocol.task import runtimes
@@ -62,7 +63,8 @@ def get_proplet(connection: BrokerConnection, name: str) -> Proplet | None:
     """Return one proplet, or None if the broker does not know it."""
     site = ReadModel(keeps_read=True)
     topics = (tasks.PRESENCE, tasks.TELEMETRY, tasks.PROPLET_STATE, tasks.LABELS)
-    for received in connection.collect(*(topic.format(proplet_id=name) for topic in topics)):
+    names = [topic.format(proplet_id=name) for topic in topics]
+    for received in connection.collect(*names, phones.CARD.template, phones.PHONES.template):
         site.apply(received, time.time())
     presence = site.presence(name)
     if presence is None:

@@ -32,7 +32,7 @@ from roost.client.state.stragglers import RECENT_ROUNDS, StragglerCounts, count_
 from roost.client.state.summary_index import SummaryIndex
 from roost.client.state.task_blockers import Blocker
 from roost.protocol.phone import topics as phones
-from roost.protocol.phone.messages import PhoneLine, PhonesState
+from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhoneLine, PhonesState
 from roost.protocol.round import topics as round_topics
 from roost.protocol.round.messages import (
     ExperimentCurve,
@@ -102,7 +102,7 @@ SOURCE_TOPICS: Final = (
     (tasks.PROBLEMS, None),
     (tasks.HOST_PROBLEMS, None),
     (round_topics.COORDINATOR_PROBLEMS, None),
-    (phones.CARD, None),
+    (phones.CARD, EntityKind.PROPLET),
     (phones.PHONES, EntityKind.PROPLET),
 )
 """The topics that are read, each with the kind of object it describes, or None for other data."""
@@ -175,6 +175,7 @@ class ReadModel:
         self._curves: dict[str, dict[int, RoundResult]] = {}
         self._derived: dict[str, dict[str, Any]] = {}
         self._phones: dict[str, PhoneLine] = {}
+        self._stopped_bridge_boot_id: str | None = None
         self._problem_subjects: dict[str, set[tuple[EntityKind | None, str]]] = {}
         self._index = ModelIndex()
         self._lateness: StragglerCounts | None = None
@@ -364,6 +365,8 @@ class ReadModel:
     def presence(self, id_: str) -> Presence | None:
         """Return a device's latest presence with its operator's labels, or None if unknown."""
         own = self._own_presence(id_)
+        if own and id_ in self._phones and own.boot_id == self._stopped_bridge_boot_id:
+            own = own.model_copy(update={"status": PresenceStatus.OFFLINE})  # PHONE-060
         return own and with_operator_labels(own, self._operator_labels(id_))
 
     def _operator_labels(self, id_: str) -> Mapping[str, str]:
@@ -455,6 +458,8 @@ class ReadModel:
             yield from self._on_index_changed()
         elif source is phones.PHONES:
             yield from self._on_phones_changed()
+        elif source is phones.CARD:
+            yield from self._on_bridge_changed()
         elif source is round_topics.EXPERIMENT_CURVE:
             yield from self._on_curve_changed(topic, id_)
         elif source is not None and source.payload is ProblemList:
@@ -507,6 +512,15 @@ class ReadModel:
         self._phones = {phone.device: phone for phone in state.phones}
         for name in sorted({*before, *self._phones}):
             if before.get(name) != self._phones.get(name):
+                yield from self._refresh(EntityKind.PROPLET, name, None)
+
+    def _on_bridge_changed(self) -> Iterator[EntityChange]:
+        """Yield a change for each phone if their bridge has stopped or returned."""
+        card = self.read(phones.CARD, BridgeCard)
+        stopped = card.boot_id if card and card.status is BridgeStatus.OFFLINE else None
+        if stopped != self._stopped_bridge_boot_id:
+            self._stopped_bridge_boot_id = stopped
+            for name in sorted(self._phones):
                 yield from self._refresh(EntityKind.PROPLET, name, None)
 
     def _on_problems_changed(self, topic: Topic) -> Iterator[EntityChange]:
