@@ -103,6 +103,11 @@ def find_misleading_steps(cron: str) -> list[str]:
     return warnings
 
 
+def parse_time(text: str) -> float:
+    """Return the Unix time of a result of `format_time`."""
+    return datetime.fromisoformat(text).timestamp()
+
+
 def format_time(moment: float, zone: str) -> str:
     """Format a time as ISO 8601 in the given time zone, including the UTC offset."""
     try:

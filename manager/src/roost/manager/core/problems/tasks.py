@@ -2,13 +2,13 @@
 
 from collections import defaultdict
 from collections.abc import Iterator
-from datetime import datetime
 from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.manager.core.states import KNOWN_PROPLET, TASK
 from roost.manager.core.task.model import Task
+from roost.protocol.task.cron import parse_time
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.reason_codes import MessageCode
@@ -74,8 +74,7 @@ def find_failed_updates(state: TypedChanges, at: float) -> Iterator[Fault]:
         update = task.update
         if update is None or update.state is UpdateState.UPDATING or not update.message:
             continue
-        since = datetime.fromisoformat(update.since or "1970-01-01T00:00Z").timestamp()
-        age_s = state.clock_steps.wall_time(at) - since
+        age_s = state.clock_steps.wall_time(at) - (parse_time(update.since) if update.since else 0)
         if age_s >= FAILED_UPDATE_FOR_S:
             continue
         is_rolled_back = update.state is UpdateState.ROLLED_BACK
