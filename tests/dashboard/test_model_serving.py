@@ -6,6 +6,9 @@ import pytest
 from roost.cli import app
 from roost.cli.commands import model_promotion
 from roost.cli.options import CommandContext
+from roost.cli.table_rows import format_for_display, task_rows
+from roost.cli.tasks.follow import format_task
+from roost.client.state.read_model import ReadModel
 from roost.client.state.serving_status import ServingDevice
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.promotion import Promotion, PromotionDecision
@@ -13,6 +16,7 @@ from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.deployment import Deployment
 from roost.protocol.task.request import TaskInput
 from roost.protocol.task.rolling_update import UpdateState, UpdateStatus
+from roost.protocol.task.state import Tally
 
 from tests.support.model_versions import version
 
@@ -93,3 +97,37 @@ def test_the_command_shows_a_problem_until_it_is_over(harness, monkeypatch, caps
     assert app.main(["model", "promotions", "--name", "m"]) == 0
     output = "".join(capsys.readouterr())
     assert ("warning: a: data_refused: no local broker" in output) == bool(failed)
+
+
+def test_a_service_with_a_fault_is_neither_serving_nor_running(harness, monkeypatch, capsys):
+    """TASK-193."""
+    why, counts = "data_refused: no local broker", Deployment(desired=1, unhealthy=1)
+    ends, tally = ("2026-01-01T00:00:00+00:00",) * 2, Tally(proplets=1)
+    group = {"deployment": counts, "tally": tally, "message": "refused on a", "fault": "failing"}
+    messages = (
+        *rollout()[:2],
+        task("s", "running", followed_inputs=inputs(2), **group),
+        service("s:a", 2, message=why, ends=ends, fault="refused"),
+    )
+    harness.publish(*messages)
+    (item,) = harness.get("models/m/serving")["items"]
+    assert (item["is_serving"], item["fault"], item["message"]) == (False, "refused", why)
+    assert [harness.get(f"tasks/{id_}")["fault"] for id_ in ("s", "s:a")] == ["failing", "refused"]
+
+    history = ModelIndex.decode(rollout()[0].payload).models["m"].promotions
+    monkeypatch.setattr(CommandContext, "connect", lambda _: nullcontext())
+    monkeypatch.setattr(model_promotion, "promotion_history", lambda *_: history)
+    monkeypatch.setattr(model_promotion, "list_serving_devices", lambda *_: [ServingDevice(**item)])
+    assert app.main(["model", "promotions", "--name", "m"]) == 0
+    table, notes = capsys.readouterr()
+    assert "a" not in table.split()
+    assert f"warning: a: {why}; not serving (refused)" in notes
+
+    site = ReadModel()
+    for message in messages:
+        site.apply(message, 0.0)
+    rows = task_rows(site, 0.0, ["s", "s:a"])
+    assert [row["state"] for row in rows] == ["running", "running"]
+    shown = [(row["state"], row["message"]) for row in format_for_display(rows)]
+    assert shown == [("failing", f"a: {why}"), ("refused", why)]
+    assert "running" not in format_task(site.task("s:a"), with_history=True)

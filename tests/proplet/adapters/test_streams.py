@@ -16,6 +16,7 @@ from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
 from roost.proplet.adapters.streams import stdio_lines, subscriptions
 from roost.proplet.adapters.streams.broker_link import merge_filters
+from roost.proplet.adapters.streams.first_message import FirstMessageWatch
 from roost.proplet.adapters.streams.load_balancing import StreamLoadBalancer, assign_device
 from roost.proplet.adapters.streams.stdio_lines import StreamStats, format_line
 from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
@@ -91,7 +92,9 @@ def test_program_reads_messages_from_stdin_and_stdout_is_published_live(
 def _check(site: StreamHarness, run: Any, payload: bytes, heard: bytes, more: bytes = b"") -> None:
     told: list[dict[str, Any]] = []
     stopper, ended = Stopper(), queue.Queue[GuestOutcome]()
-    with site.streams.open("t", stream("sensors/+/t"), told.append) as piped:
+    handled = threading.Event()
+    watch = FirstMessageWatch(handled.set)
+    with site.streams.open("t", stream("sensors/+/t"), told.append, first_message=watch) as piped:
         running = threading.Thread(target=lambda: ended.put(run(piped, stopper)))
         running.start()
         site.send("sensors/other", b"99")
@@ -103,6 +106,7 @@ def _check(site: StreamHarness, run: Any, payload: bytes, heard: bytes, more: by
         assert ended.get(timeout=DEADLINE_S).stopped
         running.join()
     assert (told[-1]["read"], told[-1]["printed"]) == (2 if more else 1, 1)
+    assert handled.is_set()
     site.send("sensors/attic/t", b"after its end")
     assert site.heard.empty()
 

@@ -83,7 +83,7 @@ def test_health_changes_are_reported_live_and_after_reconnect() -> None:
     board.said.clear()
     board.handle(Connected(board.at, 2))
     assert [each["service"] for each in board.said] == [
-        {"restarts": 1, "pause_s": 1.0, "health": "unhealthy"}
+        {"restarts": 1, "pause_s": 1.0, "health": "unhealthy", "restarting": True}
     ]
     assert board.said[0]["message"].startswith("restarted 1 s after")
 

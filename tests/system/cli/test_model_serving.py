@@ -9,6 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 from roost.client import connect
+from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.site.state_dir import StateDir
@@ -121,6 +122,13 @@ def test_readings_are_collected_and_a_model_serves_them(site):
     assert "'old' cannot run it" in refused.err
     assert "no selected device can run o" in refused.err
     site.central.await_message(lambda m: b'"then_at_once":10' in m.payload, 60, "no default step")
+    models, request = connect(state=site.state.root).models, {"proplets": ["old"], "task_id": "o"}
+    site.run("task", "cancel", "o")
+    with pytest.warns(UserWarning, match="no selected device can run o"):
+        assert models.serve("pumps", **request).task_id == "o"
+    site.run("task", "cancel", "o")
+    with pytest.raises(RoostError, match="no selected device can run o"):
+        models.serve("pumps", check=True, **request)
     site.run("task", "cancel", "o")
 
     delete = ("model", "delete", "pumps", "--yes")

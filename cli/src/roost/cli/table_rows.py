@@ -114,7 +114,9 @@ def format_for_display(rows: Iterable[Row]) -> list[Row]:
     """Format rows for display, with shortened digests and local times.
 
     Tasks on offline devices are shown as `away`, since their last known state may be stale.
+    Services that do not work are shown with their fault instead of `running`.
     """
+    rows = ({**row, "state": row["fault"]} if row.get("fault") else row for row in rows)
     rows = ({**row, "state": "away"} if row.get("away") else row for row in rows)
     rows = map(_shorten_programs, rows)
     formatters = {"image": shorten_digests, "since": format_local_time}
@@ -159,7 +161,8 @@ def unhealthy_task_messages(
 
 
 def _is_unhealthy(state: TaskState) -> bool:
-    return state.service is not None and state.service.health is Health.UNHEALTHY
+    has_failed_check = state.service is not None and state.service.health is Health.UNHEALTHY
+    return has_failed_check or state.fault is not None  # Earlier managers publish no fault.
 
 
 def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -> list[Row]:
@@ -176,6 +179,10 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
             return f"{state.deployment.running} of {state.deployment.desired}"
         return f"{up.get(state.task_id, state.tally.succeeded)} of {state.tally.proplets}"
 
+    def message(state: TaskState) -> str | None:
+        has_only_codes = state.deployment is not None and state.deployment.unhealthy
+        return (ill.get(state.task_id) if has_only_codes else None) or state.message
+
     def held_up(state: TaskState) -> str | None:
         waits = None if state.state.final else site.task_blocker(state)
         return None if waits is None else f"{state.proplet} {waits.text}"
@@ -185,6 +192,7 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
             "task": state.task_id,
             "image": state.image,
             "state": state.state.value,
+            "fault": state.fault,
             "proplet": where(state),
             "group": state.group,
             "attempt": state.attempt,
@@ -193,7 +201,7 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
             "away": state.proplet in offline and state.state in _AT_DEVICE,
             "reason": state.reason,
             # A transfer's progress replaces the message that the task is waiting for its inputs.
-            "message": (None if (transfer := site.transfer(state)) else state.message)
+            "message": (None if (transfer := site.transfer(state)) else message(state))
             or held_up(state)
             or (transfer and format_transfer(transfer))
             or ill.get(state.task_id)

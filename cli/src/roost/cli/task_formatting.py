@@ -14,7 +14,7 @@ def format_task_progress(state: TaskState) -> str:
     where = f" on {state.proplet}" if state.proplet else ""
     values = format_task_progress_values(state) if state.progress else ""
     progress = f", {values}" if values else ""
-    return f"task {state.task_id}: {state.state}{where}{progress}"
+    return f"task {state.task_id}: {state.condition}{where}{progress}"
 
 
 def format_task_progress_values(state: TaskState) -> str:

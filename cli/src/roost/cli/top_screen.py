@@ -106,7 +106,7 @@ def _format_device(row: Row) -> Row:
 
 def _format_task(row: Row) -> Row:
     image = shorten_digests(str(row["image"])) if row["image"] else None
-    state = "away" if row["away"] else row["state"]
+    state = "away" if row["away"] else row["fault"] or row["state"]
     return {
         **row,
         "state": state,

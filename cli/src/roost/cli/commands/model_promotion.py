@@ -42,7 +42,9 @@ def promotions(call: CommandContext, name: str) -> None:
         {**move.model_dump(mode="json"), "why": move.describe(), "serving": ""} for move in history
     ]
     for version, row in {row["version"]: row for row in rows}.items():
-        if names := [_label(item) for item in devices if item.version == version]:
+        if names := [
+            _label(item) for item in devices if item.version == version and not item.fault
+        ]:
             row["serving"] = format_names(names)
     call.out.table(
         ("time", "version", "previous", "serving", "why"),
@@ -51,9 +53,15 @@ def promotions(call: CommandContext, name: str) -> None:
     )
     for reason in sorted({item.rollback for item in devices if item.rollback}):
         call.out.note(f"warning: the devices rolled back their last update: {reason}")
-    for message in sorted({item.message for item in devices if item.message})[:_MAX_MESSAGES]:
-        names = [item.device for item in devices if item.message == message]
+    for message in sorted(set(filter(None, map(_warning, devices))))[:_MAX_MESSAGES]:
+        names = [item.device for item in devices if _warning(item) == message]
         call.out.note(f"warning: {format_names(names)}: {message}")
+
+
+def _warning(item: ServingDevice) -> str | None:
+    if item.fault is None:
+        return item.message
+    return f"{item.message}; not serving ({item.fault})" if item.message else item.fault
 
 
 def _label(item: ServingDevice) -> str:

@@ -8,16 +8,12 @@ from roost.cli.options import CommandContext, parse_key_values, with_broker_opti
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.spellings import split_devices
 from roost.cli.tasks.launch import launch_task
-from roost.client.errors import RoostError, UsageError
-from roost.client.model_serving import THEN_AT_ONCE, serving_request
+from roost.client.errors import UsageError
+from roost.client.model_serving import THEN_AT_ONCE, check_deployment, serving_request
 from roost.client.models import promotion_history
-from roost.client.mqtt.connection import await_state, list_retained
 from roost.client.projects.packing import names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE
 from roost.client.tasks import parse_task
-from roost.protocol.task.rolling_update import UpdateState
-from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.topics import STATE
 
 
 @click.command(
@@ -114,36 +110,11 @@ def serve(call: CommandContext, name: str, program: str | None, **options: Any) 
     code = launch_task(call, request, project, detach=options["detach"])
     if code == 0 and (stream := request.stream):
         if is_promoted:  # Otherwise the manager selects no devices yet.
-            _report_deployment(call, request.task_id)
+            with call.connect() as connection:
+                check_deployment(
+                    connection, request.task_id, call.out.note, call.timeout_s, call.target_flags
+                )
         call.out.note(f"it reads {', '.join(stream.topics)}, and answers on {stream.to}")
         if stream.uses_local_broker:
             call.out.note("device owners allow local topics with `roost data local-broker`")
     return code
-
-
-def _report_deployment(call: CommandContext, task_id: str) -> None:
-    """Print the manager's reasons for devices that cannot serve; raise `RoostError` if none can."""
-    with call.connect() as connection:
-        connection.subscribe(STATE.format(task_id=task_id))
-        service = await_state(
-            connection,
-            STATE,
-            TaskState,
-            lambda state: state.deployment is not None,
-            call.timeout_s,
-            f"{task_id} is not deployed; see `roost task show {task_id}{call.target_flags}`",
-        )
-        if service.message:
-            call.out.note(f"warning: {service.message}")
-        if not (counts := service.deployment) or not counts.failed:
-            return
-        for task in list_retained(connection, STATE, TaskState):
-            if task.group == task_id and task.state is TaskStatus.FAILED:
-                call.out.note(f"{task.proplet}: {task.message or task.reason}")
-    if counts.failed == counts.desired and not (
-        service.update and service.update.state is UpdateState.UPDATING
-    ):
-        raise RoostError(
-            f"no selected device can run {task_id}; the manager retries until you run "
-            f"`roost task cancel {task_id}{call.target_flags}`"
-        )

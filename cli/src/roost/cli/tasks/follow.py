@@ -278,7 +278,7 @@ def format_task(state: TaskState, *, with_history: bool = False) -> str:
     # A running task's duration dates from its last report and may be stale, so it is omitted.
     spent_s = state.durations.running_s
     ran = f", ran {spent_s:.2f} s" if state.state.final and spent_s else ""
-    lines = [f"task {state.task_id} {state.state}{where}{reason}{ran}"]
+    lines = [f"task {state.task_id} {state.condition}{where}{reason}{ran}"]
     if with_history:
         lines += [f"  {line}" for line in _history_lines(state)]
     if state.progress and not state.state.final:
@@ -301,7 +301,9 @@ def _history_lines(state: TaskState) -> Iterator[str]:
     """Yield a task's image, timing, energy use and earlier failed attempts."""
     if state.image:
         yield f"image {shorten_digests(state.image)}"
-    if state.since:
+    if state.since and state.fault:
+        yield f"launched at {format_local_time(state.since)}"
+    elif state.since:
         yield (
             f"{state.state} {'at' if state.state.final else 'since'} "
             f"{format_local_time(state.since)}"

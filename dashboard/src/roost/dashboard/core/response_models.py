@@ -233,6 +233,9 @@ class TaskItem(ResponseModel):
     service: ServiceStatus | None = Field(
         default=None, description="for a service on one device: its restarts and health"
     )
+    fault: str | None = Field(
+        default=None, description="why a service in the state `running` does not work"
+    )
     deployment: Deployment | None = Field(
         default=None, description="for a service: its desired and actual devices"
     )

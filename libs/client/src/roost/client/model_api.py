@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from roost.client.checkpoints.reading import read_checkpoint
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
 from roost.client.model_download import resumable_download, save_model
-from roost.client.model_serving import serving_request
+from roost.client.model_serving import check_deployment, serving_request
 from roost.client.model_storage import delete_model, promote_version, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.example_input import InputOptions
@@ -482,6 +482,7 @@ class Models:
         *,
         read: str | Sequence[str] = (),
         publish: str | None = None,
+        check: bool = False,
         **request: object,
     ) -> TaskState:
         """Serve a model's production version on devices, and return the service's first state.
@@ -491,14 +492,28 @@ class Models:
             program: A project folder or `program:NAME` that calls `fl.serve`; None for the guest.
             read: The topic filters of the inputs; by default, `$local/NAME/readings`.
             publish: The topic of the answers; by default, `$local/NAME/predictions`.
+            check: Whether to raise an error, instead of a warning, if no device can serve.
             **request: Other fields of the task request, such as `selector` and `proplets`. By
                 default, all devices serve. A second call updates the service.
+
+        Raises:
+            RoostError: With `check`, if no selected device can run the service.
         """
         with self._connect() as wire:
             fields = serving_request(
                 wire, name, program, read=read, publish=publish, fields=request, note=log_notice
             )
-        return Tasks(self._connect).submit(fields)
+            is_promoted = bool(promotion_history(wire, name))
+        state = Tasks(self._connect).submit(fields)
+        if is_promoted:  # Otherwise the manager selects no devices yet.
+            try:
+                with self._connect() as wire:
+                    check_deployment(wire, state.task_id, log_notice, RESPONSE_TIMEOUT_S)
+            except RoostError as error:
+                if check:
+                    raise
+                warnings.warn(str(error), stacklevel=2)
+        return state
 
     def predict(
         self,

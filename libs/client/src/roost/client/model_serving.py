@@ -5,11 +5,11 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import fetch_header
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.models import check_model_name, find_version
-from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.connection import BrokerConnection, await_state, list_retained
 from roost.client.projects.packing import Project, names_folder
 from roost.client.requests.defaults import default_image
 from roost.client.rounds import RESPONSE_TIMEOUT_S
@@ -19,7 +19,10 @@ from roost.datasets import ModelInput
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Restart
+from roost.protocol.task.rolling_update import UpdateState
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stream_topics import LOCAL_PREFIX
+from roost.protocol.task.topics import STATE
 
 THEN_AT_ONCE: Final = 10
 """The default number of devices that switch versions concurrently after the canary."""
@@ -79,6 +82,43 @@ def serving_request(
             **fields.get("stream", {}),
         },
     }
+
+
+def check_deployment(
+    connection: BrokerConnection, task_id: str, note: Notify, timeout_s: float, flags: str = ""
+) -> None:
+    """Pass the manager's reasons for devices that cannot run a service to `note`.
+
+    `flags` is appended to the commands that an error suggests.
+
+    Raises:
+        RoostError: If no selected device can run the service.
+        WaitTimeoutError: If the manager does not select its devices in time.
+    """
+    connection.subscribe(STATE.format(task_id=task_id))
+    service = await_state(
+        connection,
+        STATE,
+        TaskState,
+        lambda state: state.deployment is not None or state.state.final,
+        timeout_s,
+        f"{task_id} is not deployed; see `roost task show {task_id}{flags}`",
+    )
+    if (counts := service.deployment) is None:
+        raise RoostError(f"cannot run {task_id}: {service.message or service.state}")
+    if service.message:
+        note(f"warning: {service.message}")
+    if not counts.failed:
+        return
+    for task in list_retained(connection, STATE, TaskState):
+        if task.group == task_id and task.state is TaskStatus.FAILED:
+            note(f"{task.proplet}: {task.message or task.reason}")
+    is_updating = service.update is not None and service.update.state is UpdateState.UPDATING
+    if counts.failed == counts.desired and not is_updating:
+        raise RoostError(
+            f"no selected device can run {task_id}; the manager retries until you run "
+            f"`roost task cancel {task_id}{flags}`"
+        )
 
 
 def _service_id(name: str) -> str:

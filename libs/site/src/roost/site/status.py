@@ -11,7 +11,6 @@ from roost.client.models import list_serving_devices
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.protocol.task.state import TaskStatus
 from roost.site.broker.external_broker_checks import ping_services
 from roost.site.lockout import Lockout, find_lockout
 from roost.site.service_registry import SERVICES
@@ -41,7 +40,7 @@ class SiteStatus:
         services: `RUNNING` or `DOWN` by service, or `UNKNOWN` if this user may not ping them.
         devices: The number of devices with each presence status.
         experiments: The ids of the unfinished experiments.
-        tasks: The number of unfinished tasks by status. One with several devices counts once.
+        tasks: The number of unfinished tasks by status or fault. A group counts once.
         models: The models that have a version in production.
         problems: The open problems.
         lockout: The enrolled devices for which `roost up` has opened no port, or None.
@@ -74,7 +73,7 @@ def read_status(connection: BrokerConnection, state: StateDir | None = None) -> 
         services=_ping(connection, _started_services(state)),
         devices=dict(Counter(str(row.status) for row in devices)),
         experiments=tuple(row.id for row in site.unfinished(EntityKind.EXPERIMENT)),
-        tasks=dict(Counter(map(str, _task_statuses(site)))),
+        tasks=dict(Counter(_task_statuses(site))),
         models=tuple(_served_models(connection)),
         problems=fetch_problems(connection),
         lockout=None if state is None else find_lockout(state),
@@ -107,9 +106,9 @@ def _ping(connection: BrokerConnection, required: Container[str]) -> dict[str, s
     return {name: RUNNING if name in running else DOWN for name in names}
 
 
-def _task_statuses(site: ReadModel) -> Iterator[TaskStatus]:
+def _task_statuses(site: ReadModel) -> Iterator[str]:
     tasks = (site.task(row.id) for row in site.unfinished(EntityKind.TASK) if not row.is_of_round)
-    return (task.state for task in tasks if task.group is None)
+    return (task.condition for task in tasks if task.group is None)
 
 
 def _served_models(connection: BrokerConnection) -> Iterator[ServedModel]:
@@ -117,5 +116,5 @@ def _served_models(connection: BrokerConnection) -> Iterator[ServedModel]:
     for name, line in sorted(index.models.items()) if index else ():
         if line.production is not None:
             version, devices = line.production.version, list_serving_devices(connection, name)
-            serving = (d for d in devices if d.version == version and d.is_online and not d.message)
+            serving = (d for d in devices if d.version == version and d.is_serving)
             yield ServedModel(name, version, sum(1 for _ in serving))

@@ -51,6 +51,7 @@ from roost.manager.core.handlers import (
     followed_inputs,
     held_launches,
     image_results,
+    late_rollbacks,
     requests,
     rolling_updates,
     rollout_guard,
@@ -62,7 +63,7 @@ from roost.manager.core.migrations import MIGRATIONS
 from roost.manager.core.placement.proplet import LINK, PROPLET
 from roost.manager.core.placement.ranking import RANK, RANKED
 from roost.manager.core.placement.task_queues import QUEUE, QUEUED
-from roost.manager.core.services import membership, status
+from roost.manager.core.services import fallbacks, membership, started_versions, status
 from roost.manager.core.states import (
     DEFERRED_START,
     ENDED,
@@ -138,6 +139,7 @@ class ManagerCore:
         dispatcher.fill_free_slots(changes)
         membership.reconcile_changed_proplets(changes, event.at)
         rolling_updates.advance_affected_updates(changes, event.at)
+        late_rollbacks.roll_back_early_crashes(changes, event.at)
         followed_inputs.reconcile_changed_services(changes, event.at)
         _notify_ended(changes, event.at)
         dispatcher.fill_free_slots(changes)
@@ -187,6 +189,11 @@ def _on_bindings(changes: ManagerChanges, event: BindingsRead) -> None:
     declared_services.sync_with_bindings(changes, event)
 
 
+def _on_presence(changes: ManagerChanges, event: PresenceArrived) -> None:
+    dispatcher.on_presence(changes, event)
+    started_versions.recover_lost_reports(changes, event.presence, event.at)
+
+
 def _on_disconnected(changes: ManagerChanges, event: Disconnected) -> None:
     proplet_records.on_disconnected(changes, event.at)
     dispatcher.on_connection_change(changes, up=False, at=event.at)
@@ -220,7 +227,7 @@ def _on_entity_timer(changes: ManagerChanges, event: TimerFired, heard_at: float
     elif event.key.startswith((status.PUBLISH_TIMER, status.RETRY_TIMER)):
         membership.on_timer(changes, event.key, event.at)
     elif event.key.startswith(status.STEADY_TIMER):
-        status.count_member(changes, event.key.removeprefix(status.STEADY_TIMER), event.at)
+        status.on_steady(changes, event.key.removeprefix(status.STEADY_TIMER), event.at)
     elif event.key.startswith(held_launches.TIMER):
         held_launches.on_timeout(changes, event.key.removeprefix(held_launches.TIMER), event.at)
     elif event.key.startswith(followed_inputs.RETRY_TIMER):
@@ -246,6 +253,7 @@ def _prune(changes: ManagerChanges, at: float) -> None:
         changes.emit(note("task.forgotten", "debug", task_id=task.id))
     eviction.evict_silent(changes, at)
     images.withdraw_unused_images(changes, at)
+    fallbacks.forget_unneeded(changes)
     followed_inputs.withdraw_unused(changes)
     task_blobs.delete_unused(changes)
     image_inspection.forget_unused(changes)
@@ -262,7 +270,7 @@ _HANDLERS: Final[Mapping[type[Any], Any]] = {
     ConsumerAnnounced: held_launches.on_consumer_announced,
     LaunchDecided: requests.on_launch_decided,
     ReportArrived: dispatcher.on_report,
-    PresenceArrived: dispatcher.on_presence,
+    PresenceArrived: _on_presence,
     PresenceCleared: eviction.on_presence_cleared,
     FleetQueried: pages.on_fleet_queried,
     Heartbeat: dispatcher.on_heartbeat,

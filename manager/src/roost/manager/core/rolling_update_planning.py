@@ -55,7 +55,7 @@ class RollingUpdate:
         before_launch: The message that requested that version.
         tasks: The ids of the service's tasks, one per device.
         given: The status of each task that was given the new version.
-        awaits: Whether the update is complete except for unavailable devices.
+        awaits: Whether the update is complete except for unavailable or refusing devices.
         added: The ids of the tasks that the update creates, and that a rollback removes.
     """
 
@@ -172,7 +172,8 @@ def plan_next_step(
     if ready and free_slots > 0:
         return UpdateStep(given, to_update=ready[:free_slots])
     is_over = not proving and all(device.is_unavailable for device in pending)
-    has_all = is_over and not pending and not any(entry.away for entry in given.values())
+    may_return = any(entry.away or (entry.was_refused and entry.failed) for entry in given.values())
+    has_all = is_over and not pending and not may_return
     return UpdateStep(given, done=has_all, awaits=is_over and bool(given), check_at=look_at)
 
 
@@ -206,6 +207,8 @@ def _current_progress(
         if given is not None and given.was_refused and (device.is_refused or given.failed):
             refusal = given.failed or device.problem
             statuses[device.task] = replace(given, failed=refusal, proven=False, away=False)
+        elif given is not None and given.failed is not None:  # It runs the previous version.
+            statuses[device.task] = given
         elif given is not None and may_fall_silent and not given.proven and device.is_unavailable:
             statuses[device.task] = replace(given, well_since=None, away=True)
         elif given is not None:

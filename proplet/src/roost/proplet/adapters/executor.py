@@ -44,11 +44,17 @@ from roost.proplet.adapters.run_outcome import UnsyncedOutputs, evaluate_run
 from roost.proplet.adapters.service_state import ServiceStates
 from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
 from roost.proplet.adapters.startup_delay import StartupDelay
+from roost.proplet.adapters.streams.first_message import FirstMessageWatch
 from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
 from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.data_guard import DataGuard
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
-from roost.proplet.core.events import GuestCompiling, HealthChecked, TaskPreparationDeferred
+from roost.proplet.core.events import (
+    FirstMessageHandled,
+    GuestCompiling,
+    HealthChecked,
+    TaskPreparationDeferred,
+)
 from roost.proplet.core.followed_inputs import followed_digests
 from roost.proplet.errors import (
     DataRefusedError,
@@ -164,6 +170,7 @@ class Executor:
     _deferred: set[Key] = field(default_factory=set)
     _services: set[Key] = field(default_factory=set)
     _graceful: set[Key] = field(default_factory=set)
+    _first_messages: dict[Key, FirstMessageWatch] = field(default_factory=dict)
     _stopped: OrderedDict[Key, None] = field(default_factory=OrderedDict)
 
     @property
@@ -183,6 +190,7 @@ class Executor:
     def stop(self, effect: StopGuest) -> None:
         """Stop a run, or prevent it from starting. Services and streams get a grace period."""
         key = (effect.task_id, effect.attempt)
+        self._first_messages.pop(key, None)
         if not effect.next_inputs:
             self.streams.held.release(effect.task_id)
         with self._lock:
@@ -559,7 +567,14 @@ class Executor:
             if stream is not None:
                 self._record_stream(effect, ready, stream.to)
                 is_held = bool(followed_digests(effect.spec))
-                pipes = self.streams.open(effect.task_id, stream, on_progress, is_held=is_held)
+                first_message = self._watch_first_message(effect)
+                pipes = self.streams.open(
+                    effect.task_id,
+                    stream,
+                    on_progress,
+                    is_held=is_held,
+                    first_message=first_message,
+                )
                 run = replace(run, piped=stack.enter_context(pipes))
                 on_progress = None
             elif effect.spec.is_service:  # a service's unbounded output cannot go to a file
@@ -586,6 +601,13 @@ class Executor:
         if ended.reason is None:
             throttle.flush()
         return evaluate_run(effect.spec, ready.folder, ended, ready.left_s, self.unsynced)
+
+    def _watch_first_message(self, effect: Execute) -> FirstMessageWatch | None:
+        if not effect.spec.is_service:
+            return None
+        key = (effect.task_id, effect.attempt)
+        watch = FirstMessageWatch(lambda: self.post(FirstMessageHandled(self.clock(), *key)))
+        return self._first_messages.setdefault(key, watch)
 
     def _attach_service_state(
         self, effect: Execute, ready: "_Ready", run: RunRequest

@@ -143,6 +143,13 @@ class TaskPreparationDeferred(AttemptEvent):
 
 
 @dataclass(frozen=True, slots=True)
+class FirstMessageHandled(AttemptEvent):
+    """A service's program has handled the first message of its current run (TASK-207)."""
+
+    trigger = Trigger.PROGRESSED
+
+
+@dataclass(frozen=True, slots=True)
 class HealthChecked(AttemptEvent):
     """A change in the result of a service's health check.
 

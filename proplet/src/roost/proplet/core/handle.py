@@ -43,7 +43,7 @@ from roost.proplet.core.events import (
 from roost.proplet.core.followed_inputs import stop_attempt
 from roost.proplet.core.lifecycle import LIFE, is_awaiting_files, report_preparing
 from roost.proplet.core.migrations import MIGRATIONS, TASK
-from roost.proplet.core.service_restarts import is_service
+from roost.proplet.core.service_restarts import describe_started, is_service
 from roost.proplet.core.state_changes import DRAINING, LINK, OPEN, STARTED, Changes
 from roost.proplet.core.states import Draining
 from roost.protocol.task import topics
@@ -286,6 +286,7 @@ class PropletCore:
                 attempt=held.attempt,
                 service=is_service(held) or None,
                 shares=task_id in changes.link.sharing or None,
+                started=describe_started(held),
             )
             for task_id, held in changes.open_tasks().items()
         )

@@ -10,14 +10,18 @@ from roost.agent.lifecycle import Action, TransitionResult, report_running
 from roost.agent.reports import task_log_fields
 from roost.agent.task import AgentIdentity, HeldTask, Phase
 from roost.chassis.effects import SetTimer, note
-from roost.proplet.core.events import HealthChecked
+from roost.proplet.core.events import FirstMessageHandled, HealthChecked
 from roost.protocol.task.health import Health, ServiceStatus, restart_message
+from roost.protocol.task.presence import StartedService
+from roost.protocol.task.report import FailureReason
 from roost.wire.backoff import backoff
 
 INITIAL_BACKOFF_S: Final = 1.0
 MAX_BACKOFF_S: Final = 300.0
 STEADY_S: Final = 60.0
 """A run of at least this length resets the backoff."""
+_CRASHES: Final = (FailureReason.EXIT_CODE, FailureReason.TRAP, FailureReason.MEMORY_LIMIT)
+"""The exits that the program causes. A failed health check may only mean that no input came."""
 
 
 def is_service(held: HeldTask) -> bool:
@@ -51,13 +55,24 @@ def _back_off(held: HeldTask, event: GuestEnded, me: AgentIdentity) -> Transitio
         if outcome.reason
         else "it ended with exit code 0"
     )
-    restarts = 1 + (held.service.restarts if held.service is not None else 0)
+    assert held.spec is not None  # it is a service
+    before = held.service or ServiceStatus()
+    is_early = held.spec.stream is not None and not before.has_handled
+    crashes = (before.early_crashes or 0) + (is_early and outcome.reason in _CRASHES)
+    status = _status(
+        held,
+        Health.UNHEALTHY,
+        restarts=before.restarts + 1,
+        pause_s=pause_s,
+        restarting=True,
+        early_crashes=crashes or None,
+    )
     backing_off = replace(
         held,
         phase=Phase.QUEUED,
         tries=tries,
         resting=True,
-        service=_status(held, Health.UNHEALTHY, restarts, pause_s),
+        service=status,
         said=restart_message(pause_s, reason),
     )
     return TransitionResult(
@@ -72,15 +87,23 @@ def _back_off(held: HeldTask, event: GuestEnded, me: AgentIdentity) -> Transitio
     )
 
 
-def _status(
-    held: HeldTask, health: Health, restarts: int | None = None, pause_s: float | None = None
-) -> ServiceStatus:
-    """Return a service's status. Its health is None unless it has a health check."""
+def _status(held: HeldTask, health: Health, **changed: object) -> ServiceStatus:
+    """Return a service's changed status. Its health is None unless it has a health check."""
     assert held.spec is not None  # the service is running or has run
-    if restarts is None:
-        restarts = held.service.restarts if held.service is not None else 0
-    has_check = held.spec.health is not None
-    return ServiceStatus(restarts=restarts, pause_s=pause_s, health=health if has_check else None)
+    changed["health"] = None if held.spec.health is None else health
+    return (held.service or ServiceStatus()).model_copy(update=changed)
+
+
+def describe_started(held: HeldTask) -> StartedService | None:
+    """Return a service's status for the presence, or None if this attempt has not started.
+
+    Other devices can read a presence, so it reveals nothing about the service's messages.
+    """
+    if (status := held.service) is None:
+        return None
+    return StartedService(
+        restarts=status.restarts, health=status.health, restarting=status.restarting
+    )
 
 
 def with_health_reset(otherwise: Action) -> Action:
@@ -88,25 +111,35 @@ def with_health_reset(otherwise: Action) -> Action:
 
     def begin(held: HeldTask, event: Any, me: AgentIdentity) -> TransitionResult:
         if is_service(held):
-            pause_s = None if held.service is None else held.service.pause_s
-            held = replace(held, service=_status(held, Health.STARTING, pause_s=pause_s))
+            restarting = False if held.service and held.service.restarts else None
+            held = replace(held, service=_status(held, Health.STARTING, restarting=restarting))
         return otherwise(held, event, me)
 
     return begin
 
 
 def with_health_report(otherwise: Action) -> Action:
-    """Wrap a state machine action so that health check events are reported instead of passed on."""
+    """Wrap a state machine action so that changes of a service's status are reported."""
 
     def report(held: HeldTask, event: Any, me: AgentIdentity) -> TransitionResult:
+        if isinstance(event, FirstMessageHandled):
+            return _record_handled(held, event, me)
         if not isinstance(event, HealthChecked):
             return otherwise(held, event, me)
         message = None if event.problem is None else f"{event.health.value}: {event.problem}"
-        return report_running(
-            replace(held, service=_status(held, event.health), said=message), event, me
-        )
+        status = _status(held, event.health, pause_s=None)
+        return report_running(replace(held, service=status, said=message), event, me)
 
     return report
+
+
+def _record_handled(
+    held: HeldTask, event: FirstMessageHandled, me: AgentIdentity
+) -> TransitionResult:
+    if held.service is None or held.service.has_handled:
+        return TransitionResult(held)
+    status = held.service.model_copy(update={"has_handled": True})
+    return report_running(replace(held, service=status), event, me)
 
 
 def end_backoff(held: HeldTask, _event: RetryDue, _me: AgentIdentity) -> TransitionResult:

@@ -27,6 +27,10 @@ class ServingDevice(BaseModel):
     version: int | None = Field(description="null if there is none yet, or it is no longer known")
     next_version: int | None = Field(description="version to which the device is switching")
     is_online: bool
+    is_serving: bool = Field(default=False, description="whether it is online and runs `version`")
+    fault: str | None = Field(
+        default=None, description="why the service does not work, such as `refused` or `crashing`"
+    )
     rollback: str | None = Field(description="why the service's last update was rolled back")
     message: str | None = Field(description="why the service is waiting or has restarted")
     why: str | None = Field(description="why the version was promoted")
@@ -56,13 +60,16 @@ def describe_serving_device(
     printed, errors, warnings = counts = [(task.progress or {}).get(key, 0) for key in _COUNTS]
     has_counts = "printed" in (task.progress or {}) and all(type(n) is int for n in counts)
     # A task's message keeps its last exit, even after the manager has seen it recover.
-    has_recovered = task.ends and service.deployment and not service.deployment.failed
+    fault = task.condition if task.state is TaskStatus.FAILED else task.fault
+    has_recovered = task.ends and not fault and service.deployment and not service.deployment.failed
     return ServingDevice(
         device=task.proplet or "",
         task_id=task.task_id,
         version=promotion.version if promotion else None,
         next_version=pending.version if pending else None,
         is_online=is_online,
+        is_serving=is_online and promotion is not None and fault is None,
+        fault=fault,
         rollback=update.message if update and update.state is UpdateState.ROLLED_BACK else None,
         message=None if has_recovered and task.state is TaskStatus.RUNNING else task.message,
         why=promotion.describe() if promotion else None,

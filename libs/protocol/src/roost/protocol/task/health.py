@@ -43,6 +43,17 @@ class Health(StrEnum):
     UNHEALTHY = "unhealthy"
 
 
+class ServiceFault(StrEnum):
+    """The reasons why a service does not work although its task's state is `running`."""
+
+    REFUSED = "refused"
+    RESTARTING = "restarting"
+    CRASHING = "crashing"
+    UNHEALTHY = "unhealthy"
+    FAILING = "failing"
+    PENDING = "pending"
+
+
 CRASH_LOOP_WINDOW_S: Final = 3600.0
 """Exits of a service that are less than this many seconds apart count as one incident."""
 
@@ -77,4 +88,15 @@ class ServiceStatus(MessagePart):
     )
     health: Health | None = Field(
         default=None, description="absent if the service has no health check"
+    )
+    restarting: bool | None = Field(
+        default=None,
+        description="true from an exit until the program has started again; absent before the "
+        "first exit, and before 0.5.0",
+    )
+    has_handled: bool | None = Field(
+        default=None, description="true once a stream's program has handled a message"
+    )
+    early_crashes: Count | None = Field(
+        default=None, description="number of crashes of a stream's program before that"
     )

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 
 from pydantic import Field, StringConstraints
 from roost.protocol.task.field_types import Attempt, ShortText
+from roost.protocol.task.health import Health
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus, project_digest
@@ -73,6 +74,14 @@ class Resources(MessagePart):
     )
 
 
+class StartedService(MessagePart):
+    """The status of the version of a service that a proplet has started, or tried to start."""
+
+    restarts: Count = 0
+    health: Health | None = None
+    restarting: bool | None = Field(default=None, description="as in `ServiceStatus`")
+
+
 class RunningTask(MessagePart):
     """A task that a proplet holds."""
 
@@ -84,6 +93,11 @@ class RunningTask(MessagePart):
     shares: bool | None = Field(
         default=None,
         description="true while it reads a shared stream, in which each message goes to one device",
+    )
+    started: StartedService | None = Field(
+        default=None,
+        description="for a service: present once the version of this attempt has replaced the "
+        "previous one; absent before 0.5.0",
     )
 
 

@@ -112,6 +112,11 @@ class TaskState(Message):
     service: ServiceStatus | None = Field(
         default=None, description="status of a service, once its program has started"
     )
+    fault: ShortText | None = Field(
+        default=None,
+        description="why a service in the state `running` does not work: `refused`, `restarting`, "
+        "`crashing` or `unhealthy` on one device; `failing` or `pending` if no device runs it",
+    )
     ends: tuple[ShortText, ShortText] | None = Field(
         default=None,
         description="for a service: times of the first and latest exit of a crash loop",
@@ -147,6 +152,11 @@ class TaskState(Message):
     replaced_inputs: tuple[TaskInput, ...] | None = Field(
         default=None, description="followed inputs of the previous version, until this one runs"
     )
+
+    @property
+    def condition(self) -> str:
+        """The word to display for the task: its fault if it has one, or else its state."""
+        return self.fault or self.state.value
 
 
 def redact_task_state(state: dict[str, Any]) -> None:

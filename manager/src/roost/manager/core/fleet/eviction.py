@@ -23,6 +23,8 @@ def on_presence_cleared(changes: ManagerChanges, event: PresenceCleared) -> None
     proplet_records.delete_record(changes, event.proplet)
     if known is not None and not changes.tasks_at(known.id):
         _evict(changes, known, "cleared")
+    elif known is not None:  # Without a presence, it matches no selector.
+        changes.put(PROPLET, known.id, Proplet(known.id, heard_at=event.at))
 
 
 def evict_if_full(changes: ManagerChanges, at: float) -> None:

@@ -20,6 +20,7 @@ from roost.manager.core.effects import CopyInput, WatchInput, WithdrawInputs
 from roost.manager.core.events import InputChanged, InputCopied
 from roost.manager.core.handlers import input_history
 from roost.manager.core.handlers.rolling_updates import advance_update, start_update
+from roost.manager.core.services.fallbacks import with_fallbacks
 from roost.manager.core.states import (
     FOLLOWED,
     FOLLOWER,
@@ -135,7 +136,7 @@ def _roll_out_latest(changes: ManagerChanges, service: Task | None, at: float) -
 
 def withdraw_unused(changes: ManagerChanges) -> None:
     """Stop following the topics, and delete the copies, that no service or rollback needs."""
-    requests = [task.request for task in changes.open_tasks()]
+    requests = list(with_fallbacks(changes.open_tasks()))
     for update in changes.all(UPDATE).values():
         requests += (update.request, update.before)
     in_use: dict[str | None, set[str | None]] = {}

@@ -31,8 +31,8 @@ from roost.manager.core.rolling_update_planning import (
     UpdateStep,
     plan_next_step,
 )
-from roost.manager.core.services import membership
-from roost.manager.core.services.refusals import current_refusal, last_refusal
+from roost.manager.core.services import fallbacks, membership
+from roost.manager.core.services.refusals import current_refusal
 from roost.manager.core.services.selection import (
     is_same_version,
     may_join,
@@ -49,6 +49,7 @@ from roost.manager.core.states import (
     Follower,
 )
 from roost.manager.core.task.model import ServiceVersionReplaced, Task
+from roost.manager.core.task.service_faults import last_refusal
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.health import Health, strip_restart_prefix
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
@@ -90,10 +91,12 @@ def start_update(
     update = RollingUpdate(request, launch, service.request, service.launch, tasks)
     if ongoing is not None and not ongoing.awaits:
         update = replace(ongoing, request=request, launch=launch, tasks=tasks, given={})
+    elif service.fallbacks:
+        fallbacks.forget_if_handled_anywhere(changes, service)
     update = _with_selected_devices(changes, update, at)
     if members and not update.tasks:
         reason = changes.all_proplets(at).explain_no_match(request)
-        _roll_back(changes, update, f"no device could run the new version: {reason}", at)
+        roll_back(changes, update, f"no device could run the new version: {reason}", at)
         return
     if moves and is_same_version(update.before, request):
         update = replace(update, given=_already_proven(members, update, at))
@@ -166,7 +169,7 @@ def on_digest_lookup_finished(
             image if reference == wanted.image else reference for reference in update.request.images
         ]
     if not images:
-        _roll_back(changes, update, why, at)
+        roll_back(changes, update, why, at)
         return
     request = update.request.model_copy(update={"image": " ".join(images)})
     changes.put(UPDATE, request.task_id, replace(update, request=request))
@@ -177,7 +180,7 @@ def on_image_publish_failed(changes: ManagerChanges, image: str, why: str, at: f
     """Roll back the rolling updates whose image could not be published through the broker."""
     for update in list(changes.all(UPDATE).values()):
         if image in update.request.images and not update.awaits:
-            _roll_back(changes, update, why, at)
+            roll_back(changes, update, why, at)
 
 
 def on_connected(changes: ManagerChanges, at: float) -> None:
@@ -217,7 +220,8 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
     if reason := input_wait_reason(changes, update.request):
         _publish_status(changes, id_, update, UpdateState.UPDATING, at, reason)
         return
-    before, next_step = update, _step(changes, update, at)
+    before, update = update, _resume_repaired(changes, update, at)
+    next_step = _step(changes, update, at)
     if not update.awaits and _has_run_out(next_step):
         update = _with_selected_devices(changes, update, at)  # Devices may have come or gone.
         next_step = next_step if update == before else _step(changes, update, at)
@@ -227,7 +231,7 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
         next_step = _step(changes, update, at)
     update = replace(update, given=next_step.given)
     if next_step.failure is not None:
-        _roll_back(changes, update, next_step.failure, at)
+        roll_back(changes, update, next_step.failure, at)
         if next_step.is_outage:
             _allow_second_rollout(changes, id_)
     elif next_step.done or next_step.awaits or update.awaits:
@@ -236,6 +240,16 @@ def advance_update(changes: ManagerChanges, id_: str, at: float) -> None:
         changes.put(UPDATE, id_, update)
         changes.emit(SetTimer(TIMER + id_, next_step.check_at))
         _publish_status(changes, id_, update, UpdateState.UPDATING, at)
+
+
+def _resume_repaired(changes: ManagerChanges, update: RollingUpdate, at: float) -> RollingUpdate:
+    """Start monitoring the devices whose owners no longer refuse the service."""
+    resumed = {}
+    for id_, progress in update.given.items():
+        task = changes.get(TASK, id_) if progress.was_refused and progress.failed else None
+        if task is not None and task.service is not None and task.service.restarting is False:
+            resumed[id_] = DeviceProgress(at, task.service.restarts, was_refused=True)
+    return replace(update, given={**update.given, **resumed}) if resumed else update
 
 
 def _allow_second_rollout(changes: ManagerChanges, service_id: str) -> None:
@@ -258,7 +272,7 @@ def _roll_back_device(
 ) -> dict[str, DeviceProgress]:
     """Roll back only the device that failed a service update, as it is proven on others."""
     task = changes.require(TASK, step.failed)
-    _replace(changes, task, update.before, update.before_launch, at)
+    switch_version(changes, task, update.before, update.before_launch, at)
     changes.emit(note("update.taken_back", "warning", task_id=task.id, why=step.failure))
     alert_rollback(changes, update.request)
     return {**step.given, task.id: DeviceProgress(at, failed=step.failure)}
@@ -364,14 +378,14 @@ def _update_devices(
         if task is None:
             membership.add_member(changes, _new_version(changes, update), _device_name(id_), at)
             given[id_] = DeviceProgress(at)
-        elif _replace(changes, task, update.request, update.launch, at):
+        elif switch_version(changes, task, update.request, update.launch, at):
             given[id_] = DeviceProgress(at, was_refused=current_refusal(task, at) is not None)
         else:
             given[id_] = _unchanged_progress(task, at)
     return given
 
 
-def _replace(
+def switch_version(
     changes: ManagerChanges, task: Task, request: TaskRequest, launch: Launch | None, at: float
 ) -> bool:
     """Switch a service's task to another version; return False if it already runs that version."""
@@ -385,15 +399,17 @@ def _replace(
     return True
 
 
-def _roll_back(changes: ManagerChanges, update: RollingUpdate, why: str, at: float) -> None:
+def roll_back(changes: ManagerChanges, update: RollingUpdate, why: str, at: float) -> None:
     """Roll all devices back to the previous version and publish the reason."""
     id_ = update.request.task_id
     _forget(changes, id_)
     for task_id in update.added:
         membership.remove_member(changes, task_id, at)
+    if update.awaits:  # The previous version may select other devices.
+        membership.reconcile_service(changes, id_, at)
     service = changes.require(TASK, id_)
     for task in [service] if service.pinned else changes.open_group_members(service):
-        _replace(changes, task, update.before, update.before_launch, at)
+        switch_version(changes, task, update.before, update.before_launch, at)
     membership.reconcile_service(changes, id_, at)
     _publish_status(changes, id_, replace(update, given={}), UpdateState.ROLLED_BACK, at, why)
     changes.emit(note("update.rolled_back", "warning", task_id=id_, why=why))
@@ -427,6 +443,7 @@ def _complete(
 def _commit(changes: ManagerChanges, update: RollingUpdate, at: float) -> RollingUpdate:
     """Make an update's version the declared one, and stop it on the devices that it drops."""
     service = _new_version(changes, update)
+    service = replace(service, fallbacks=fallbacks.fallbacks_after(service, update))
     changes.store_task(service)
     if changes.get(DECLARATION, service.id) is None:
         return update
@@ -450,11 +467,7 @@ def _describe_pending(changes: ManagerChanges, update: RollingUpdate, at: float)
         else f"{status.failed}: rolled back to the previous version"
         for id_, status in failed[:_MAX_NAMES_SHOWN]
     ]
-    lines += [
-        _late_device_obstacle(changes, update, name, at)
-        or f"{name} will be updated when it is back"
-        for name in pending[:_MAX_NAMES_SHOWN]
-    ]
+    lines += [_describe_skipped(changes, update, name, at) for name in pending[:_MAX_NAMES_SHOWN]]
     lost = [_device_name(id_) for id_, given in update.given.items() if given.away]
     lines += [
         f"{name} went offline during the update, and is checked when it is back"
@@ -462,6 +475,14 @@ def _describe_pending(changes: ManagerChanges, update: RollingUpdate, at: float)
     ]
     omitted = len(pending) + len(failed) + len(lost) - len(lines)
     return "; ".join([*lines, *([f"and {omitted} more"] if omitted else [])]) or None
+
+
+def _describe_skipped(changes: ManagerChanges, update: RollingUpdate, name: str, at: float) -> str:
+    proplet = changes.proplet(name)
+    if proplet is not None and proplet.draining:
+        return f"{name} is drained, and will be updated after `roost proplet drain {name} --undo`"
+    obstacle = _late_device_obstacle(changes, update, name, at)
+    return obstacle or f"{name} will be updated when it is back"
 
 
 def _forget(changes: ManagerChanges, id_: str) -> None:

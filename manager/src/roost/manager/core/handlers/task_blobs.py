@@ -12,6 +12,7 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import DeleteBlobs, SyncBlobs
 from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.schedule_planning import Schedule
+from roost.manager.core.services.fallbacks import with_fallbacks
 from roost.manager.core.states import (
     SCHEDULE,
     TASK,
@@ -75,7 +76,7 @@ def _find_needed(changes: ManagerChanges, tasks: Iterable[Task]) -> dict[str, Ta
     others = _requests_of(
         changes.all(WAITING).values(), changes.all(SCHEDULE).values(), changes.all(UPDATE).values()
     )
-    return _find_blobs([*(task.request for task in tasks), *others])
+    return _find_blobs([*with_fallbacks(tasks), *others])
 
 
 def _requests_of(

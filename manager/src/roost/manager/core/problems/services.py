@@ -7,17 +7,16 @@ from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
-from roost.manager.core.services.status import STEADY_S
 from roost.manager.core.states import ENDED, INACTIVE_MEMBER, KNOWN_PROPLET, TASK
 from roost.manager.core.task.model import Task
+from roost.manager.core.task.service_faults import is_exit_loop, is_recovering, steady_at
 from roost.protocol.task.failure_remedies import describe_failure, suggest_remedy
-from roost.protocol.task.health import CRASH_LOOP_WINDOW_S, Health
+from roost.protocol.task.health import Health
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.release import UPDATE
 from roost.protocol.task.state import TaskStatus
 
-MIN_EXITS: Final = 3
 START_GRACE_S: Final = 300.0
 """How long a service may take to start, for example to download and compile its image."""
 FAILED_FOR_S: Final = 86_400.0
@@ -43,7 +42,7 @@ def _running_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
             if task.deployment is not None and not task.deployment.desired:
                 yield _not_started(task, "has no device", task.message, START_GRACE_S)
             continue
-        if fault := _crash_loop(task, at) or _output_errors(task):
+        if fault := _crash_loop(state, task, at) or _output_errors(task):
             yield fault
         elif task.status is not TaskStatus.RUNNING and not _lacks_its_device(state, task):
             yield _not_started(task, f"has not started{_on(task)}", task.message, START_GRACE_S)
@@ -72,19 +71,14 @@ def _failed_services(state: TypedChanges, at: float) -> Iterator[Fault]:
             yield _not_started(task, f"failed{_on(task)}", cause, 0.0)
 
 
-def _crash_loop(task: Task, at: float) -> Fault | None:
-    """Return the fault of a service that fails its health check, or exits again and again.
-
-    A crash loop lasts until the service has run for twice its usual time between exits, because
-    one that crashes on every message seems healthy between messages.
-    """
-    status, (first, last) = task.service, task.ends or (0.0, 0.0)
+def _crash_loop(state: TypedChanges, task: Task, at: float) -> Fault | None:
+    """Return the fault of a service that fails its health check, or exits again and again."""
+    status, (first, _) = task.service, task.ends or (0.0, 0.0)
     if status is None:
         return None
-    usual_s = (last - first) / max(status.restarts - 1, 1)
-    quiet_s = max((status.pause_s or 0.0) + STEADY_S, min(2 * usual_s, CRASH_LOOP_WINDOW_S))
+    is_known = at < steady_at(task) or not _lacks_its_device(state, task)
     since: float | None
-    if status.restarts >= MIN_EXITS and first < last and at - last < quiet_s:
+    if is_exit_loop(task) and is_recovering(task, at) and is_known:
         text, since = f"exited {status.restarts} times{_on(task)}", first
     elif status.health is Health.UNHEALTHY:
         text, since = f"fails its health check{_on(task)}", None

@@ -1,5 +1,7 @@
 """Incremental counts of each service's desired and actual devices, and their publication."""
 
+from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -19,15 +21,15 @@ from roost.manager.core.states import (
 )
 from roost.manager.core.task.group import MAX_NAMES_SHOWN
 from roost.manager.core.task.model import Task
+from roost.manager.core.task.service_faults import service_fault, steady_at
 from roost.protocol.task.deployment import Deployment
-from roost.protocol.task.health import Health
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.state import Tally, TaskStatus
+from roost.wire.name_lists import abbreviate_names
 
 PUBLISH_TIMER: Final = "deployment "
 RETRY_TIMER: Final = "redeploy "
 STEADY_TIMER: Final = "steady "
-STEADY_S: Final = 60.0
 PUBLISH_DELAY_S: Final = 0.5
 """The time for which changes of the counts are collected into one state message."""
 RETRY_INTERVAL_S: Final = 300.0
@@ -78,8 +80,19 @@ def count_member(changes: ManagerChanges, task_id: str, at: float) -> None:
     task = changes.get(TASK, task_id)
     if task is not None and task.tally is not None and task.request.is_service:
         _schedule_publish(changes, task_id, at)
-    elif task is not None and at < _steady_at(task):
-        changes.emit(SetTimer(STEADY_TIMER + task_id, _steady_at(task), durable=False))
+    elif task is not None and after is not None:
+        if at < steady_at(task):
+            changes.emit(SetTimer(STEADY_TIMER + task_id, steady_at(task)))
+        earlier = changes.previous(TASK, task_id) or task
+        if service_fault(earlier, at) != service_fault(task, at):
+            _schedule_publish(changes, after[0], at)
+
+
+def on_steady(changes: ManagerChanges, task_id: str, at: float) -> None:
+    """Publish and count a restarted service whose fault may have ended."""
+    if (task := changes.get(TASK, task_id)) is not None:
+        changes.publish_task_state(task, at)
+        count_member(changes, task_id, at)
 
 
 def track_outdated_device(
@@ -97,13 +110,6 @@ def track_outdated_device(
         _schedule_publish(changes, service.id, at)
 
 
-def _steady_at(task: Task) -> float:
-    """Return when a restarted program counts as running again, or 0 if it has not exited."""
-    if task.service is None or task.service.pause_s is None or task.ends is None:
-        return 0.0
-    return task.ends[1] + task.service.pause_s + STEADY_S
-
-
 def _classify(changes: ManagerChanges, task_id: str, at: float) -> tuple[str, str] | None:
     """Return a member's service and status, or None if the task is not a member of a service."""
     task = changes.get(TASK, task_id)
@@ -117,7 +123,7 @@ def _classify(changes: ManagerChanges, task_id: str, at: float) -> tuple[str, st
     known = changes.get(KNOWN_PROPLET, task.request.proplet)
     if known is None or known.card.status is not PresenceStatus.ONLINE:
         name = "offline"
-    elif (task.service and task.service.health is Health.UNHEALTHY) or at < _steady_at(task):
+    elif service_fault(task, at) is not None:
         name = "unhealthy"
     else:
         name = "running" if task.status is TaskStatus.RUNNING else "pending"
@@ -145,6 +151,17 @@ def publish(changes: ManagerChanges, service_id: str, at: float) -> None:
         changes.publish_task_state(after, at)
 
 
+def _describe_faults(changes: ManagerChanges, service: Task, at: float) -> Iterator[str]:
+    """Name the devices with each fault. Their messages are omitted, since viewers read this one."""
+    names = defaultdict[str, list[str]](list)
+    for task in changes.open_group_members(service):
+        is_counted = changes.get(MEMBER_STATUS, task.id) == (service.id, "unhealthy")
+        if is_counted and (fault := service_fault(task, at)) is not None:
+            names[fault].append(task.proplet or "")
+    for name, devices in sorted(names.items()):
+        yield f"{name} on {abbreviate_names(devices, MAX_NAMES_SHOWN)}"
+
+
 def _with_counts(changes: ManagerChanges, service: Task, counts: dict[str, int], at: float) -> Task:
     request, is_declared = service.request, changes.get(DECLARATION, service.id) is not None
     frozen = None
@@ -167,6 +184,8 @@ def _with_counts(changes: ManagerChanges, service: Task, counts: dict[str, int],
         failed = [m for m in inactive_members(changes, service.id) if not m.is_stopped]
         names = ", ".join(f"{m.proplet} ({m.reason})" for m in failed[:MAX_NAMES_SHOWN])
         message = f"failed on {names}{', …' if len(failed) > MAX_NAMES_SHOWN else ''}"
+    if deployment.unhealthy:
+        message = "; ".join(filter(None, [message, *_describe_faults(changes, service, at)]))
     wanted = request.proplets
     if members and (isinstance(wanted, str) or (isinstance(wanted, int) and members < wanted)):
         cards = (known.labeled_card for known in changes.all(KNOWN_PROPLET).values())

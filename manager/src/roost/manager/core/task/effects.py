@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.effects import ClearTimer, Effect, Note, Publish, SetTimer, note
 from roost.chassis.wall_time import ClockSteps
 from roost.manager.core.task.model import AttemptReported, Task, TaskEvent, TransitionTrigger
+from roost.manager.core.task.service_faults import current_message, service_fault
 from roost.manager.core.task.transitions import TransitionResult, apply_event, is_current_attempt
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
@@ -184,6 +185,7 @@ def _state_message(task: Task, at: float, steps: ClockSteps) -> TaskState:
         spent[task.status] += max(0.0, at - task.since)
     rounded = {f"{name.value}_s": min(round(s, 6), MAX_SECONDS) for name, s in spent.items()}
     is_starting = task.status in (TaskStatus.QUEUED, TaskStatus.DISPATCHED)
+    message = current_message(task, at)
     return TaskState(
         task_id=task.id,
         state=task.status,
@@ -192,7 +194,7 @@ def _state_message(task: Task, at: float, steps: ClockSteps) -> TaskState:
         attempt=task.attempt,
         failures=task.failures or None,
         reason=task.reason,
-        message=None if task.message is None else task.message[:MAX_TEXT_CHARS],
+        message=None if message is None else message[:MAX_TEXT_CHARS],
         message_code=MessageCode.AWAITING_RETRY_DECISION
         if task.is_failure_held
         else task.message_code,
@@ -202,6 +204,7 @@ def _state_message(task: Task, at: float, steps: ClockSteps) -> TaskState:
         progress=task.progress,
         usage=task.usage,
         service=task.service,
+        fault=service_fault(task, at),
         ends=_moments(task.ends, steps) if task.service and task.ends else None,
         update=task.update,
         deployment=None if task.status.final else task.deployment,

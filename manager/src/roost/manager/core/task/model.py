@@ -132,6 +132,14 @@ TRANSITIONS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceVersion:
+    """An earlier version of a service, and the message that requested it."""
+
+    request: TaskRequest
+    launch: Launch | None
+
+
+@dataclass(frozen=True, slots=True)
 class Task:
     """The stored state of a task.
 
@@ -175,6 +183,8 @@ class Task:
         deployment: For a service, its device counts as last published.
         replaced_inputs: The followed inputs of the version that last ran before an update.
         error_rate: For a stream task, the share of errors in its recent output.
+        has_handled: For a service on a device, whether its version has handled a message there.
+        fallbacks: For a service, the versions to roll back to, oldest first (TASK-208).
         is_failure_held: Whether its last attempt failed, and its launch's consumer has yet to
             decide on a retry. The task is then queued, and its other fields describe the failure.
     """
@@ -219,6 +229,8 @@ class Task:
     replaced_inputs: tuple[TaskInput, ...] = ()
     is_failure_held: bool = False
     error_rate: ErrorRate | None = None
+    has_handled: bool = False
+    fallbacks: tuple[ServiceVersion, ...] = ()
 
     @property
     def number(self) -> int:
@@ -467,4 +479,5 @@ def compact_ended_task(task: Task) -> Task:
         service=None,
         update=None,
         deployment=None,
+        fallbacks=(),
     )

@@ -36,7 +36,7 @@ from roost.manager.core.task.retries import (
     prepare_retry,
     retry_held_failure,
 )
-from roost.protocol.task.health import CRASH_LOOP_WINDOW_S
+from roost.protocol.task.health import CRASH_LOOP_WINDOW_S, ServiceStatus
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import Tally, TaskStatus
@@ -45,6 +45,7 @@ from roost.protocol.task.sums import ABANDON_SUM
 LEASE_S: Final = 30.0
 MISSING_GRACE_S: Final = 5.0
 MAX_ATTEMPTS: Final = 5
+_REPORT_JITTER_S: Final = 1.0
 
 _TARGETS: Final = {(row.source, row.trigger): row.target for row in TRANSITIONS}
 _PLAIN: Final = {
@@ -217,6 +218,19 @@ def _crash_loop_times(task: Task, event: AttemptReported) -> tuple[float, float]
     return task.ends[0] if task.ends is not None and is_next else event.at, event.at
 
 
+def _service_status(task: Task, event: AttemptReported) -> ServiceStatus | None:
+    """Return a service's status after a report.
+
+    A device before 0.5.0 omits `restarting`, but repeats its report when the restart succeeds.
+    """
+    before, now = task.service, event.report.service
+    if before is None or now is None or task.ends is None or now.restarting is not None:
+        return now or before
+    is_due = event.at + _REPORT_JITTER_S >= task.ends[1] + (now.pause_s or 0.0)
+    has_restarted = is_due and 0 < now.restarts == before.restarts
+    return now.model_copy(update={"restarting": False}) if has_restarted else now
+
+
 def _reported(task: Task, event: AttemptReported) -> Task:
     report = event.report
     # A new status report supersedes a message from preparation or from a service.
@@ -235,9 +249,10 @@ def _reported(task: Task, event: AttemptReported) -> Task:
         usage=report.usage or task.usage,
         message=report.message or previous,
         message_code=report.message_code if report.message else kept_code,
-        service=report.service or task.service,
+        service=_service_status(task, event),
         ends=_crash_loop_times(task, event),
         error_rate=update_error_rate(task.error_rate, counts, event.at),
+        has_handled=task.has_handled or bool(report.service and report.service.has_handled),
     )
     if not report.status.final:
         return changed
@@ -341,10 +356,14 @@ def _replaced(task: Task, event: ServiceVersionReplaced) -> Task:
 
     The proplet runs the old version until it receives that attempt.
     """
+    replaced_inputs = task.replaced_inputs
+    if task.service is not None:
+        replaced_inputs = () if task.service.restarting else task.request.followed_inputs
     return replace(
         task,
         request=event.request,
-        replaced_inputs=task.request.followed_inputs if task.service else task.replaced_inputs,
+        replaced_inputs=replaced_inputs,
+        has_handled=False,
         launch=event.launch,
         proplet=None,
         image=None,

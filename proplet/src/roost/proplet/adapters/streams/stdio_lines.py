@@ -40,6 +40,7 @@ class StreamStats:
         dropped: The number of lines lost in either direction.
         trouble: The reason for the most recent drop.
         clock: Returns monotonic time in seconds.
+        on_first_read: Called before the first line is delivered to the program.
     """
 
     read: int = 0
@@ -47,6 +48,7 @@ class StreamStats:
     dropped: int = 0
     trouble: str | None = None
     clock: Callable[[], float] = time.monotonic
+    on_first_read: Callable[[], None] = lambda: None
     _lock: threading.Lock = field(default_factory=threading.Lock)
     _marked: Counter[str] = field(default_factory=Counter)
     _waited_s: float = 0.0
@@ -77,6 +79,8 @@ class StreamStats:
 
     def count_stdin_line(self) -> None:
         """Count a line delivered to the program."""
+        if not self.read:
+            self.on_first_read()
         with self._lock:
             self.read += 1
             self._waited_s -= self.clock()

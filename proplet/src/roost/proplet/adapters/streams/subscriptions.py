@@ -11,6 +11,7 @@ from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.streams.broker_link import BrokerLink
+from roost.proplet.adapters.streams.first_message import FirstMessageWatch
 from roost.proplet.adapters.streams.load_balancing import PRESENCES, StreamLoadBalancer
 from roost.proplet.adapters.streams.local_broker import LocalBroker
 from roost.proplet.adapters.streams.spool import DEFAULT_MAX_BYTES, Spool
@@ -77,6 +78,7 @@ class TaskStreamManager:
         on_progress: OnProgress | None,
         *,
         is_held: bool = False,
+        first_message: FirstMessageWatch | None = None,
     ) -> Iterator[StdioPipes]:
         """Connect a task's stdin and stdout to its topics for the duration of the context.
 
@@ -90,6 +92,7 @@ class TaskStreamManager:
             on_progress: Called every ten seconds with the stream's statistics, if they changed.
                 None if they must stay on the device.
             is_held: Whether the messages that this run does not read wait for the task's next run.
+            first_message: Is notified of the run's input and output, if given.
         """
         site_topics = tuple(topic for topic in stream.topics if not is_local(topic))
         groups = filter(None, (site_topics, stream.local_topics))
@@ -101,6 +104,7 @@ class TaskStreamManager:
         identity = (name, stream.lines, is_shared, [(link.session, f) for link, f in sources])
         held = self.held.take(task_id, identity) if is_held else None
         stdin = held or StreamInput(identity)
+        watch = first_message or FirstMessageWatch()
 
         def receive(message: ReceivedMessage) -> None:
             if not is_shared or self.sharing.is_assigned_here(task_id, message):
@@ -111,6 +115,7 @@ class TaskStreamManager:
 
         def publish(payloads: Sequence[bytes]) -> None:
             spool.append(name, stream.to.removeprefix(LOCAL_PREFIX), payloads)
+            watch.record_output(len(payloads))
 
         def report() -> dict[str, Any]:
             gaps = sum(link.interruptions for link, _ in sources) - connections
@@ -120,6 +125,7 @@ class TaskStreamManager:
         with ExitStack() as stack:
             connections = sum(link.session.generation for link, _ in sources)
             stats = stack.enter_context(spool.attach(name))
+            stats.on_first_read = stack.enter_context(watch).record_input
             stack.enter_context(_reporting(report, on_progress))
             stack.callback(spool.wait_for_broker, name)
             if is_held:
