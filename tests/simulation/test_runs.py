@@ -127,8 +127,8 @@ def test_run_keeps_its_sources_and_refuses_changes(script: str) -> None:
 
     run = simulate(script, devices=1, rounds=6, name="a", on_round=edit)
     assert run.model["w"] == 6
-    with pytest.raises(UsageError, match=r"rounds was 6 and is now 7; helper\.py has changed"):
-        simulate(script, devices=1, rounds=7, name="a")
+    with pytest.raises(UsageError, match=r"rounds was 6 and is now 5; helper\.py has changed"):
+        simulate(script, devices=1, rounds=5, name="a")
     shutil.copy(run.script.with_name("helper.py"), ".")
     assert simulate(script, devices=1, rounds=6, name="a") == run
 

@@ -56,6 +56,8 @@ _PRELOAD_VARIABLE = "ROOST_IMPORT_AHEAD"
 """Variable that disables preloading when it is "0", so that each task does its own imports."""
 _ARGUMENTS_VARIABLE = "ROOST_ARGUMENTS"
 """Variable with a simulated task's own command line as JSON, which differs between trials."""
+_IMPORT_SERVER_VARIABLE = "ROOST_IMPORT_SERVER"
+"""Variable that makes the server fork the servers of several simulations, instead of tasks."""
 _FORK_SERVER_VARIABLE = "ROOST_FORK_SERVER"
 """Variable with the socket of `roost try`. It is empty in an interpreter that a fork executed."""
 
@@ -64,6 +66,10 @@ def main() -> None:
     """Run the script once per task. The parent process never returns from this function."""
     if len(sys.argv) == 1:
         sys.exit(_USAGE)
+    if os.environ.pop(_IMPORT_SERVER_VARIABLE, None):
+        from roost.train.simulated.import_server import serve_simulations  # noqa: PLC0415 - Linux only
+
+        serve_simulations(int(os.environ[_FORK_SERVER_VARIABLE]))
     script = Path(sys.argv[1])
     if copy := os.environ.get(SOURCES_VARIABLE):
         PROJECT_SOURCES.use_copy(script.resolve().parent, Path(copy))

@@ -411,7 +411,13 @@ class Trainer:
         _print(values)
 
     def shard(
-        self, data: Data, *, labels: object = None, alpha: float = 0.5, people: object = None
+        self,
+        data: Data,
+        *,
+        labels: object = None,
+        alpha: float = 0.5,
+        people: object = None,
+        seed: int | None = None,
     ) -> Data:
         """Return this device's partition of ``data`` when one machine simulates several devices.
 
@@ -427,6 +433,8 @@ class Trainer:
                 0.1 most devices have only a few classes.
             people: The person of each sample. If given, a person's samples stay on one device,
                 which is the same in every call.
+            seed: The seed of the partitions, which must be the same on all devices. To vary them
+                with a run's seed, pass ``fl.settings.get("seed")``. None uses a fixed one.
 
         Raises:
             UsageError: If both ``labels`` and ``people`` are given.
@@ -435,7 +443,8 @@ class Trainer:
             raise UsageError("shard partitions by `labels` or by `people`; pass only one of them")
         if labels is not None and "ROOST_TEMPLATE" in self._environ:
             with suppress(Exception):  # Forks inherit the result. An error is raised again below.
-                dirichlet_owners(labels, alpha, parse_shard(self._environ["ROOST_SHARD"])[1])
+                total = parse_shard(self._environ["ROOST_SHARD"])[1]
+                dirichlet_owners(labels, alpha, total, seed=seed)
         notify_access()
         shard_spec = self._environ.get("ROOST_SHARD")
         if not shard_spec or self._has_own_data:
@@ -448,15 +457,16 @@ class Trainer:
             file = local_tensors_folder(self._environ) / f".shard-{self._shard_calls}"
             task = self._current_task()
             first_settings = None if task.version else task.settings
-            warn_if_devices_disagree(data, file, task.env.get("ROUND_ID", ""), first_settings)
+            checked = data if seed is None else (data, seed)
+            warn_if_devices_disagree(checked, file, task.env.get("ROUND_ID", ""), first_settings)
         if people is not None:
-            return person_partition(data, people, *partition, self._partition_of_person)
+            return person_partition(data, people, *partition, self._partition_of_person, seed)
         if labels is None:
-            return iid_partition(data, *partition)
+            return iid_partition(data, *partition, seed)
         earlier = self._first_labels
         if earlier is None:
             self._first_labels = labels
-        return dirichlet_partition(data, labels, alpha, *partition, earlier)
+        return dirichlet_partition(data, labels, alpha, *partition, earlier, seed)
 
     def partition(self) -> tuple[int, int]:
         """Return this simulated device's index, counted from 0, and the number of devices.

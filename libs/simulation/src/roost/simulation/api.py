@@ -30,7 +30,6 @@ from roost.simulation.round_failures import explain_failure
 from roost.simulation.runner import SimulationRun, start_simulation
 from roost.simulation.runs.locks import lock_run
 from roost.simulation.runs.results import Run, read_run, state_folder
-from roost.simulation.runs.retention import remove_checkpoint
 from roost.simulation.runs.store import RunStore, generate_name
 from roost.simulation.seeds import seeded_simulations
 from roost.simulation.session_state import changed_constants
@@ -81,6 +80,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         epsilon: The differential privacy budget, or None to train without noise.
         args: The script's command-line arguments.
         name: The run's name. If a run has this name, it is resumed, or returned if it has finished.
+            With more `rounds` than before, a finished run continues.
         workers: The number of devices that run concurrently, or None for one per processor.
         ray: The address of a Ray cluster to run the workers on, or None for this machine.
         worker_cpus: The CPUs and compute threads of each Ray worker, or None as in a local run.
@@ -137,6 +137,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         isolate=isolate,
         cluster=RayCluster.from_options(ray, worker_cpus, worker_gpus),
         is_function=callable(program),
+        shares_imports=not (isolate or ray),
     )
     for line in config.describe_arguments():
         out.note(line)
@@ -154,7 +155,6 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
             except KeyboardInterrupt:
                 out.note(f"interrupted; to resume, repeat the call with name={name!r}")
                 raise
-            remove_checkpoint(folder)
         else:
             NoticePrinter(out.note, warnings_only=True).show(
                 journal.record.notices, config.proplets

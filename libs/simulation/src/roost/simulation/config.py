@@ -98,6 +98,7 @@ class SimulationConfig:
         cluster: The Ray cluster that runs the workers, or None for this machine.
         strategy_sources: The files that were made of a strategy class.
         local_baselines: Whether each device then trains alone, for comparison.
+        shares_imports: Whether installed libraries stay imported for the next simulation.
     """
 
     script: Path
@@ -125,6 +126,7 @@ class SimulationConfig:
     cluster: RayCluster | None = None
     strategy_sources: Mapping[str, bytes] = field(default_factory=dict)
     local_baselines: bool | None = None
+    shares_imports: bool = False
 
     def __post_init__(self) -> None:
         """Raise `UsageError` for arguments that a site refuses, or features that Ray lacks."""

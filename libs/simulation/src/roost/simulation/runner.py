@@ -78,9 +78,13 @@ class SimulationRun:
         connection.on_transfer = TransferDisplay(out)
         if (stored := self._journal.record.request) is not None:
             request = ExperimentStart.decode(stored.encode())
+            self._journal.update()  # The record may have been given more rounds.
             self._plan_storage(find_version(connection, simulation.name, request.model_uri))
             with suppress(NotFound):
-                self.resumed_after = self.experiment.state().rounds_completed
+                state = self.experiment.state()
+                self.resumed_after = state.rounds_completed
+                if state.state is ExperimentStatus.COMPLETED and state.rounds < simulation.rounds:
+                    self.experiment.resume(rounds=simulation.rounds)
             out.note(f"resuming run {self._journal.record.name} after round {self.resumed_after}")
             return request, request.timeout_s
         out.step(f"initializing the model with {simulation.script} …")
@@ -180,6 +184,7 @@ class SimulationRun:
                 out.note(f"warning: earlier versions remain in {site.root}: {error}")
             else:
                 self.is_history_deleted = True
+                self._journal.set_once(restart_reason="its versions were deleted to save space")
         return result
 
 

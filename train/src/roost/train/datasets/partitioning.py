@@ -41,7 +41,7 @@ def parse_shard(text: str, device: str = "") -> tuple[int, int]:
     )
 
 
-def iid_partition(data: Data, number: int, total: int) -> Data:
+def iid_partition(data: Data, number: int, total: int, seed: int | None = None) -> Data:
     """Return one of ``total`` IID partitions of about equal size.
 
     Samples are assigned randomly but identically for all data of the same length, so that images
@@ -52,6 +52,7 @@ def iid_partition(data: Data, number: int, total: int) -> Data:
             or text.
         number: The partition to return, starting at 1.
         total: The number of partitions.
+        seed: The seed of the partitioning, or None for a fixed one.
 
     Raises:
         UsageError: If the data cannot be partitioned or is empty.
@@ -61,14 +62,20 @@ def iid_partition(data: Data, number: int, total: int) -> Data:
         _check_enough(length, total)
         if isinstance(dataset, str | bytes):
             return dataset[length * (number - 1) // total : length * number // total]
-        order = np.random.default_rng(_SEED).permutation(length)
+        order = _generator(seed).permutation(length)
         return _select(dataset, np.sort(order[number - 1 :: total]))
 
     return _map_datasets(data, take)  # type: ignore[no-any-return]
 
 
 def dirichlet_partition(
-    data: Data, labels: Any, alpha: float, number: int, total: int, earlier_labels: Any = None
+    data: Data,
+    labels: Any,
+    alpha: float,
+    number: int,
+    total: int,
+    earlier_labels: Any = None,
+    seed: int | None = None,
 ) -> Data:
     """Return one of ``total`` non-IID partitions, which differ in size and class distribution.
 
@@ -85,6 +92,7 @@ def dirichlet_partition(
         total: The number of partitions.
         earlier_labels: The labels of an earlier call. If ``labels`` only lacks some of their
             classes, the remaining classes have the same proportions as in that call.
+        seed: The seed of the partitioning, or None for a fixed one.
 
     Raises:
         UsageError: If the data cannot be partitioned, is empty, or mismatches ``labels``.
@@ -94,7 +102,7 @@ def dirichlet_partition(
             f"alpha must be positive, got {alpha}. It is the Dirichlet concentration: smaller is "
             "more non-IID"
         )
-    owners = dirichlet_owners(labels, alpha, total, earlier_labels)
+    owners = dirichlet_owners(labels, alpha, total, earlier_labels, seed)
     _check_enough(len(owners), total)
     rows = np.flatnonzero(owners == number - 1)
 
@@ -106,18 +114,22 @@ def dirichlet_partition(
     return _map_datasets(data, take)  # type: ignore[no-any-return]
 
 
-def dirichlet_owners(labels: Any, alpha: float, total: int, earlier_labels: Any = None) -> Rows:
+def dirichlet_owners(
+    labels: Any, alpha: float, total: int, earlier_labels: Any = None, seed: int | None = None
+) -> Rows:
     """Return each sample's zero-based partition. A simulation worker computes it only once."""
-    key = [np.asarray(value) for value in (alpha, total, labels, earlier_labels)]
+    key = [np.asarray(value) for value in (alpha, total, seed, labels, earlier_labels)]
     for known, owners in _recent_owners:
         if all(map(np.array_equal, known, key)):
             return owners
-    owners = _compute_owners(labels, alpha, total, earlier_labels)
+    owners = _compute_owners(labels, alpha, total, earlier_labels, seed)
     _recent_owners.append(([value.copy() for value in key], owners))
     return owners
 
 
-def _compute_owners(labels: Any, alpha: float, total: int, earlier_labels: Any) -> Rows:
+def _compute_owners(
+    labels: Any, alpha: float, total: int, earlier_labels: Any, seed: int | None
+) -> Rows:
     classes = _class_indices(np.asarray(labels))
     if classes.ndim != 1:
         raise UsageError(f"labels must have one class per sample, got shape {np.shape(labels)}")
@@ -129,11 +141,16 @@ def _compute_owners(labels: Any, alpha: float, total: int, earlier_labels: Any) 
         present = np.unique(np.asarray(labels)).tolist()
         if all(label in index for label in present):
             classes = np.array([index[label] for label in present], np.int64)[classes]
-    return _assign_partitions(classes, alpha, total)
+    return _assign_partitions(classes, alpha, total, seed)
 
 
 def person_partition(
-    data: Data, people: object, number: int, total: int, assigned: dict[str, int] | None = None
+    data: Data,
+    people: object,
+    number: int,
+    total: int,
+    assigned: dict[str, int] | None = None,
+    seed: int | None = None,
 ) -> Data:
     """Return one of ``total`` random partitions that have about equally many people.
 
@@ -143,6 +160,7 @@ def person_partition(
         number: The partition to return, starting at 1.
         total: The number of partitions.
         assigned: The zero-based partition of each person in earlier calls. New people are added.
+        seed: The seed of the partitioning, or None for a fixed one.
 
     Raises:
         UsageError: If the data cannot be partitioned, has too few people, or mismatches ``people``.
@@ -153,7 +171,7 @@ def person_partition(
         raise UsageError(f"cannot partition {len(groups)} people across {total} devices")
     names = groups.names()
     new = [name for name in names if name not in assigned]
-    for position, index in enumerate(np.random.default_rng(_SEED).permutation(len(new)).tolist()):
+    for position, index in enumerate(_generator(seed).permutation(len(new)).tolist()):
         assigned[new[index]] = position % total
     rows = groups.samples_of(np.flatnonzero([assigned[name] == number - 1 for name in names]))
 
@@ -163,6 +181,15 @@ def person_partition(
         return _select(dataset, rows)
 
     return _map_datasets(data, take)  # type: ignore[no-any-return]
+
+
+def _generator(seed: int | None) -> np.random.Generator:
+    """Return the partitioning's generator, which is unrelated to a script's with the same seed."""
+    if seed is None:
+        return np.random.default_rng(_SEED)
+    if not isinstance(seed, int | np.integer) or seed < 0:
+        raise UsageError(f"the seed of fl.shard must be a non-negative integer, got {seed!r}")
+    return np.random.default_rng((_SEED, 1, seed))
 
 
 def _class_indices(labels: Any) -> Rows:
@@ -178,9 +205,9 @@ def _class_indices(labels: Any) -> Rows:
     return np.unique(labels, return_inverse=True)[1].astype(np.int64, copy=False)
 
 
-def _assign_partitions(classes: Rows, alpha: float, total: int) -> Rows:
+def _assign_partitions(classes: Rows, alpha: float, total: int, seed: int | None = None) -> Rows:
     """Return the zero-based partition of each sample."""
-    rng, owners = np.random.default_rng(_SEED), np.empty(len(classes), dtype=np.int64)
+    rng, owners = _generator(seed), np.empty(len(classes), dtype=np.int64)
     shares = rng.dirichlet(np.full(total, alpha), size=classes.max() + 1)
     for number, share in enumerate(shares):
         rows = rng.permutation(np.flatnonzero(classes == number))

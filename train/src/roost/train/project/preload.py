@@ -13,7 +13,7 @@ import os
 import sys
 import threading
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from importlib.machinery import ModuleSpec
 from itertools import takewhile
@@ -37,8 +37,17 @@ def preload_imports(script: Path, source: bytes, project: ScriptProject) -> None
     """Import the libraries named at the top of a script and of its project's modules."""
     # Ignore errors: the script raises them again, with a traceback that starts in the script.
     with _environment({**_FORK_SAFE_CUDA_ENV, **os.environ}), suppress(Exception, SystemExit):
-        _PreambleInterpreter(project).follow(script, source, "")
+        _PreambleInterpreter(project, _run).follow(script, source, "")
     _import(later for name, later in _LAZY_IMPORTS.items() if name in sys.modules)
+
+
+def list_preamble(script: Path, source: bytes, project: ScriptProject) -> list[str]:
+    """Return the statements that `preload_imports` would run, without running them."""
+    statements: list[str] = []
+    interpreter = _PreambleInterpreter(project, lambda line, _: statements.append(ast.dump(line)))
+    with suppress(Exception):  # The script reports its own errors.
+        interpreter.follow(script, source, "")
+    return statements
 
 
 def is_fork_unsafe() -> bool:
@@ -126,8 +135,10 @@ class _PreambleInterpreter:
     effect on later imports could only be found by running it.
     """
 
-    def __init__(self, project: ScriptProject) -> None:
-        self._project = project
+    def __init__(
+        self, project: ScriptProject, run: Callable[[ast.stmt, dict[str, Any]], None]
+    ) -> None:
+        self._project, self._run = project, run
         self._seen = set[Path]()
 
     def follow(self, file: Path, source: bytes, package: str) -> None:
@@ -139,7 +150,7 @@ class _PreambleInterpreter:
             elif isinstance(statement, ast.ImportFrom):
                 self._import(statement, package, names)
             elif _sets_environment(statement):
-                _run(statement, names)
+                self._run(statement, names)
             elif _may_have_side_effects(statement):
                 raise _UnpredictableStatementError
 
@@ -152,7 +163,7 @@ class _PreambleInterpreter:
                 parent_package = name if file.stem == "__init__" else name.rpartition(".")[0]
                 self.follow(file, file.read_bytes(), parent_package)
         if not project_files:
-            _run(line, names)
+            self._run(line, names)
 
 
 def _run(line: ast.stmt, names: dict[str, Any]) -> None:

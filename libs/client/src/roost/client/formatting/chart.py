@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
 from itertools import cycle
-from statistics import mean
+from statistics import mean, stdev
 from typing import Final
 
 Point = tuple[float, float]
@@ -30,6 +30,9 @@ class _Grid:
         down = (high - point[1]) / (high - low)
         return _LEFT + _WIDTH * point[0] / self.last, _TOP + _HEIGHT * down
 
+    def format(self, points: Sequence[Point]) -> str:
+        return " ".join(f"{x:.1f},{y:.1f}" for x, y in map(self.to_pixels, points))
+
 
 def draw(
     title: str,
@@ -39,6 +42,7 @@ def draw(
     *,
     are_shares: bool = True,
     across: str = "round",
+    has_bands: bool = False,
 ) -> str:
     """Return an SVG chart with one labelled curve per name.
 
@@ -49,6 +53,7 @@ def draw(
         marks: Reference values by name, drawn as dashed lines.
         are_shares: Whether values are fractions, to be shown as percentages.
         across: The label of the x axis.
+        has_bands: Whether to shade one standard deviation around a mean of several runs.
     """
     colours = cycle(_COLOURS)
     series = [
@@ -58,19 +63,30 @@ def draw(
     last = max(points[-1][0] for _, points, *_ in series)
     for name, value in (marks or {}).items():
         series.append((name, [(0, value), (last, value)], "#333333", ' stroke-dasharray="2 4"'))
-    grid = _grid(last, [value for _, points, *_ in series for _, value in points], are_shares)
+    bands = {
+        name: _band_of(runs, are_shares)
+        for name, runs in curves.items()
+        if has_bands and len(runs) > 1
+    }
+    outlines = [*(points for _, points, *_ in series), *bands.values()]
+    grid = _grid(last, [value for points in outlines for _, value in points], are_shares)
+    title += " (mean ± standard deviation over seeds)" if bands else ""
     parts = [_text(_LEFT, 20, title, 'font-size="14" font-weight="bold"'), *_axes(grid, are_shares)]
     parts.append(_text(_LEFT + _WIDTH / 2, _TOP + _HEIGHT + 34, across, 'text-anchor="middle"'))
+    parts += (
+        f'<polygon points="{grid.format(bands[name])}" fill="{colour}" fill-opacity="0.18"/>'
+        for name, _, colour, _ in series
+        if name in bands
+    )
     label_y = 0.0
     for name, points, colour, dashes in sorted(series, key=lambda curve: -curve[1][-1][1]):
-        path = " ".join(f"{x:.1f},{y:.1f}" for x, y in map(grid.to_pixels, points))
         line = f'fill="none" stroke="{colour}" stroke-width="2"{dashes}'
         (x, y), right, value = grid.to_pixels(points[-1]), _LEFT + _WIDTH + 14, points[-1][1]
         label_y = max(y, label_y + _LINE_HEIGHT)
         figure = f"{100 * value:.1f} %" if are_shares else f"{value:.3g}"
         leader = f"M{x:.1f} {y:.1f}H{right - 14}L{right} {label_y:.1f}"
         parts += [
-            f'<polyline points="{path}" {line}/>',
+            f'<polyline points="{grid.format(points)}" {line}/>',
             f'<path d="{leader}" fill="none" stroke="{colour}" stroke-dasharray="1 3"/>',
             _text(right + 4, label_y + 4, f"{name}: {figure}", f'fill="{colour}"'),
         ]
@@ -85,6 +101,17 @@ def _mean_of(runs: Sequence[Sequence[Point]]) -> list[Point]:
     return [
         (points[0][0], mean(value for _, value in points)) for points in zip(*runs, strict=False)
     ]
+
+
+def _band_of(runs: Sequence[Sequence[Point]], are_shares: bool) -> list[Point]:
+    """Return the outline of the mean plus and minus one sample standard deviation."""
+    spreads = [stdev(value for _, value in points) for points in zip(*runs, strict=False)]
+    upper, lower = (
+        [(x, y + sign * spread) for (x, y), spread in zip(_mean_of(runs), spreads, strict=True)]
+        for sign in (1, -1)
+    )
+    outline = [*upper, *reversed(lower)]
+    return [(x, min(max(y, 0.0), 1.0)) for x, y in outline] if are_shares else outline
 
 
 def _grid(last: float, values: Sequence[float], are_shares: bool) -> _Grid:

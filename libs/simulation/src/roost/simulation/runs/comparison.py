@@ -12,6 +12,7 @@ from roost.protocol.round.objective import metric_of
 from roost.simulation.runs.results import Run
 
 _SEED_SETTINGS: Final = ("hyperparams.seed", "experiment_id")
+_COLUMNS: Final = ("configuration", "seeds", "round", "mean", "std", "runs", "metric")
 _PREFERRED: Final = ("accuracy", "loss", "training accuracy", "training loss")
 
 
@@ -21,14 +22,16 @@ class Comparison:
 
     Attributes:
         metric: The metric.
-        rows: For each configuration: its label, its number of seeds, the last round that all of
-            them measured, and the metric's `mean` and `std` in that round.
-        svg: The mean learning curves, as an SVG image.
+        rows: For each configuration: its label, a column for each of `settings`, its number of
+            seeds, the last round that all of them measured, and the metric's `mean` and `std`.
+        svg: The mean learning curves with bands of one standard deviation, as an SVG image.
+        settings: The columns of the settings that differ between the runs.
     """
 
     metric: str
     rows: list[dict[str, Any]]
     svg: str = field(repr=False)
+    settings: tuple[str, ...] = ()
 
     def _repr_svg_(self) -> str:
         return self.svg
@@ -49,7 +52,9 @@ def compare(runs: Iterable[Run], metric: str | None = None) -> Comparison:
         if name in columns.keys() - CURVE_COLUMNS
     ]
     metric = metric or next(iter(metrics), "loss")
-    groups = _group([run for run in runs if _curve(run, metric)])
+    measured = [run for run in runs if _curve(run, metric)]
+    differing = _differing_settings(measured)
+    groups, headings = _group(measured, differing), _column_names(differing)
     if not groups:
         known = ", ".join(dict.fromkeys(metrics)) or "none; use fl.evaluate or fl.log"
         raise UsageError(f"no run has the metric {metric!r}. Their metrics: {known}")
@@ -63,6 +68,7 @@ def compare(runs: Iterable[Run], metric: str | None = None) -> Comparison:
         rows.append(
             {
                 "configuration": label,
+                **{column: members[0].settings.get(name) for name, column in headings.items()},
                 "seeds": len(members),
                 "round": max(rounds, default=None),
                 "mean": statistics.fmean(values) if values else None,
@@ -71,7 +77,8 @@ def compare(runs: Iterable[Run], metric: str | None = None) -> Comparison:
             }
         )
     are_shares = "accuracy" in metric and all((row["mean"] or 0) <= 1 for row in rows)
-    return Comparison(metric, rows, draw(metric, lines, are_shares=are_shares))
+    svg = draw(metric, lines, are_shares=are_shares, has_bands=True)
+    return Comparison(metric, rows, svg, tuple(headings.values()))
 
 
 def _curve(run: Run, metric: str) -> dict[int, float]:
@@ -82,10 +89,19 @@ def _curve(run: Run, metric: str) -> dict[int, float]:
     }
 
 
-def _group(runs: list[Run]) -> dict[str, list[Run]]:
-    """Group runs under a label of their differing settings. A repeated seed stays separate."""
+def _differing_settings(runs: list[Run]) -> list[str]:
     names = {name: None for run in runs for name in run.settings if name not in _SEED_SETTINGS}
-    differing = [name for name in names if len({repr(run.settings.get(name)) for run in runs}) > 1]
+    return [name for name in names if len({repr(run.settings.get(name)) for run in runs}) > 1]
+
+
+def _column_names(settings: list[str]) -> dict[str, str]:
+    """Return each setting's column. A hyperparameter loses its prefix unless that name is taken."""
+    short = {name: name.removeprefix("hyperparams.") for name in settings}
+    return {name: name if key in (*_COLUMNS, *settings) else key for name, key in short.items()}
+
+
+def _group(runs: list[Run], differing: list[str]) -> dict[str, list[Run]]:
+    """Group runs under a label of their differing settings. A repeated seed stays separate."""
     groups: dict[str, list[Run]] = {}
     for run in sorted(runs, key=lambda run: run.status != "finished"):
         parts = [

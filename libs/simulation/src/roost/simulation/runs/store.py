@@ -133,7 +133,7 @@ class RunStore:
             record = read_record(folder)
             # A run that failed has no result, so its corrected code may take its name.
             if record.request is not None and record.status != "failed":
-                _check_same_run(folder, record, simulation, resume=resume)
+                record = _extend(folder, record, simulation, resume=resume)
                 if record.status == "finished" or record.restart_reason is None:
                     if changed := changed_inputs(record, simulation):
                         self._note(
@@ -152,7 +152,8 @@ class RunStore:
                 reason = "it failed" if record.status == "failed" else record.restart_reason
                 earlier = self._root / f"earlier-{secrets.token_hex(3)}-{Path(record.name).name}"
                 self._root.mkdir(exist_ok=True)
-                RunJournal(folder.rename(earlier), record).update(name=earlier.name)
+                stored = read_record(folder)
+                RunJournal(folder.rename(earlier), stored).update(name=earlier.name)
                 self._note(
                     f"run {record.name} starts again from round 1, because {reason}; its earlier "
                     f"rounds are now in {earlier}"
@@ -173,15 +174,39 @@ class RunStore:
         return journal
 
 
-def _check_same_run(
+def _extend(
     folder: Path, record: RunRecord, simulation: SimulationConfig, *, resume: bool
-) -> None:
+) -> RunRecord:
+    """Return the record of the same run, which is unfinished again if it now has more rounds.
+
+    Raises:
+        UsageError: If the run may not be resumed, or differs in anything else.
+    """
     if not resume:
         raise UsageError(f"run {record.name} exists; add --resume, or choose another --name")
+    rounds = record.settings.get("rounds", simulation.rounds)
+    if record.status == "finished" and simulation.rounds > rounds:
+        record = record.model_copy(
+            update={
+                "status": "unfinished",
+                "settings": {**record.settings, "rounds": simulation.rounds},
+                "restart_reason": record.restart_reason or _why_not_extensible(folder, record),
+            }
+        )
     if changes := find_changes(folder, record, simulation):
-        if simulation.rounds != record.settings.get("rounds"):
-            changes.append("a run's number of rounds is fixed when it starts")
+        if simulation.rounds > record.settings.get("rounds", rounds):
+            changes.append("only a finished run can get more rounds")
         raise UsageError(
             f"cannot resume run {record.name}: {'; '.join(changes)}. Undo the change, or start a "
             "new run under another name"
         )
+    return record
+
+
+def _why_not_extensible(folder: Path, record: RunRecord) -> str | None:
+    """Return why more rounds would not give the result of a longer run, or None."""
+    if record.settings.get("epsilon") is not None:
+        return "its noise depends on the number of rounds"
+    if record.settings.get("local_baselines"):
+        return "its local baselines must repeat every round"
+    return None if (folder / "coordinator").exists() else "its checkpoint was deleted"

@@ -16,14 +16,15 @@ from roost.proplet.guest.process import POLL_S, READ_BYTES, WorkerLimits, Worker
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.worker.process_tree import resident_bytes
 
-_EXIT_S: Final = 2.0
+EXIT_S: Final = 2.0
 _KILL_S: Final = 60.0
 
 RequestFork: TypeAlias = Callable[[Sequence[int]], None]
 """A function that requests a fork with these file descriptors."""
 
 
-def _send_request(server: socket.socket, descriptors: Sequence[int]) -> None:
+def send_request(server: socket.socket, descriptors: Sequence[int]) -> None:
+    """Ask a fork server for a fork with these file descriptors."""
     if sys.platform != "win32":
         with suppress(OSError):
             socket.send_fds(server, [b"."], descriptors)
@@ -58,15 +59,22 @@ class ForkServerProcess:
                 start_new_session=True,
             )
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the server has exited, or has reported that it should be replaced."""
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._requests, selectors.EVENT_READ)
+            return bool(selector.select(0))
+
     def request(self, descriptors: Sequence[int]) -> None:
         """Request a fork with these file descriptors. If the server is gone, they just close."""
-        _send_request(self._requests, descriptors)
+        send_request(self._requests, descriptors)
 
     def close(self) -> None:
         """Stop the server and all of its forks."""
         self._requests.close()
         with suppress(subprocess.TimeoutExpired):  # It may still be importing.
-            self._process.wait(_EXIT_S)
+            self._process.wait(EXIT_S)
         self._process.kill()
         self._process.wait()
 
@@ -114,7 +122,7 @@ class ScriptProcess:
     def request_fork(self, descriptors: Sequence[int]) -> None:
         """Request a fork from a script that has become a fork server."""
         assert self._control is not None
-        _send_request(self._control, descriptors)
+        send_request(self._control, descriptors)
 
     def assign_task(self, paths: Mapping[str, str]) -> bool:
         """Give a waiting script its next task. Return False if it has exited."""
@@ -148,7 +156,7 @@ class ScriptProcess:
         """Kill the script if it is running, and wait until it has exited."""
         with suppress(OSError):
             self._status.shutdown(socket.SHUT_WR)
-            self._status.settimeout(_KILL_S if self._pid else _EXIT_S)
+            self._status.settimeout(_KILL_S if self._pid else EXIT_S)
             while self._status.recv(READ_BYTES):
                 pass
         self._streams = {}

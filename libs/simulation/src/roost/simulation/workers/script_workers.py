@@ -38,7 +38,8 @@ from roost.simulation.script_output_files import (
     shared_cache_folders,
     writable_root_folders,
 )
-from roost.simulation.workers.script_process import ForkServerProcess, RequestFork, ScriptProcess
+from roost.simulation.workers.import_server import start_fork_server
+from roost.simulation.workers.script_process import RequestFork, ScriptProcess
 from roost.site.state_dir import StateDir
 from roost.train.project.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABLE
 from roost.train.reused_worker import REUSE_VARIABLE
@@ -119,7 +120,15 @@ class ScriptWorkers:
         if simulation.sources.project:
             env[PERMISSIONS_VARIABLE] = _describe_permissions(site, simulation, journal)
         self._log = site.logs / "script.log"
-        self._server = ForkServerProcess(self.entry.command, env, self.entry.folder, self._log)
+        # A project's import path and permissions differ between runs.
+        may_share = env.get("ROOST_IMPORT_AHEAD") != "0" and not simulation.sources.project
+        self._server = start_fork_server(
+            self.entry.command,
+            env,
+            self.entry.folder,
+            self._log,
+            shares_imports=may_share and simulation.shares_imports,
+        )
         self.configuration = FrozenConfiguration(site.root, configuration_files(simulation))
         self.configuration.prepare(self.create_overlays(None)[0])
 
