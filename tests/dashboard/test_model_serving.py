@@ -72,6 +72,11 @@ def test_each_device_has_its_own_version_evidence_and_counts(harness):
     assert harness.call("GET", "/api/v1/models/x/serving").status_code == 404
 
 
+def test_a_service_that_awaits_the_first_promotion_is_listed(harness):
+    harness.publish(rollout()[0], task("s", "queued", followed_inputs=inputs(1)))
+    assert harness.get("models/m/serving")["services"] == ["s"]
+
+
 def test_only_a_rejected_candidate_raises_an_alert(harness):
     for outcome in ("promoted", "rejected"):
         decision = PromotionDecision(round=1, candidate="fl/models/m_v1", outcome=outcome, text="")

@@ -17,7 +17,7 @@ from tests.support.enrolled_devices import (
 from tests.support.ports import free_port
 from tests.support.uv import find_uv
 
-from .dashboards import FITS, SAID, chromium, visit
+from .dashboards import FITS, SAID, chromium, fill, visit
 from .webdriver import Browser
 
 pytestmark = [
@@ -44,11 +44,17 @@ def confirm(page: Browser, text: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+def state(tmp_path_factory: pytest.TempPathFactory) -> list[object]:
+    """Return the option that selects the site."""
+    return ["--state", tmp_path_factory.mktemp("state") / "state"]
+
+
+@pytest.fixture(scope="module")
+def page(tmp_path_factory: pytest.TempPathFactory, state: list[object]) -> Iterator[Browser]:
     """Show the dashboard of a site with the service `clock` and the enrolled device `attic`."""
     folder, bindings = tmp_path_factory.mktemp("site"), tmp_path_factory.mktemp("bindings")
     (bindings / "clock.toml").write_text(BINDING)
-    at, port = ["--state", folder / "state"], free_port()
+    at, port = state, free_port()
     listen = ["--listen", f"127.0.0.1:{free_port(others=2)}", "--host", "127.0.0.1"]
     options = ["--port", free_port(), "--dashboard-port", port, "--workloads", bindings]
     with pytest.MonkeyPatch.context() as patch:
@@ -84,6 +90,47 @@ def test_a_device_shows_its_release_and_is_drained(page: Browser) -> None:
     assert page.run(FITS)
     page.when(_CLICK, "main button", "Resume")
     page.when(SAID, "#state", "Online")
+
+
+def test_a_device_is_labeled(page: Browser) -> None:
+    visit(page, "devices/attic")
+    page.when(_CLICK, "main button", "Labels…")
+    fill(page, label="group", value="canary")
+    page.when(_CLICK, "dialog button", "Set label")
+    page.when(SAID, "#state", "group: canary")
+    assert page.run(FITS)
+    page.when(_CLICK, "dialog button", "Remove")
+    page.when("!document.querySelector('#state').innerText.includes('canary')")
+    page.when(_CLICK, "dialog button", "Close")
+
+
+def test_a_version_is_promoted_and_its_service_starts(page: Browser, state: list[object]) -> None:
+    json_result("model", "init", "--name", "tiny", "--arch", "mlp", "--layers", "2,2", *state)
+    json_result("model", "serve", "tiny", "--on", "proplet-1", "--detach", *state)
+    visit(page, "services/serve-tiny")
+    page.when(SAID, "main", "Waiting for a version of tiny to be promoted")
+    visit(page, "models/tiny/0")
+    page.when(_CLICK, "main button", "Promote to production")
+    page.when(SAID, "dialog", "serve-tiny will start with it")
+    page.when(_CLICK, "dialog button", "Promote to production")
+    page.when(SAID, "[data-testid=quality]", "production")
+    visit(page, "models/tiny")
+    page.when(SAID, "#serving li", "Version 0")
+
+
+def test_an_experiment_is_stopped_now_and_resumed(page: Browser, state: list[object]) -> None:
+    """Its program never ends, so that only `Stop now` can end the round."""
+    json_result("model", "init", "--name", "slow", "--arch", "mlp", "--layers", "2,2", *state)
+    options = ["--id", "e", "--model", "slow", "--rounds", 3, "--on", "proplet-1", "--detach"]
+    json_result("experiment", "start", "--program", "clock", *options, *state)
+    visit(page, "experiments/e")
+    page.when(SAID, "main", "proplet-1")
+    page.when(_CLICK, "main button", "Stop")
+    confirm(page, "Stop now")
+    page.when(_CLICK, "main button", "Resume…")
+    page.when(_CLICK, "dialog button", "Resume")
+    page.when(_CLICK, "main button", "Stop")
+    confirm(page, "Stop now")
 
 
 def test_a_device_is_updated_to_the_release_of_the_server(page: Browser) -> None:

@@ -11,6 +11,8 @@ export interface Proplet {
   trouble: string | null;
   last_trouble?: string | null;
   labels: Record<string, string>;
+  owner_labels: Record<string, string>;
+  operator_labels: Record<string, string>;
   mounts: string[];
   guarded: string[];
   programs: string[];
@@ -34,6 +36,7 @@ export interface Deployment extends Record<"desired" | "running" | "pending" | "
 }
 
 export interface Task {
+  fault: string | null;
   requested_by: string | null;
   service: { restarts: number; health?: string | null } | null;
   deployment: Deployment | null;
@@ -112,7 +115,7 @@ export interface Results {
   rows: ResultRow[];
   devices: string[];
   metric: string | null;
-  sites: { device: string; samples: number | null; federated: Record<string, number>; alone: Record<string, number>; best_alone: number | null; effect: string | null }[];
+  sites: { device: string; samples: number | null; federated: Record<string, number>; alone: Record<string, number>; best_alone: number | null; effect: string | null; verdict: string | null }[];
   comparison: string[];
   gap: string | null;
 }
@@ -209,6 +212,8 @@ export interface ServingPage extends Page<ServingDevice> {
 }
 
 export interface ServingDevice {
+  fault: string | null;
+  is_serving: boolean;
   device: string;
   task_id: string;
   version: number | null;

@@ -10,6 +10,7 @@ import { RunButton } from "../tasks/run-dialog.jsx";
 import { DataEgressList } from "./data-egress.jsx";
 import { labelText, labelsOf } from "./device-picker.jsx";
 import { DeviceStatus } from "./devices.jsx";
+import { LabelsButton } from "./labels.jsx";
 import { DrainButton, UpdateButton } from "./maintenance.jsx";
 
 /** @import { Change, DeviceHistory, Proplet, Resource } from "../types.js" */
@@ -81,7 +82,7 @@ export function DeviceView({ name }) {
   const { data: device } = resource;
   const waiting = useOverview().data?.running.flatMap((item) => ("waiting" in item && Object.hasOwn(item.waiting?.devices ?? {}, name) ? item : [])) ?? [];
   return (
-    <View title={name} parent={["Devices", "#/devices"]} aside={device && <><a class="small" href={`#/tasks?device=${encodeId(name)}`}>View tasks</a><RunButton device={name} /><DrainButton device={device} /><UpdateButton device={device} /></>}>
+    <View title={name} parent={["Devices", "#/devices"]} aside={device && <><a class="small" href={`#/tasks?device=${encodeId(name)}`}>View tasks</a><RunButton device={name} /><LabelsButton device={device} /><DrainButton device={device} /><UpdateButton device={device} /></>}>
       {device === null || history === null ? <LoadingState resource={resource} /> : (
         <div class="both">
           <div>

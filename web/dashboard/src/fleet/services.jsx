@@ -91,11 +91,11 @@ function Members({ service }) {
       <Section id="members" title="Devices">
         <div class="card">
           <ul class="rows">
-            {members.map(({ task_id: id, proplet, state, message, service: program }) => (
+            {members.map(({ task_id: id, proplet, state, fault, message, service: program }) => (
               <li key={id} class="row">
                 <div>
                   <Link to={["devices", proplet ?? ""]} />
-                  <p class="quiet">{[capitalize(state), program?.health, program?.restarts && pluralize(program.restarts, "restart"), message].filter(Boolean).join(" · ")}</p>
+                  <p class="quiet">{[capitalize(fault ?? state), program?.health, program?.restarts && pluralize(program.restarts, "restart"), message].filter(Boolean).join(" · ")}</p>
                 </div>
                 {mayReadLogs && <button type="button" class="small" aria-label={`Log of ${proplet}`} aria-pressed={id === shown?.task_id} onClick={() => select(id)}>Log</button>}
               </li>

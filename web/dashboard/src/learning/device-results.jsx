@@ -23,7 +23,7 @@ export const useResults = (id, filters) =>
 /** @param {{ results: Results, metric: string }} props */
 function LocalBaselines({ results: { sites, rows, comparison, metric: ranked }, metric }) {
   const [picked, pick] = useState("");
-  const device = picked || (sites.find(({ effect }) => effect === "worse") ?? sites[0])?.device;
+  const device = picked || (sites.find(({ verdict, effect }) => (verdict ?? effect) === "worse") ?? sites[0])?.device;
   const curve = (/** @type {boolean} */ isAlone) => curveOf(rows.filter((row) => row.device === device && (row.version === null) === isAlone));
   const isRanked = metric === ranked;
   return (
@@ -40,13 +40,13 @@ function LocalBaselines({ results: { sites, rows, comparison, metric: ranked }, 
                     <th scope="row"><label class="option"><input type="radio" name="baseline" checked={site.device === device} onChange={() => pick(site.device)} /> {site.device}</label></th>
                     <td>{formatMetric(site.federated[metric], metric)}</td>
                     <td>{formatMetric(site.alone[metric], metric)}</td>
-                    {isRanked && <><td class={site.effect === "worse" ? "warning" : ""}>{site.effect ?? "–"}</td><td>{formatMetric(site.best_alone, metric)}</td></>}
+                    {isRanked && <><td class={(site.verdict ?? site.effect) === "worse" ? "warning" : ""}>{site.verdict ?? site.effect ?? "–"}</td><td>{formatMetric(site.best_alone, metric)}</td></>}
                     <td>{site.samples?.toLocaleString("en") ?? "–"}</td>
                   </tr>
                 ))}
               </tbody>
             </ScrollTable>
-            <p class="row text"><small>Both models were scored on the device’s held-out samples, after the same number of rounds. This is one run, so small differences may be due to chance.</small></p>
+            <p class="row text"><small>Both models were scored on the device’s held-out samples, after the same number of rounds. A difference is unclear if sampling error could explain it.</small></p>
           </div>
           <Chart series={[{ id: `${device}, federated`, curve: curve(false) }, { id: `${device}, alone`, curve: curve(true) }]} />
         </div>

@@ -1,15 +1,15 @@
 // A model's version in production, and the version that each device serves.
 
-import { encodeId } from "../api/client.js";
-import { ofKind } from "../api/hooks.js";
-import { Link, Section, usePagination } from "../components.jsx";
+import { encodeId, submit } from "../api/client.js";
+import { ofKind, useResource } from "../api/hooks.js";
+import { ActionButton, Link, Section, usePagination } from "../components.jsx";
 import { pluralize } from "../format.js";
 
-/** @import { Model, ServingDevice, ServingPage } from "../types.js" */
+/** @import { Model, Resource, ServingDevice, ServingPage } from "../types.js" */
 
 /** @param {{ item: ServingDevice, model: Model }} props */
 function DeviceRow({ item, model }) {
-  const notes = [!item.is_online && "offline", item.next_version !== null && `switching to version ${item.next_version}`, item.version !== model.production && "not the production version", item.rollback && `rolled back: ${item.rollback}`, item.message];
+  const notes = [item.fault && `not serving: ${item.fault}`, !item.is_online && "offline", item.next_version !== null && `switching to version ${item.next_version}`, item.version !== model.production && "not the production version", item.rollback && `rolled back: ${item.rollback}`, item.message];
   return (
     <li class="row wraps">
       <div>
@@ -37,4 +37,15 @@ export function Serving({ model }) {
       </div>
     </Section>
   );
+}
+
+/** @param {{ model: Model, version: number }} props */
+export function PromoteButton({ model: { name, production }, version }) {
+  /** @type {Resource<ServingPage>} */
+  const { data } = useResource(`models/${encodeId(name)}/serving?limit=1`, ofKind("task"));
+  if (!data) return null;
+  const replaced = production === null ? "" : `, instead of version ${production}`;
+  const change = production === null ? "start with it" : `switch to it on ${pluralize(data.total, "device")}`;
+  const effect = data.services.length === 0 ? "No service serves this model yet." : `${data.services.join(", ")} will ${change}.`;
+  return <ActionButton confirmText={`Version ${version} of ${name} will be in production${replaced}. ${effect}`} action={() => submit(`models/${encodeId(name)}/promote`, { version })}>Promote to production</ActionButton>;
 }

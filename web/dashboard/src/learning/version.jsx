@@ -7,6 +7,7 @@ import { capitalize, formatBytes, pluralize, roundName } from "../format.js";
 import { lazy } from "../lazy.jsx";
 import { navigate, routeUrl } from "../route.js";
 import { ofModel } from "./models.jsx";
+import { PromoteButton } from "./serving.jsx";
 import { StartButton } from "./start.jsx";
 
 /** @import { Model, ModelSignature, Resource, VersionDetails } from "../types.js" */
@@ -65,7 +66,8 @@ function Layers({ shape: { layers, tensors, parameters }, size }) {
 }
 
 /** @param {{ model: Model, stored: Model["versions"][number] }} props */
-function Version({ model: { name, latest, best }, stored: { version, topic, size } }) {
+function Version({ model, stored: { version, topic, size } }) {
+  const { name, latest, best, production } = model;
   const path = versionPath(name, version);
   /** @type {Resource<VersionDetails>} */
   const resource = useResource(`${path}/about`, ofModel(name));
@@ -77,12 +79,14 @@ function Version({ model: { name, latest, best }, stored: { version, topic, size
     <>
       <p class="lead" data-testid="quality">
         {about && capitalize(about.quality ?? "not evaluated yet")}
+        {version === production && <span class="tag">production</span>}
         {version === best && <span class="tag">best</span>}
         {version === latest && <span class="tag">newest</span>}
       </p>
       <div class="acts result">
         <Downloads name={name} version={version} />
         <StartButton like={experiment?.order} from={topic}>Continue training…</StartButton>
+        {version !== production && <PromoteButton model={model} version={version} />}
         {version !== latest && (
           <ActionButton confirmText={`The next rounds will start from the weights of version ${version} of ${name}. Nothing is deleted: they are published as version ${latest + 1}.`} action={rollBack}>Roll back to this version</ActionButton>
         )}

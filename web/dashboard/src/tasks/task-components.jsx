@@ -51,6 +51,7 @@ function TaskStatus({ task, isDeviceShown }) {
   const time = ended !== null && durations.running_s > 0 ? `, after ${formatDuration(durations.running_s)}` : task.time_left ? `, ${task.time_left}` : "";
   const where = isDeviceShown ? null : devicesText(task);
   if (waits) return <p class={waits.reason === "busy" ? "quiet" : "warning"}>{`${proplet ?? ""} ${waitText(waits)}`}</p>;
+  if (task.fault) return <p class="warning">{`${capitalize(task.fault)}${where ? ` · ${where}` : ""}`}</p>;
   return <p class="quiet standing" data-state={state}>{`${STATE_LABELS[state] ?? capitalize(state)}${where ? ` on ${where}` : state === "queued" ? " for a device" : ""}${time}`}{ended !== null && <>, <RelativeTime at={ended} /></>}</p>;
 }
 

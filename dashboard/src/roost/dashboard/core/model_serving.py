@@ -1,6 +1,7 @@
 """The devices that serve a model, and the promotions behind their versions."""
 
 from pydantic import Field
+from roost.client.state.entity_summaries import EntitySummary
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
 from roost.dashboard.core.response_models import ResponseModel
@@ -19,7 +20,7 @@ class ServingPage(ResponseModel):
 def build_serving_page(site: ReadModel, name: str, after: str, limit: int) -> ServingPage:
     """Return up to `limit` devices, starting after the task id `after`."""
     tasks = list(site.unfinished(EntityKind.TASK))
-    services = {t.id for t in tasks if t.is_service and follows_model(site.task(t.id), name)}
+    services = {t.id for t in tasks if _may_be_service(t) and follows_model(site.task(t.id), name)}
     members = sorted(t.id for t in tasks if t.proplet and (t.group or t.id) in services)
     rest = [id_ for id_ in members if id_ > after]
     promotions = site.index.models[name].promotions
@@ -30,6 +31,11 @@ def build_serving_page(site: ReadModel, name: str, after: str, limit: int) -> Se
         total=len(members),
         next=rest[limit - 1] if len(rest) > limit else None,
     )
+
+
+def _may_be_service(task: EntitySummary) -> bool:
+    """Include queued tasks: a service has no deployment while it awaits the first promotion."""
+    return task.is_service or (task.status == "queued" and not (task.group or task.is_of_round))
 
 
 def _describe(site: ReadModel, task_id: str, name: str) -> ServingDevice:

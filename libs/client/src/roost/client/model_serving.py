@@ -56,13 +56,17 @@ def serving_request(
         _check_guest_can_serve(wire, name, production or latest, note)
     elif not isinstance(program, Project) and (isinstance(program, Path) or names_folder(program)):
         program = Project(program)
+    model = {"name": "model", "topic": PRODUCTION_MODEL.format(name=name), "follow": True}
     if production is None:
+        model["if_missing"] = (
+            f"waiting for a version of {name} to be promoted; run `roost model promote VERSION "
+            f"--name {name}`"
+        )
         note(
             f"{name} has no version in production yet; the service starts after the first "
             "promotion, such as by `roost model promote`"
         )
     topics = [read] if isinstance(read, str) else [*read]
-    model = {"name": "model", "topic": PRODUCTION_MODEL.format(name=name), "follow": True}
     return {
         "task_id": _service_id(name),
         "args": ["serve", _LINES] if program is None else [],
