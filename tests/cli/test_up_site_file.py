@@ -101,6 +101,15 @@ def test_a_failed_start_stores_nothing(site: Site) -> None:
     assert site.state.site_file.read_bytes() == before
 
 
+@needs_mosquitto
+def test_the_host_of_a_failed_start_is_not_used_again(site: Site) -> None:
+    site.up("--listen", site.listen)
+    site.error = NoBroker("the broker did not start")
+    site.up("--host", "typo.example", code=3)
+    site.error = None
+    assert f"mqtts://{site.listen}" in site.up().out
+
+
 def test_an_error_about_a_stored_option_names_the_file(site: Site) -> None:
     site.up("--phones")
     site.state.site_file.write_text(f"listen = '{site.listen}'")

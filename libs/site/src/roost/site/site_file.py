@@ -58,7 +58,7 @@ def _hosts(value: object) -> list[str]:
     hosts = value if isinstance(value, list) else [value]
     if not all(isinstance(host, str) and host != OFF and parse_host(host) for host in hosts):
         raise ValueError("must be either off or host names")
-    return hosts
+    return list(map(str, hosts))
 
 
 def _switch(value: object) -> bool:

@@ -240,7 +240,8 @@ class StateDir:
             if holder is not None:
                 raise UsageError(
                     f"Roost is already running in {self.root} (pid {holder}); stop it with Ctrl-C "
-                    f"or `roost down{self.option}`, or run a second one with --state and --port",
+                    f"or `kill {holder}`, or run a second one with --state and --port. `roost "
+                    f"down{self.option}` also stops it",
                     pid=holder,
                 )
             os.ftruncate(lock.fileno(), 0)

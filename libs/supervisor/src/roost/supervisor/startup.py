@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from roost.client.errors import RoostError
 from roost.site import site_file
+from roost.site.broker_folder import BrokerFolder
 from roost.site.lockout import describe_restored_options, find_lockout
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
@@ -43,9 +44,20 @@ class Startup:
         self._is_ready = True
         if self.changes:
             try:
-                site_file.store_options(self.state.site_file, self.changes)
+                site_file.store_options(self.state.site_file, self._with_hosts(self.changes))
             except (RoostError, OSError) as error:
                 self.out.note(f"warning: cannot store the options, so give them again: {error}")
+
+    def _with_hosts(self, changes: site_file.Options) -> site_file.Options:
+        """Add the hosts to a new listener, so that the file owns them from now on.
+
+        Otherwise the broker's settings would, which a failed start can change as well.
+        """
+        options = site_file.read_options(self.state.site_file) | changes
+        if not changes.get("listen") or changes.get("broker") or "hosts" in options:
+            return changes
+        site = BrokerFolder(self.state.broker).site()
+        return {**changes, "hosts": list(site.hosts) if site.chosen_hosts else []}
 
     def finish(self) -> None:
         """Print the closing lines, of which a lockout is the last, and detach."""
