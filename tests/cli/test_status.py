@@ -1,4 +1,4 @@
-"""`roost status` fits one screen, and its exit code tells whether anything is wrong."""
+"""`roost status` fits one screen, and its exit code shows whether anything is wrong."""
 
 from contextlib import nullcontext
 from dataclasses import replace
