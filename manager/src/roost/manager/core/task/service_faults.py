@@ -28,7 +28,7 @@ def service_fault(task: Task, at: float) -> ServiceFault | None:
     if task.status is not TaskStatus.RUNNING:
         return None
     if task.tally is not None:
-        return task.deployment and _group_fault(task.deployment)
+        return None if task.deployment is None else _group_fault(task.deployment)
     if is_recovering(task, at):
         if last_refusal(task) is not None:
             return ServiceFault.REFUSED
