@@ -119,6 +119,7 @@ from roost.coordinator.core.tensor_shapes import BaseModelShapes
 from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
 from roost.protocol.round.topics import ROUND_START
+from roost.protocol.task.labels import NO_LABELS
 from roost.wire.refusal import SET_ASIDE
 
 ORPHAN_TIMEOUT_S: Final = 10.0
@@ -253,7 +254,7 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
 def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None:
     before = changes.get(kinds.PROPLET, event.proplet_id)
     is_away, since = event.offline or event.capabilities.asleep, before and before.unavailable_since
-    labels = changes.get(kinds.OPERATOR_LABELS, event.proplet_id) or {}
+    labels = changes.get(kinds.OPERATOR_LABELS, event.proplet_id) or NO_LABELS
     info = PropletInfo(
         event.offline, event.capabilities, (since or event.at) if is_away else None, labels
     )

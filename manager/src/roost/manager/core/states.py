@@ -13,7 +13,7 @@ from roost.chassis.problems.records import OPEN_PROBLEMS, OpenProblems
 from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.schedule_planning import ClockReading, Schedule
 from roost.manager.core.task.model import Task
-from roost.protocol.task.labels import with_operator_labels
+from roost.protocol.task.labels import NO_LABELS, with_operator_labels
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.workloads import BindingState, LaunchConsumer, RefusedLaunch, ServiceResult
@@ -331,7 +331,7 @@ class KnownProplet:
     lost: tuple[tuple[str, float], ...] = ()
     why_code: str | None = None
     idle_period_s: float = 0.0
-    operator_labels: Mapping[str, str] = field(default_factory=dict)
+    operator_labels: Mapping[str, str] = field(default_factory=lambda: NO_LABELS)
 
     @property
     def labeled_card(self) -> Presence:

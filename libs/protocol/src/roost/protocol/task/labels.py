@@ -14,6 +14,9 @@ MAX_VALUE_CHARS: Final = 128
 RESERVED_LABELS: Final = ("arch", "gpu", "kind")
 """Labels that describe a device's hardware. Roost reads them for more than selection."""
 
+NO_LABELS: Final[Mapping[str, str]] = {}
+"""The labels of all unlabeled proplets, which share one object to save memory."""
+
 LabelValue = Annotated[str, StringConstraints(min_length=1, max_length=MAX_VALUE_CHARS)]
 
 

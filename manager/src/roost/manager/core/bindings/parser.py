@@ -72,7 +72,15 @@ TASK_SCHEMA: Final[Mapping[str, Any]] = {
     "writable_root": FLAG,
     "env": {"*": TEXT},
     "inputs": [
-        {"name": TEXT, "topic": TEXT, "blob": TEXT, "text": TEXT, "base64": TEXT, "follow": FLAG}
+        {
+            "name": TEXT,
+            "topic": TEXT,
+            "blob": TEXT,
+            "text": TEXT,
+            "base64": TEXT,
+            "follow": FLAG,
+            "if_missing": TEXT,
+        }
     ],
     "outputs": [_OUTPUT],
     "mounts": [TEXT],

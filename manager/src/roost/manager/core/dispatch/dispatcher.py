@@ -55,6 +55,7 @@ from roost.manager.core.task.model import (
     new_task,
 )
 from roost.manager.core.task.transitions import LEASE_S, is_current_attempt
+from roost.protocol.task.labels import NO_LABELS
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.reason_codes import MessageCode
@@ -531,7 +532,7 @@ def _apply_change(
     if changes.proplet(proplet.id) is None:
         eviction.evict_if_full(changes, at)
     known = changes.get(KNOWN_PROPLET, proplet.id)
-    proplet = replace(proplet, operator_labels=known.operator_labels if known else {})
+    proplet = replace(proplet, operator_labels=known.operator_labels if known else NO_LABELS)
     changes.put(PROPLET, proplet.id, replace(proplet, heard_at=at))
     offline_task_status.update_offline_messages(changes, proplet, before, at)
     changed = proplet.capabilities_differ(before)

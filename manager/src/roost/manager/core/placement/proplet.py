@@ -15,7 +15,7 @@ from roost.manager.core.placement.node_pressure import NodePressure
 from roost.manager.core.placement.stream_support import stream_runtime
 from roost.manager.core.task.transitions import LEASE_S
 from roost.protocol.task import protocol_versions
-from roost.protocol.task.labels import with_operator_labels
+from roost.protocol.task.labels import NO_LABELS, with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.refusals import PROTOCOL_VERSION
 from roost.protocol.task.request import TaskRequest
@@ -78,7 +78,7 @@ class Proplet:
     rests: str | None = None
     strain: NodePressure = NodePressure.NONE
     idle_period_s: float = 0.0
-    operator_labels: Mapping[str, str] = field(default_factory=dict)
+    operator_labels: Mapping[str, str] = field(default_factory=lambda: NO_LABELS)
 
     @property
     def labeled_presence(self) -> Presence | None:
