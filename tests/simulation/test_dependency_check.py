@@ -38,6 +38,7 @@ def solve(): return """
 )
 def test_only_needed_packages_are_named(capsys, monkeypatch, expression, requirement, warning):
     """PROG-097."""
+    monkeypatch.setattr("roost.client.projects.lock_file.find_conflict", lambda _: None)
     files = {"alpha.py": LIBRARY + expression, "beta.py": "X = 2", "optional.py": ""}
     for name in ("alpha", "py_beta", "optional"):
         info = f"{name}-2.dist-info"

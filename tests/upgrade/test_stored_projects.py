@@ -8,6 +8,7 @@ from roost.client.projects.lock_file import lock_dependencies
 from roost.client.projects.requirements import Declaration
 from roost.projects.bundle import read_bundle
 from roost.projects.dependencies import Dependencies
+from roost.proplet.runtimes.program.project_records import ProjectRecord
 from roost.proplet.runtimes.program.project_store import ProjectStore
 
 RECORDED = sorted((Path(__file__).parent / "projects").iterdir())
@@ -42,3 +43,9 @@ def test_shown_plan_and_public_seeds_are_read() -> None:
     decisions = ProjectStore(Path(__file__).parent / "projects" / "shown").decisions()
     ((digest, approval),) = decisions.approved.items()
     assert (approval.public_seeds, decisions.shown_plans) == (True, {digest: approval.plan})
+
+
+def test_a_stored_extension_still_covers_its_datasets():
+    decisions = ProjectStore(Path(__file__).parent / "project_extensions").decisions()
+    records = (ProjectRecord(name="s", code="c" * 64, datasets=(n,)) for n in ("follow-up", "x"))
+    assert [bool(decisions.approval_of("b" * 64, record)) for record in records] == [True, False]

@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import re
 import sys
 from importlib import import_module, metadata
 from pathlib import Path
@@ -22,11 +23,15 @@ server.add_argument("--node-timeout", type=float, default=60, help="seconds a no
 options = parser.parse_args()
 
 version = next((found.version for found in metadata.distributions(name="flwr")), "none")
-if ".".join(version.split(".")[:2]) not in TESTED_VERSIONS:
-    sys.exit(
-        f"error: the adapter supports Flower {' and '.join(TESTED_VERSIONS)}, found {version}; "
-        f"run `{sys.executable} -m pip install 'flwr=={TESTED_VERSIONS[-1]}.*'`"
-    )
+series, *tested = (
+    [int(number) for number in re.findall(r"\d+", text)[:2]] for text in (version, *TESTED_VERSIONS)
+)
+if series not in tested:
+    problem = f"the adapter supports Flower {' and '.join(TESTED_VERSIONS)}, found {version}"
+    fix = f"run `{sys.executable} -m pip install 'flwr=={TESTED_VERSIONS[-1]}.*'`"
+    if series < tested[0]:
+        sys.exit(f"error: {problem}; {fix}")
+    sys.stderr.write(f"warning: {problem}; if it fails, {fix}\n")
 if options.side == "client" and "ROOST_TASK" not in os.environ:
     sys.exit("error: a proplet must start the client; see `roost program allow --help`")
 os.environ |= {"FLWR_TELEMETRY_ENABLED": "0", "FLWR_DISABLE_UPDATE_CHECK": "1"}

@@ -13,7 +13,7 @@ from scripts import readme_animation
 
 SCRIPT = """\
 import numpy as np
-train_set = [1.0, 2.0]
+train_set = [1.0, 2.0, 3.0, 6.0]
 def Net(): return {"w": np.zeros(1, "float32")}
 def fit(model, data): model["w"] += sum(data)
 """
@@ -27,7 +27,8 @@ def test_script_change_federates_a_script(tmp_path: Path):
     (tmp_path / "train.py").write_text(SCRIPT + changed)
     program, *arguments = readme_animation.COMMAND.split()
     command = [Path(sys.executable).with_name(program), *arguments, "--python", sys.executable]
-    subprocess.run(command, cwd=tmp_path, check=True)
+    done = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True, text=True)
+    assert "same data" not in done.stderr
     assert load_file(tmp_path / ".roost/try/train.safetensors")["w"].tolist() == [8 * 3.0]
 
 

@@ -27,7 +27,11 @@ from roost.train.datasets.partitioning import (
     person_partition,
 )
 from roost.train.diagnostics.reference_check import is_unreferenced
-from roost.train.diagnostics.shard_agreement import warn_if_devices_disagree
+from roost.train.diagnostics.shard_agreement import (
+    UNPARTITIONED_MESSAGE,
+    UNPARTITIONED_VARIABLE,
+    warn_if_devices_disagree,
+)
 from roost.train.dp.private_round import PrivateLoader, PrivateParticipation
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
@@ -161,6 +165,7 @@ class Trainer:
         self._environ = environ
         self._on_task = on_task
         self._is_primary = is_primary_rank(environ)
+        self._is_partitioned = False
         self.settings = Settings(self._settings, self._record_setting)
         self.reset()
 
@@ -235,6 +240,8 @@ class Trainer:
             TrainError: If the model does not match the round's (on entering), or training produced
                 NaN or infinity (on leaving).
         """
+        if UNPARTITIONED_VARIABLE in self._environ and not self._is_partitioned:
+            warn(UNPARTITIONED_MESSAGE)
         names = _patterns(keep), self._environ, _patterns(non_trainable)
 
         def join(task: Task, found: Model) -> Participation | None:
@@ -441,6 +448,7 @@ class Trainer:
         """
         if labels is not None and people is not None:
             raise UsageError("shard partitions by `labels` or by `people`; pass only one of them")
+        self._is_partitioned = True
         if labels is not None and "ROOST_TEMPLATE" in self._environ:
             with suppress(Exception):  # Forks inherit the result. An error is raised again below.
                 total = parse_shard(self._environ["ROOST_SHARD"])[1]
@@ -476,6 +484,7 @@ class Trainer:
         """
         device = self._current_task().env.get("PROPLET_ID", "") if self._tasks.has_tasks else ""
         shard_spec = None if self._has_own_data else self._environ.get("ROOST_SHARD")
+        self._is_partitioned = True
         number, count = parse_shard(shard_spec or "1/1", device)
         return number - 1, count
 

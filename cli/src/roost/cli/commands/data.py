@@ -6,6 +6,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 import click
+from roost.cli.commands.data_add import add
 from roost.cli.commands.data_budget import budget
 from roost.cli.commands.data_collect import collect
 from roost.cli.commands.data_dictionary import dictionary
@@ -54,6 +55,7 @@ def group() -> None:
 
 
 group.add_command(import_)
+group.add_command(add)
 group.add_command(dictionary)
 group.add_command(list_)
 group.add_command(sent)

@@ -26,6 +26,7 @@ from roost.site.collection.declaration import (
     CollectionStatus,
 )
 from roost.site.device import local_proplets, mount_rules
+from roost.site.device.offered_folders import refuse_if_offered
 from roost.tables import AppendSettings, TableError
 from roost.tables.appending.appender import drop_newest_rows, inspect_table
 from roost.tables.appending.versions import has_data
@@ -169,6 +170,7 @@ def _declare(
     if not device.rules.with_name(LOCAL_BROKER_FILE_NAME).exists():
         raise UsageError(f"{device.name} has no local broker; run `roost data local-broker` first")
     name = files.folder.name
+    refuse_if_offered(files.folder)
     if has_data(files.folder):
         label = inspect_table(files.folder, AppendSettings(max_rows=fields.get("max_rows"))).label
         if fields.setdefault("label", label) != label:

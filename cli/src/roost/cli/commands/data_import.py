@@ -26,6 +26,7 @@ from roost.client.demo import MOUNT
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.site.device import local_proplets
+from roost.site.device.offered_folders import refuse_if_offered
 from roost.site.state_dir import is_numbered_proplet
 from roost.tables import MISSING_ID_POLICIES, PredictionType, import_table
 from roost.tables.appending.versions import has_data
@@ -41,8 +42,10 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     """Refuse to overwrite existing data without `--replace`.
 
     Raises:
-        UsageError: If a mount has data and `--replace` was not given.
+        UsageError: If a mount has data and `--replace` was not given, or is an offered folder.
     """
+    for folder in folders.values():
+        refuse_if_offered(folder)
     taken = [name for name, folder in folders.items() if folder.is_dir() and any(folder.iterdir())]
     if taken and not replace:
         have = "has" if len(taken) == 1 else "have"
@@ -183,8 +186,8 @@ def import_(  # noqa: PLR0913 - an option each
         if study and source is click.core.ParameterSource.DEFAULT
         else mount
     )
-    data = _check_destination(call, proplet, data, mount)
-    folder = (data or _find_data_folder(call, proplet or "")) / mount
+    data = check_destination(call, proplet, data, mount)
+    folder = (data or find_data_folder(call, proplet or "")) / mount
     refuse_data_overwrite({proplet or str(data): folder}, mount, replace=replace or bool(append))
     media = data_media.pop_options(reading)
     if append and (media or len(paths) > 1 or paths[0].is_dir()):
@@ -244,10 +247,10 @@ def import_(  # noqa: PLR0913 - an option each
         if append and append.declared() and (removed := run_append(append, study=None).removed):
             call.out.note(f"rows removed by the limit: {removed}")
     _warn_if_unused(call, proplet, data)
-    _wait_until_advertised(call, mount, proplet)
+    await_dataset(call, mount, proplet)
 
 
-def _wait_until_advertised(call: CommandContext, mount: str, proplet: str | None) -> None:
+def await_dataset(call: CommandContext, mount: str, proplet: str | None) -> None:
     """Wait until a running local proplet advertises a dataset, or training would leave it out."""
     if proplet and call.state.running_pid() and (instance := call.state.read_instance()):
         from roost.site.device.program_availability import wait_until_advertised  # noqa: PLC0415 - only where a Roost runs
@@ -255,7 +258,7 @@ def _wait_until_advertised(call: CommandContext, mount: str, proplet: str | None
         wait_until_advertised(instance.broker, mount, [proplet], "mounts")
 
 
-def _check_destination(
+def check_destination(
     call: CommandContext, proplet: str | None, data: Path | None, mount: str
 ) -> Path | None:
     """Validate the destination, and return its data folder unless `proplet` selects it."""
@@ -307,7 +310,7 @@ def _spool_stdin(paths: tuple[Path, ...], folder: Path) -> Iterator[tuple[Path, 
         yield (copy,)
 
 
-def _find_data_folder(call: CommandContext, proplet: str) -> Path:
+def find_data_folder(call: CommandContext, proplet: str) -> Path:
     """Return the data folder of a proplet that is on this machine, or that `roost up` can run.
 
     Raises:

@@ -9,7 +9,7 @@ from typing import Any
 import click
 from roost.chassis.secret_arguments import has_secret
 from roost.cli import platform_guards
-from roost.cli.commands import program_files, program_review
+from roost.cli.commands import program_extend, program_files, program_review
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import Option, OptionSpec, field_options
 from roost.cli.options import (
@@ -36,6 +36,7 @@ def group() -> None:
 
 group.add_command(program_review.review)
 group.add_command(program_review.approve)
+group.add_command(program_extend.extend)
 group.add_command(program_review.trust)
 group.add_command(program_review.distrust)
 group.add_command(program_files.files)

@@ -49,7 +49,7 @@ public_seeds_option = click.option(
     help="Use a simulation's random seeds, to reproduce its results. The server can then compute "
     "every random number, including privacy noise that the script adds.",
 )
-_scope_options = combine_options(
+scope_options = combine_options(
     on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
     dir_option,
 )
@@ -94,7 +94,7 @@ _approval_options = combine_options(_package_options, no_sandbox_option)
     help="Build a wheel of this package from your index, for this and later projects. Its build "
     "code runs as the proplet, outside the sandbox.",
 )
-@_scope_options
+@scope_options
 @with_local_options
 def review(
     call: CommandContext,
@@ -112,7 +112,7 @@ def review(
     newest request. The review ends with the packages that an approval installs on this device.
     """
     options["build"] = tuple(map(_parse_package_name, options["build"]))
-    versions = project_approvals.find_versions(_devices(call, proplet, folder), project)
+    versions = project_approvals.find_versions(select_devices(call, proplet, folder), project)
     pending = [version for version in versions if version.state is ProjectState.PENDING]
     if project is None and not pending:
         call.out.result({"project": None}, "no project awaits approval")
@@ -145,7 +145,7 @@ def review(
     if has_failed:
         decision = "Review again with another --index or --python, or send the error to the author."
     call.out.note(f"\n{_format_build_hint(target, missing) if missing else decision}")
-    _note_data_policy(call, version)
+    note_data_policy(call, version)
     others = [other for other in pending if other.digest != version.digest]
     _note_pending(call, "Also awaiting approval", others)
 
@@ -274,7 +274,7 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
 @public_seeds_option
 @_proxy_password_option
 @_approval_options
-@_scope_options
+@scope_options
 @with_local_options
 def approve(
     call: CommandContext,
@@ -288,7 +288,7 @@ def approve(
     PROJECT is a digest, and defaults to the version that `roost program review` showed last. A
     project retains --python, --add-missing, --index and --ranks from its last review or approval.
     """
-    devices, same_policy = _devices(call, proplet, folder), options.pop("same_data_policy")
+    devices, same_policy = select_devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     _require_consent(call, options)
     approvals = []
@@ -321,7 +321,7 @@ def approve(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
             f"{version} is approved, and {outcome}",
         )
-        _note_data_policy(call, version)
+        note_data_policy(call, version)
     _note_pending(
         call, "Still awaiting your review", project_approvals.find_versions(devices, None)
     )
@@ -352,7 +352,7 @@ def approve(
 @click.option("--gpu", is_flag=True, help="Let the projects request the GPUs.")
 @public_seeds_option
 @_approval_options
-@_scope_options
+@scope_options
 @with_local_options
 def trust(
     call: CommandContext, signer: str, proplet: str | None, folder: Path | None, **options: Any
@@ -367,7 +367,7 @@ def trust(
         raise UsageError("--proxy-password needs --network")
     is_site = signer == SITE_SIGNER
     name, key = (signer, None) if is_site else project_approvals.read_signer_key(Path(signer))
-    devices = _devices(call, proplet, folder)
+    devices = select_devices(call, proplet, folder)
     _require_consent(call, options)
     trusted = TrustedSigner(
         key=key,
@@ -384,14 +384,14 @@ def trust(
 
 @click.command("distrust")
 @click.argument("signer")
-@_scope_options
+@scope_options
 @with_local_options
 def distrust(call: CommandContext, signer: str, proplet: str | None, folder: Path | None) -> None:
     """Stop trusting SIGNER, and stop the projects that relied on it.
 
     SIGNER is a public key file, or a name from `roost program list`.
     """
-    devices = _devices(call, proplet, folder)
+    devices = select_devices(call, proplet, folder)
     trusted = sorted({name for device in devices for name in device.decisions().signers})
     is_file = signer not in trusted and Path(signer).is_file()
     name = project_approvals.read_signer_key(Path(signer))[0] if is_file else signer
@@ -445,9 +445,10 @@ def forbid_project(call: CommandContext, devices: list[DeviceProjects], project:
     return bool(versions)
 
 
-def _devices(
+def select_devices(
     call: CommandContext, proplet: str | None, folder: Path | None
 ) -> list[DeviceProjects]:
+    """Return the proplets that --on and --dir select, or raise `UsageError`."""
     if devices := project_approvals.find_devices(call.state, proplet, folder):
         return devices
     raise UsageError(
@@ -499,7 +500,7 @@ def _build_approval(
     )
 
 
-def _note_data_policy(call: CommandContext, version: Version) -> None:
+def note_data_policy(call: CommandContext, version: Version) -> None:
     """Point out the requested datasets that the owner's data policy withholds from a version."""
     grants = read_rules(version.device.proplet.rules)
     for dataset in version.record.datasets:

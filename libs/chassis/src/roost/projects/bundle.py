@@ -68,6 +68,12 @@ class Bundle:
         check_size(len(self.files), buffer.tell())
         return buffer.getvalue()
 
+    @property
+    def code_digest(self) -> str:
+        """The digest of the same project without datasets, which an extended approval names."""
+        manifest = self.manifest.model_copy(update={"datasets": ()})
+        return hashlib.sha256(Bundle(manifest, self.files).encode()).hexdigest()
+
     def extract(self, folder: Path) -> None:
         """Write the files into a new folder. Those with a `#!` line become executable."""
         folder.mkdir()

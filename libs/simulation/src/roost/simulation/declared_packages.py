@@ -53,6 +53,22 @@ class InstalledPackages:
                 pending += self._requirements[key]
         return {name for name, _ in seen}
 
+    def satisfy(self, dependencies: Dependencies) -> bool:
+        """Return whether the installed versions prove that the dependencies have no conflict."""
+        closure = self.find_closure(dependencies.requirements)
+        declared = self._select((*dependencies.requirements, *dependencies.constraints), "")
+        indirect = (
+            requirement
+            for (name, _), requirements in self._requirements.items()
+            if name in closure
+            for requirement in requirements
+        )
+        return closure <= self._packages.keys() and all(
+            requirement.specifier.contains(self._packages[name].version, prereleases=True)
+            for requirement in (*declared, *indirect)
+            if requirement.specifier and (name := canonicalize_name(requirement.name)) in closure
+        )
+
     def find_undeclared(self, requirements: Collection[str]) -> set[str]:
         """Return the installed packages that a device with these requirements would lack."""
         absent = self.find_closure(requirements) - self._packages.keys()

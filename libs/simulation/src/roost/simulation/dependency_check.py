@@ -113,6 +113,11 @@ class DependencyCheck:
                 "warning: this run did not test the required version, which devices may be "
                 f"unable to install: {text}. Require the version that you use"
             )
+        find_conflict = (
+            None if packages.satisfy(self._declared) else self._simulation.sources.find_conflict
+        )
+        if find_conflict and (conflict := find_conflict()):
+            yield f"warning: this project cannot be sent to real devices: {conflict}"
         if not (hidden := packages.find_undeclared(self._declared.requirements)):
             return
         if self._recorder is None:

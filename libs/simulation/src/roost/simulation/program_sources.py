@@ -1,12 +1,21 @@
 """Reading the program that a simulation is given as a path."""
 
+import os
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import Final
 
 from roost.client.projects.folder import ProjectFolder, read_project
 from roost.simulation.notebooks import read_notebook
 from roost.simulation.sources import Sources, read_script
+
+_DATA_SUFFIXES: Final = (
+    *(".csv", ".tsv", ".txt", ".jsonl", ".xlsx", ".parquet", ".feather", ".arrow", ".sqlite"),
+    *(".npy", ".npz", ".mat", ".h5", ".hdf5", ".nc", ".gz", ".zip"),
+)
+_DATA_FOLDERS: Final = (("data",), ("dataset",), ("datasets",))
 
 
 def read_program(path: Path, show: Callable[[str], None]) -> Sources:
@@ -35,7 +44,23 @@ def read_program(path: Path, show: Callable[[str], None]) -> Sources:
                 'locate data with `fl.data_folder("FOLDER")`'
             )
         return _add_dependencies(sources, project, show)
-    return read_notebook(path) if path.suffix.lower() == ".ipynb" else read_script(path)
+    sources = read_notebook(path) if path.suffix.lower() == ".ipynb" else read_script(path)
+    if not sources.mention(rb"data_folder") and (data := _find_data_path(sources)):
+        folder, *rest = data.parts if data.is_dir() or data.parent.name else (".", data.name)
+        call = f'fl.data_folder("{folder}")' + (f' / "{"/".join(rest)}"' if rest else "")
+        show(f"{data} would not be packed for real devices; read their own data with `{call}`")
+    return sources
+
+
+def _find_data_path(sources: Sources) -> Path | None:
+    """Return a dataset below the working directory that a lone script names, or None."""
+    for text in sources.strings():
+        path = Path(text)
+        is_local = path.name and not path.is_absolute() and ".." not in path.parts
+        is_data = path.suffix.lower() in _DATA_SUFFIXES or path.parts[:1] in _DATA_FOLDERS
+        if is_local and is_data and os.path.exists(text):  # noqa: PTH110 - any text
+            return path
+    return None
 
 
 def _add_dependencies(
@@ -49,7 +74,10 @@ def _add_dependencies(
         show(f"warning: real devices cannot install this project's dependencies: {error}")
         return sources
     hint = requirements.describe_how_to_require(project)
-    return replace(sources, dependencies=declared, requirement_hint=hint)
+    find_conflict = partial(lock_file.find_conflict, project)
+    return replace(
+        sources, dependencies=declared, requirement_hint=hint, find_conflict=find_conflict
+    )
 
 
 def _unpacked_path(sources: Sources, project: ProjectFolder) -> str | None:

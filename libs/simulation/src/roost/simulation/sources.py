@@ -3,7 +3,7 @@
 import ast
 import hashlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -33,6 +33,7 @@ class Sources:
         dependencies: The project's dependencies, or None if they are unknown.
         requirement_hint: The instruction to declare another dependency, with `{}` for its name.
         left_out_warning: The warning about files that may be missing from the project, or None.
+        find_conflict: Asks the index why the dependencies cannot be resolved; None for a script.
     """
 
     entry: str = ""
@@ -45,6 +46,7 @@ class Sources:
     dependencies: "Dependencies | None" = None
     requirement_hint: str = ""
     left_out_warning: str | None = None
+    find_conflict: Callable[[], str | None] | None = field(default=None, compare=False, repr=False)
 
     def mention(self, pattern: bytes) -> bool:
         """Return whether a regular expression occurs in the code."""

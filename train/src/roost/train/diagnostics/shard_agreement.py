@@ -1,4 +1,4 @@
-"""Detection of simulated devices that pass different data to `fl.shard`."""
+"""Detection of simulated devices that pass different data to `fl.shard`, or never call it."""
 
 import json
 import zlib
@@ -11,6 +11,13 @@ from typing import Any
 import numpy as np
 from roost.train.output.progress_output import warn
 
+UNPARTITIONED_VARIABLE = "ROOST_UNPARTITIONED"
+"""Variable that a simulation sets if it found no partitioning in the script's own sources."""
+UNPARTITIONED_MESSAGE = (
+    "the script never calls `fl.shard` or `fl.partition`, so all simulated devices load the same "
+    "data, and may test on each other's training rows. After loading the data, add "
+    "`data = fl.shard(data)`"
+)
 _SAMPLED_ROWS = 16
 _SAMPLED_CHARS = 256
 _MESSAGE = (

@@ -117,7 +117,7 @@ class ProjectFolder:
             if reason == NO_LONGER_PACKED:
                 yield f"left out ({reason}): {', '.join(paths[:MAX_BUNDLE_FILES])}"
                 continue
-            hint = "; to send one, add it to `include` in [tool.roost]" if reason == "data" else ""
+            hint = "; `fl.data_folder` locates each device's own" if reason == "data" else ""
             yield f"left out ({reason}): {abbreviate_names(paths, _MAX_NAMES_SHOWN)}{hint}"
 
 

@@ -46,6 +46,10 @@ _PRIVATE: Final = "# From another index: "
 _SOURCE_ONLY: Final = "# Without a wheel: "
 
 
+class _UnresolvedError(ProjectError):
+    """A failure of the resolver, as opposed to an invalid declaration."""
+
+
 @dataclass(frozen=True)
 class Lock:
     """The author's resolution.
@@ -89,7 +93,15 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
         pinned = {pin.name for pin in lock.pins}
         preferred = [(pin.name, pin.version) for pin in lock.pins]
         preferred += [(name, version) for name, version in used if name not in pinned]
-        lines = _resolve_keeping_versions(folder, declared, python, preferred, used)
+        try:
+            lines = _resolve_keeping_versions(folder, declared, python, preferred, used)
+        except _UnresolvedError:
+            if declared.dependencies != Dependencies(TRAIN_REQUIREMENTS):
+                raise
+            note(
+                "no index has Roost's own dependencies, so devices use the versions that they have"
+            )
+            lines = []
         lock = _parse(lines)
         _check_local_settings(declared, python, lock)
         write_atomic(file, "\n".join([header, *lines, ""]).encode())
@@ -140,6 +152,22 @@ def preview_dependencies(project: ProjectFolder, note: Notify) -> Dependencies:
     if _is_locked(project.path, declared, python):
         _note_source_only(_parse(read_lines(project.path / LOCK_FILE)), note)
     return declared.dependencies
+
+
+def find_conflict(project: ProjectFolder) -> str | None:
+    """Return why a project's dependencies cannot be resolved, without writing its lock file.
+
+    Returns None if they can, or if the index is unreachable.
+    """
+    python = str(project.pyproject.get("project", {}).get("requires-python", ""))
+    declared = choose_declaration(project, python, lambda _: False, lambda _: None)
+    if _is_locked(project.path, declared, python):
+        return None
+    try:
+        _resolve(project.path, declared, python, _used_versions(project.path))
+    except ProjectError as error:
+        return str(error) if is_unsatisfiable(error) or "has no wheels" in str(error) else None
+    return None
 
 
 def _note_source_only(lock: Lock, note: Notify) -> None:
@@ -270,7 +298,7 @@ def _resolve(
             elif is_unsatisfiable(error) and _NEWER_PYTHON.search(str(error)) and pythons[1:]:
                 pythons, source_only = pythons[1:], list(excluded)
             else:
-                raise ProjectError(_explain(error, declared)) from None
+                raise _UnresolvedError(_explain(error, declared)) from None
         else:
             return [
                 *(_PRIVATE + name for name in _find_private(text)),

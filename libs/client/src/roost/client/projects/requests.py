@@ -182,8 +182,9 @@ def _warn_missing_dataset(note: Notify, dataset: str, devices: Mapping[str, Pres
         offered = sorted({mount for mounts in lacking.values() for mount in mounts})
         note(
             f"warning: there is no dataset {dataset!r} on {format_names(sorted(lacking))}, so "
-            "fl.data_folder will fail there. Ask the owners to add it, or select another with "
-            f"--dataset (in Python, `data`); available: {format_names(offered) or 'none'}"
+            "fl.data_folder will fail there. Ask the owners to run `roost data add FOLDER "
+            f"--dataset {dataset}`, or select another with --dataset "
+            f"(in Python, `data`); available: {format_names(offered) or 'none'}"
         )
 
 

@@ -41,6 +41,7 @@ from roost.simulation.script_output_files import (
 from roost.simulation.workers.import_server import start_fork_server
 from roost.simulation.workers.script_process import RequestFork, ScriptProcess
 from roost.site.state_dir import StateDir
+from roost.train.diagnostics.shard_agreement import UNPARTITIONED_VARIABLE
 from roost.train.project.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABLE
 from roost.train.reused_worker import REUSE_VARIABLE
 from roost.train.simulated.site_permissions import PERMISSIONS_VARIABLE
@@ -50,6 +51,7 @@ _DISPLAY_VARIABLES: Final = ("DISPLAY", "WAYLAND_DISPLAY")
 _PROPLET_MB: Final = 60
 """The memory that a separate device needs in addition to its script."""
 _USABLE_MEMORY: Final = 0.8
+_PARTITIONING: Final = rb"\bshard\b|\bpartition\(\)|ROOST_SHARD|PROPLET_ID"
 _PER_ROUND: Final = rb"\b(round_number|version|seed)\(\)"
 """Calls whose results a process may carry from an evaluation into a later round."""
 
@@ -115,6 +117,8 @@ class ScriptWorkers:
         # macOS system libraries are not fork-safe.
         if sys.platform != "linux" or environ.get("ROOST_IMPORT_AHEAD") == "0":
             env["ROOST_IMPORT_AHEAD"] = "0"
+        if simulation.devices > 1 and not simulation.sources.mention(_PARTITIONING):
+            env[UNPARTITIONED_VARIABLE] = "1"
         if simulation.is_debugging:
             env["ROOST_DEBUG"] = "skip"
         if simulation.sources.project:

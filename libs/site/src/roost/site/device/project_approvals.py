@@ -19,6 +19,7 @@ from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.project_records import (
     Approval,
     Decisions,
+    Extension,
     ProjectRecord,
     Proposal,
     TrustedSigner,
@@ -168,11 +169,25 @@ class DeviceProjects:
 
         self._change(add)
 
+    def extend(self, version: Version, datasets: Collection[str]) -> tuple[str, ...]:
+        """Let an approved version's code read more datasets, and return all that it may read."""
+        earlier = self.decisions().extensions.get(version.digest)
+        allowed = {*version.record.datasets, *(earlier.datasets if earlier else ()), *datasets}
+        extension = Extension(code=version.read().code_digest, datasets=tuple(sorted(allowed)))
+
+        def add(old: Decisions) -> dict[str, object]:
+            current = {key: item for key, item in old.extensions.items() if key in old.approved}
+            return {"extensions": {**current, version.digest: extension}}
+
+        self._change(add)
+        return extension.datasets
+
     def reject(self, digest: str) -> None:
         """Reject a version, or withdraw its approval."""
         self._change(
             lambda old: {
                 "approved": {key: value for key, value in old.approved.items() if key != digest},
+                "extensions": {key: item for key, item in old.extensions.items() if key != digest},
                 "rejected": _append(old.rejected, digest),
             }
         )
@@ -280,6 +295,23 @@ def find_reviewed(devices: Sequence[DeviceProjects], wanted: str | None) -> list
         names = ", ".join(sorted(set(map(str, versions))))
         raise UsageError(f"several versions were reviewed ({names}); specify the digest to approve")
     return versions
+
+
+def find_approved(devices: Sequence[DeviceProjects], wanted: str) -> list[Version]:
+    """Return each proplet's last approved version with a name or digest.
+
+    Raises:
+        UsageError: If no proplet has one.
+    """
+    found = []
+    for device in devices:
+        versions = {version.digest: version for version in find_versions([device], wanted)}
+        found += [versions[key] for key in device.decisions().approved if key in versions][-1:]
+    if not found:
+        raise UsageError(
+            f"you have not approved {wanted!r}; see `roost program list`, or `roost program review`"
+        )
+    return found
 
 
 def read_signer_key(file: Path) -> tuple[str, str]:

@@ -1,6 +1,7 @@
 """The files that a proplet can read under `roost-proplet@.service`, as an unprivileged user."""
 
 import stat
+import sys
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -45,6 +46,21 @@ def describe_inaccessible_paths(state: StateDir, entry: ProgramEntry) -> Iterato
             f"warning: this program's tasks will fail, because roost-proplet@.service cannot read "
             f"{', '.join(denied)}. Move its files to a folder that all users can read, such as "
             "one in /opt, and allow it there"
+        )
+
+
+def describe_inaccessible_data(folder: Path, data: Path) -> Iterator[str]:
+    """Yield a warning if the proplet with this data folder may be unable to read a folder."""
+    if sys.platform != "linux":
+        return
+    real, owner = folder.resolve(), data.stat().st_uid
+    is_open = all(path.stat().st_mode & stat.S_IXOTH for path in (real, *real.parents))
+    is_unit = data.resolve().is_relative_to("/var/lib")
+    is_hidden = is_unit and any(map(real.is_relative_to, _HIDDEN))
+    if is_hidden or not (is_open or owner in (0, real.stat().st_uid)):
+        yield (
+            f"warning: the proplet runs as a service or as another user, and cannot read {real}. "
+            "Move the folder to a place that it can read, such as /srv, and add it with --replace"
         )
 
 

@@ -96,6 +96,7 @@ class ProjectRecord(_Stored):
         entry: The program that runs it, once it is installed.
         proposal: The packages that its last review showed.
         plan: The installed packages; None if Roost 0.3.0 installed them.
+        code: The digest of everything but its datasets; None if it arrived before 0.5.0.
     """
 
     name: str
@@ -112,6 +113,19 @@ class ProjectRecord(_Stored):
     entry: ProjectEntry | None = None
     proposal: Proposal | None = None
     plan: PackagePlan | None = None
+    code: Digest | None = None
+
+
+class Extension(_Stored):
+    """The owner's consent to run an approved version's code on other datasets too.
+
+    Attributes:
+        code: The digest of everything in that version but its datasets.
+        datasets: All the datasets that this code may request.
+    """
+
+    code: Digest
+    datasets: tuple[str, ...]
 
 
 class ReceivedProjects(_Stored):
@@ -130,6 +144,7 @@ class Decisions(_Stored):
         signers: The trusted signers by name.
         plan_requests: The options of the latest reviews by digest. They approve nothing.
         shown_plans: The digest of the plan that the owner was shown last, by the project's digest.
+        extensions: The extensions of approvals, by the approved digest.
     """
 
     approved: dict[Digest, Approval] = {}
@@ -138,6 +153,7 @@ class Decisions(_Stored):
     signers: dict[str, TrustedSigner] = {}
     plan_requests: dict[Digest, Approval] = {}
     shown_plans: dict[Digest, str] = {}
+    extensions: dict[Digest, Extension] = {}
 
     def approval_of(self, digest: str, record: ProjectRecord) -> Approval | None:
         """Return the approval under which a project may be installed and run, or None."""
@@ -145,7 +161,13 @@ class Decisions(_Stored):
             return None
         signers = (self.signers[name] for name in record.signers if name in self.signers)
         trusted = (signer.approval for signer in signers if _covers(signer, record))
-        return self.approved.get(digest) or next(trusted, None)
+        extended = (
+            self.approved[original]
+            for original, extension in self.extensions.items()
+            if original in self.approved and extension.code == record.code
+            if set(record.datasets) <= set(extension.datasets)
+        )
+        return self.approved.get(digest) or next(extended, None) or next(trusted, None)
 
     def state_of(self, digest: str, record: ProjectRecord) -> ProjectState:
         """Return a project's state."""

@@ -88,7 +88,8 @@ class ProjectInbox:
         if not file.is_file():
             raise ProjectError("the task has no bundle; send one with `roost task run ./FOLDER`")
         digest = file_sha256(file)
-        manifest = read_bundle(file, digest).manifest
+        bundle = read_bundle(file, digest)
+        manifest = bundle.manifest
         requests = manifest.model_dump(include={"name", "datasets", "network", "gpu"})
         self.store.root.mkdir(parents=True, exist_ok=True)
         attachments = manifest.attachments
@@ -98,6 +99,7 @@ class ProjectInbox:
             signatures = self._retain(digest, (*_read_signature(inputs), *record.signatures))
             records[digest] = record.model_copy(
                 update={
+                    "code": bundle.code_digest,
                     "attachments": attachments and attachments.digest,
                     "requested_by": requested_by,
                     "delivery": task_id,
