@@ -139,7 +139,7 @@ def cause_faults(site):
     site.run(["schedule", "add", "job", "* * * * *", "program:flaky", "--on", "proplet-2"])
     for device in ("proplet-1", "proplet-2"):
         site.run(f"data import {FRUIT} --label kind --dataset fruit --proplet {device}")
-    too_slow = '--round-time 2 --hyperparams {"epochs":10000}'
+    too_slow = '--round-time 2 --hyperparams {"epochs":10000,"batch_size":1}'
     for name, options in (("nightly", too_slow), ("lonely", "--at-least 3 --within 60")):
         start = f"experiment start --dataset fruit --model {name} --id {name} --rounds 50"
         site.run([*start.split(), *options.split(), "--at", "* * * * *", "--detach"])
