@@ -31,6 +31,9 @@ class LocalParticipation(Participation):
         )
         return {name: stored[name] for name in own}
 
+    def _stored_state(self) -> Views:
+        return open_model(self._file(self._step.previous)) if self._step.previous else {}
+
     def submit_evaluation(self) -> dict[str, float]:
         """Submit and return the metrics of the local model as it was before this step."""
         if not (self._step.previous or os.environ.get("ROOST_SEPARATE_FILES")):
@@ -50,7 +53,7 @@ class LocalParticipation(Participation):
         """Store the trained model, and submit only metrics."""
         file = self._file(self._step.round)
         file.parent.mkdir(parents=True, exist_ok=True)
-        write_model(file, self._script_tensors())
+        write_model(file, {**self._script_tensors(), **self.state.encode()})
         self.submit_evaluation()
 
     @property

@@ -29,6 +29,7 @@ from roost.train.output.progress_output import warn
 from roost.train.privacy import DP_SGD
 from roost.train.project.provenance import PROVENANCE, report_objective, report_provenance
 from roost.train.seeds import seed_all
+from roost.train.state.client_state import ClientState, check_state_path
 from roost.train.steps import STEPS_METRIC
 from roost.train.task_seeds import TaskSeeds
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task
@@ -83,6 +84,7 @@ class Participation:
         objective: The objective that the script declared, or None.
         initial_local: The values to load for device-local tensors that are not stored.
         seeds: The task's seeds.
+        state: The script's objects that continue from round to round.
         folder: The folder for this device's state and temporary files.
     """
 
@@ -99,6 +101,7 @@ class Participation:
         self.objective: str | None = None
         self.initial_local: Views = {}
         self.seeds = TaskSeeds(task, environ)
+        self.state = ClientState()
         self._task = task
         self._model = model
         self._samples = int(samples)
@@ -203,8 +206,18 @@ class Participation:
         self._residuals = replace(self._residuals, publish_id=metadata.get("publish_id", ""))
         loaded = self._load_tensors(own)
         del own, sent  # they would keep replaced arrays alive
+        if self.state:
+            # A kept object may be a global generator, or wrap the model, so the order matters.
+            check_state_path(self._task)
+            seed_all(self.seeds.for_block())
+            self.state.restore(self._stored_state())
         self._model.assign(loaded)
-        seed_all(self.seeds.for_block())
+        if not self.state:
+            seed_all(self.seeds.for_block())
+
+    def _stored_state(self) -> Views:
+        """Return the tensors that hold the state of the script's objects."""
+        return self._local_tensors.open_stored()
 
     def _load_tensors(self, own: Views) -> Views:
         """Return the values that replace the script's tensors."""
@@ -251,6 +264,7 @@ class Participation:
         check_classes(self._classes, self._model.classes(), self._uri)
         check_shapes_match(base, new, self._uri)
         self._local_tensors.check(own)
+        objects = self.state.encode()
         fixed = self._non_trainable(new)
         same = find_unchanged(base, new)
         self._warn_if_unchanged(new, same, fixed)
@@ -283,7 +297,7 @@ class Participation:
             self._write_total(checked_update(self._delta_base, scaled), trained)
         else:
             self._write_update(header, metrics, scaled, self._base.stored_non_trainable(fixed))
-        self._local_tensors.write(own)
+        self._local_tensors.write(own, objects)
 
     def _report_code(self) -> dict[str, Any]:
         """Return the update's provenance field. A secure sum has none, so report it as progress."""

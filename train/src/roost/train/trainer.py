@@ -56,6 +56,9 @@ from roost.train.project.project_sources import ORIGIN_VARIABLE, PROJECT_SOURCES
 from roost.train.ranks import is_primary_rank
 from roost.train.simulated.client_access import notify_access
 from roost.train.simulated.site_permissions import DATA_FOLDERS
+from roost.train.state.client_state import ClientState
+from roost.train.state.keep_argument import Keep
+from roost.train.state.lost_state import LostStateDetector
 from roost.train.task_seeds import TaskSeeds
 from roost.train.tasks import DIAGNOSED_VARIABLE, Task, TaskSource
 from roost.train.updates.local_tensors import local_tensors_folder
@@ -192,6 +195,8 @@ class Trainer:
         self._initial_model = InitialModel()
         self._initial_local = InitialModel()
         self._setup = SetupInputs()
+        self._state = ClientState()
+        self._lost_state: LostStateDetector | None = None
         self._is_looping = self._has_trained = self.has_joined = False
         self.settings.forget_reads()
 
@@ -213,7 +218,7 @@ class Trainer:
         model: object,
         *,
         samples: int,
-        keep: str | tuple[str, ...] = (),
+        keep: object = (),
         keep_frozen: bool = False,
         non_trainable: str | tuple[str, ...] = (),
         people: object = None,
@@ -224,10 +229,11 @@ class Trainer:
         the block raises. When run standalone, the script trains as if this line were not there.
 
         Args:
-            model: A PyTorch, Keras or Flax module, arrays in a dictionary, list or tuple, or a
-                scikit-learn linear model or MLP.
+            model: A PyTorch, Keras or Flax module, modules and arrays in a dictionary, list or
+                tuple, or a scikit-learn linear model or MLP.
             samples: The number of training samples on this device, which weights its update.
-            keep: Name patterns of tensors that stay on this device, such as ``"*.running_*"``.
+            keep: The state that stays on this device and continues in its next round: name
+                patterns, such as ``"*.running_*"``, and objects such as optimizers and generators.
             keep_frozen: Whether a PyTorch module's frozen parameters (``requires_grad`` is False)
                 also stay on the device. They must be equal on all devices, e.g. from a checkpoint.
             non_trainable: Name patterns of running statistics, such as ``"*.variance"``. PyTorch
@@ -242,9 +248,12 @@ class Trainer:
         """
         if UNPARTITIONED_VARIABLE in self._environ and not self._is_partitioned:
             warn(UNPARTITIONED_MESSAGE)
-        names = _patterns(keep), self._environ, _patterns(non_trainable)
+        given = Keep.parse(keep)
 
-        def join(task: Task, found: Model) -> Participation | None:
+        def join(task: Task, source: object, found: Model) -> Participation | None:
+            kept = given.resolve(source, found)
+            self._state.select(kept.objects, task, may_repeat=self._tasks.stays_loaded)
+            names = kept.patterns, self._environ, _patterns(non_trainable)
             if task.privacy is None:
                 kind = LocalParticipation if task.local_step else Participation
                 return self._join(task, kind(task, found, samples, *names))
@@ -258,7 +267,7 @@ class Trainer:
         model: object,
         *,
         samples: int,
-        keep: str | tuple[str, ...] = (),
+        keep: object = (),
         keep_frozen: bool = False,
         non_trainable: str | tuple[str, ...] = (),
         people: object = None,
@@ -390,7 +399,7 @@ class Trainer:
         return Checkpoint(
             task,
             task.checkpoint / f"loop-{loop}",
-            lambda: {"model": round_.state(), **builtin, **named},
+            lambda: {"model": round_.state(), **builtin, **named, **self._state.accessors()},
             (about, round_.samples),
             is_read_only=not self._is_primary,
         )
@@ -681,7 +690,7 @@ class Trainer:
         else:
             participation.initial_local = self._initial_local.saved or {}
         initial.is_overwritten = True
-        participation.seeds = self._seeds_of(task)
+        participation.seeds, participation.state = self._seeds_of(task), self._state
         participation.load()
         if self._evaluate is not None:
             participation.objective = self._objective
@@ -709,12 +718,25 @@ class Trainer:
             self._last = None
             self._participation = join(task)
             if self._participation is not None:
+                self._watch_state(task, self._participation.folder)
                 self._has_trained = True
                 return
             self._submitted = True
         if self._last is not None and model is not self._last_model:
             warn(_SECOND_ROUND_MESSAGE)
         raise SystemExit(0)
+
+    def _watch_state(self, task: Task, folder: Path) -> None:
+        """Start watching the objects that the script does not keep."""
+        if not (task.privacy or task.local_step or self._environ.get(DIAGNOSED_VARIABLE)):
+            self._lost_state = LostStateDetector(
+                task,
+                folder,
+                self._state.values,
+                setup_varies=self._setup.vary_by_round,
+                is_looping=self._is_looping and self._tasks.stays_loaded,
+                is_first=not self._has_trained,
+            )
 
     def replace_model(self, model: Model) -> None:
         """Switch to the script's current model, if it trained a different object."""
@@ -725,6 +747,7 @@ class Trainer:
         """End the current round, and submit the update if ``trained``."""
         self._last_model, self.open, self._loops = model, None, 0
         present, self._participation = self._participation, None
+        detector, self._lost_state = self._lost_state, None
         self._left_round = present is not None and not trained
         if present is None:
             return
@@ -732,6 +755,8 @@ class Trainer:
         if trained and self._is_primary:
             self.settings.check_algorithm_settings_read()
             present.submit_update()
+            if detector is not None:
+                detector.report()
             self._submitted, self._last = True, present
 
 
@@ -752,7 +777,7 @@ class Round:
         self,
         trainer: Trainer,
         model: object,
-        join: Callable[[Task, Model], Participation | None],
+        join: Callable[[Task, object, Model], Participation | None],
         frame: FrameType,
         *,
         keep_frozen: bool,
@@ -822,7 +847,8 @@ class Round:
         def join(task: Task) -> Participation | None:
             if is_estimator(self.model) and not task.is_evaluation:
                 check_warm_start(self.model)
-            return self._join(task, as_model(self.model, keep_frozen=self._keep_frozen, put=put))
+            adapter = as_model(self.model, keep_frozen=self._keep_frozen, put=put)
+            return self._join(task, self.model, adapter)
 
         self._trainer.begin(self.model, join)
 

@@ -7,14 +7,16 @@ optimizer's state. Their values follow it, and the file ends with the position o
 import os
 import pickle
 import sys
+from collections.abc import Callable
 from functools import partial
+from io import BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import numpy as np
 from roost.train.frameworks.torch_tensors import TorchTensor
 from roost.train.weights.stored_tensors import StoredTensor
-from roost.train.weights.tensors import Tensor
+from roost.train.weights.tensors import Tensor, Views
 
 _POSITION_BYTES = 8
 _MIN_STREAMED_SIZE = 1024
@@ -32,7 +34,28 @@ def dump(value: object, out: BinaryIO) -> None:
 
 def load(stream: BinaryIO, file: Path) -> Any:
     """Read a value, or a plain pickle. Each `Tensor` in it becomes a view of the file."""
-    return _Unpickler(stream, file).load()
+    open_file = partial(file.absolute().open, "rb", buffering=0)
+    with file.open("rb") as content:
+        content.seek(-_POSITION_BYTES, os.SEEK_END)
+        position = int.from_bytes(content.read(), "little")
+
+    def find(_index: int, offset: int, dtype: str, shape: tuple[int, ...]) -> Tensor:
+        return StoredTensor(np.dtype(dtype), shape, open_file, position + offset)
+
+    return _Unpickler(stream, find).load()
+
+
+def split(value: object, prefix: str) -> tuple[bytes, Views]:
+    """Return a value's pickle, and views of its large tensors under numbered names."""
+    out = BytesIO()
+    pickler = _Pickler(out)
+    pickler.dump(value)
+    return out.getvalue(), {f"{prefix}{n}": tensor for n, tensor in enumerate(pickler.tensors)}
+
+
+def join(content: bytes, tensors: Views, prefix: str) -> Any:
+    """Return the value that `split` took apart."""
+    return _Unpickler(BytesIO(content), lambda index, *_: tensors[f"{prefix}{index}"]).load()
 
 
 class _Pickler(pickle.Pickler):
@@ -59,18 +82,15 @@ class _Pickler(pickle.Pickler):
 
 
 class _Unpickler(pickle.Unpickler):
-    def __init__(self, stream: BinaryIO, file: Path) -> None:
+    def __init__(self, stream: BinaryIO, find: Callable[..., Tensor]) -> None:
         super().__init__(stream)
-        self._open = partial(file.absolute().open, "rb", buffering=0)
+        self._find = find
         self._loaded: dict[int, Any] = {}
-        with file.open("rb") as content:
-            content.seek(-_POSITION_BYTES, os.SEEK_END)
-            self._position = int.from_bytes(content.read(), "little")
 
     def persistent_load(self, pid: Any) -> Any:
         index, offset, dtype, shape, options = pid
         if index not in self._loaded:
-            stored = StoredTensor(np.dtype(dtype), shape, self._open, self._position + offset)
+            stored = self._find(index, offset, dtype, shape)
             self._loaded[index] = stored
             if options is not None:
                 self._loaded[index] = sys.modules["torch"].empty(shape, **options)

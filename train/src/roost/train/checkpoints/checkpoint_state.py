@@ -25,6 +25,13 @@ class StateAccessors(NamedTuple):
     put: Callable[[Any], object]
 
 
+def is_stateful(value: object) -> bool:
+    """Return whether an object has methods for its state, as optimizers and generators do."""
+    return isinstance(value, np.random.Generator) or any(
+        hasattr(value, get) and hasattr(value, put) for get, put in _METHODS
+    )
+
+
 def state_of(thing: Any) -> StateAccessors:
     """Return the state accessors for an object that the script wants checkpointed.
 
@@ -37,10 +44,13 @@ def state_of(thing: Any) -> StateAccessors:
     if isinstance(thing, np.random.Generator):
         bits = thing.bit_generator
         return StateAccessors(lambda: bits.state, partial(setattr, bits, "state"))
+    if (torch := sys.modules.get("torch")) is not None and isinstance(thing, torch.Tensor):
+        return StateAccessors(thing.detach, lambda saved: thing.detach().copy_(saved))
     if isinstance(thing, MutableMapping):
         return StateAccessors(lambda: dict(thing), partial(_refill, thing))
     if isinstance(thing, MutableSequence | np.ndarray):
-        return StateAccessors(lambda: thing[:], partial(thing.__setitem__, slice(None)))
+        whole: Any = ... if isinstance(thing, np.ndarray) else slice(None)
+        return StateAccessors(lambda: thing[whole], partial(thing.__setitem__, whole))
     raise UsageError(
         f"epochs cannot checkpoint a {type(thing).__name__}; pass PyTorch optimizers and "
         "schedulers, random generators, arrays, or lists and dictionaries that hold anything else"

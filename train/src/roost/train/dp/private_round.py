@@ -23,6 +23,7 @@ from roost.train.frameworks.model import Model
 from roost.train.frameworks.model_detection import as_model, is_torch_module
 from roost.train.frameworks.pytorch import TorchModel
 from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
+from roost.train.output.progress_output import WARNINGS
 from roost.train.participation import EvaluateFunction, Participation
 from roost.train.privacy import (
     DP_SGD,
@@ -34,6 +35,11 @@ from roost.train.privacy import (
 from roost.train.seeds import seed_all
 from roost.train.tasks import Task
 from roost.train.weights.tensors import Tensor, Views, are_equal
+
+_DROPPED_MESSAGE = (
+    "with --epsilon, only learning rate schedules that ignore the data continue from earlier "
+    "rounds. These objects in `keep` start afresh in every round: {}"
+)
 
 
 class PrivateParticipation(Participation):
@@ -156,9 +162,10 @@ class PrivateParticipation(Participation):
         """
 
     def _report_step(self, done: int) -> None:
-        OUTPUT_SUPPRESSOR.report(
-            {"event": "step_finished", "step": done, "steps": self.privacy.steps}
-        )
+        event: dict[str, Any] = {"event": "step_finished", "step": done}
+        if self.state.dropped:  # Ordinary warnings are suppressed with the script's output.
+            event[WARNINGS] = [_DROPPED_MESSAGE.format(", ".join(self.state.dropped))]
+        OUTPUT_SUPPRESSOR.report({**event, "steps": self.privacy.steps})
 
 
 def _group_samples(task: Task, people: object, samples: int) -> People | None:

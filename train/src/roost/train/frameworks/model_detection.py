@@ -5,11 +5,14 @@ from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
+from roost.train.checkpoints.checkpoint_state import is_stateful
 from roost.train.errors import InvalidModelError, UsageError
+from roost.train.frameworks.arrays import is_array
 from roost.train.frameworks.keras_flax import LayerModel, variables_of
+from roost.train.frameworks.mixed import MixedModel
 from roost.train.frameworks.model import Model
 from roost.train.frameworks.pytorch import TorchModel
-from roost.train.frameworks.pytrees import PytreeModel, Rebind, is_tree
+from roost.train.frameworks.pytrees import PytreeModel, Rebind, is_tree, named_entries
 from roost.train.frameworks.scikit import ScikitModel, is_estimator
 
 
@@ -18,6 +21,11 @@ def is_torch_module(model: object) -> bool:
     # Never import PyTorch here: a script that has a module has already imported it.
     torch = sys.modules.get("torch")
     return torch is not None and isinstance(model, torch.nn.Module)
+
+
+def is_module(model: object) -> bool:
+    """Return whether a model is a module of PyTorch, Keras or Flax."""
+    return is_torch_module(model) or variables_of(model) is not None
 
 
 def as_model(model: object, *, keep_frozen: bool = False, put: Rebind | None = None) -> Model:
@@ -34,6 +42,8 @@ def as_model(model: object, *, keep_frozen: bool = False, put: Rebind | None = N
     """
     if (module := _as_module(model)) is not None:
         return TorchModel(sys.modules["torch"], module, keep_frozen=keep_frozen)
+    if (mixed := _as_mixed(model, put, keep_frozen=keep_frozen)) is not None:
+        return mixed
     if keep_frozen:
         raise UsageError(
             f"keep_frozen requires a PyTorch module, got {type(model).__name__}; "
@@ -55,6 +65,32 @@ def as_model(model: object, *, keep_frozen: bool = False, put: Rebind | None = N
         "or Flax module, arrays in a dictionary, list or tuple, or a scikit-learn linear model or "
         "MLP"
     )
+
+
+def _as_mixed(model: object, put: Rebind | None, *, keep_frozen: bool) -> Model | None:
+    """Return the adapter of a tree that holds modules or stateful objects; otherwise None.
+
+    Stateful objects have no tensors in it, since they stay on the device.
+    """
+    entries = dict(named_entries(model))
+    others = {
+        name: value
+        for name, value in entries.items()
+        if not (is_array(value) or is_tree(value)) and (is_module(value) or is_stateful(value))
+    }
+    if not others:
+        return None
+    for name, value in entries.items():
+        if isinstance(value, Mapping) and value.keys() == {"state", "param_groups"}:
+            raise InvalidModelError(
+                f"{name!r} is a copy of an optimizer's state; pass the optimizer itself"
+            )
+    parts = {
+        f"{name}.": as_model(value, keep_frozen=keep_frozen and is_torch_module(value))
+        for name, value in others.items()
+        if is_module(value)
+    }
+    return MixedModel({**parts, "": PytreeModel(model, put, others.keys())})
 
 
 def _as_module(model: Any) -> Any:

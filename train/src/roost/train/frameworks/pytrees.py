@@ -1,7 +1,7 @@
 """Support for pytree models: arrays nested in dictionaries, lists, tuples and dataclasses."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping, MutableMapping, MutableSequence
+from collections.abc import Callable, Container, Iterator, Mapping, MutableMapping, MutableSequence
 from copy import copy
 from dataclasses import fields, is_dataclass
 from typing import Any
@@ -26,6 +26,14 @@ def is_tree(model: object) -> bool:
     )
 
 
+def named_entries(tree: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the entries of nested dictionaries, lists and tuples by dotted name."""
+    if is_tree(tree) and not is_dataclass(tree):
+        for key, value in _items(tree):
+            yield f"{prefix}{key}", value
+            yield from named_entries(value, f"{prefix}{key}.")
+
+
 class PytreeModel(StreamingModel):
     """The ``Model`` adapter for a pytree. Nested arrays have dotted names: ``dense.kernel``.
 
@@ -34,9 +42,11 @@ class PytreeModel(StreamingModel):
     Args:
         tree: The script's pytree.
         put: Gives the script a replacement object if the tree is immutable.
+        skipped: The names of entries that are not arrays, and are handled elsewhere.
     """
 
-    def __init__(self, tree: Any, put: Rebind | None = None) -> None:
+    def __init__(self, tree: Any, put: Rebind | None = None, skipped: Container[str] = ()) -> None:
+        self._skipped = skipped
         self._tree = tree
         self._put = put
 
@@ -44,7 +54,7 @@ class PytreeModel(StreamingModel):
         """Return the arrays by name; scalars count as zero-dimensional arrays."""
         arrays: dict[str, Tensor] = {}
         viewer = ArrayViewer()
-        for name, value in _leaves(self._tree, ""):
+        for name, value in _leaves(self._tree, "", self._skipped):
             array = viewer.view(name, value)
             if array is None:
                 continue
@@ -125,7 +135,9 @@ def _is_size(value: object) -> bool:
     return isinstance(value, float | int)
 
 
-def _leaves(tree: Any, prefix: str, *, strict: bool = True) -> Iterator[tuple[str, Any]]:
+def _leaves(
+    tree: Any, prefix: str, skipped: Container[str], *, strict: bool = True
+) -> Iterator[tuple[str, Any]]:
     """Yield all arrays by name. In strict mode, other leaves outside dataclasses are errors."""
     strict = strict and not is_dataclass(tree)
     for key, value in _items(tree):
@@ -133,11 +145,12 @@ def _leaves(tree: Any, prefix: str, *, strict: bool = True) -> Iterator[tuple[st
         if is_array(value):
             yield name, value
         elif is_tree(value):
-            yield from _leaves(value, f"{name}.", strict=strict)
-        elif value is not None and strict:
+            yield from _leaves(value, f"{name}.", skipped, strict=strict)
+        elif value is not None and strict and name not in skipped:
             raise InvalidModelError(
                 f"{name!r} is a {type(value).__name__}, but a pytree model may contain only "
-                "arrays, nested in dictionaries, lists and tuples"
+                "arrays, modules and objects with a `state_dict`, nested in dictionaries, lists "
+                "and tuples"
             )
 
 

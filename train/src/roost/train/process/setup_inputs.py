@@ -36,6 +36,11 @@ class SetupInputs:
         if name not in self._values:
             self._values[name] = read, repr(read(task))  # The script may modify the value.
 
+    @property
+    def vary_by_round(self) -> bool:
+        """Whether the setup has read the round's number or seed."""
+        return not self._values.keys().isdisjoint({"round", "seed", "version"})
+
     def record_folder(self, folder: Path) -> None:
         """Record that the setup depends on the current files of a folder."""
         self._folders.setdefault(folder.absolute(), time.time() - _FILE_CLOCK_LAG_S)

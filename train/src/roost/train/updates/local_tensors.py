@@ -106,14 +106,16 @@ class LocalTensors:
             own: The script's tensors.
             defaults: The values of local tensors that are not stored.
         """
+        stored = self.open_stored() if self._patterns else {}
         return {
             name: tensor
-            for name, tensor in {**(defaults or {}), **self._open_stored()}.items()
+            for name, tensor in {**(defaults or {}), **stored}.items()
             if name in own and own[name].shape == tensor.shape
         }
 
-    def _open_stored(self) -> Views:
-        states = self._states() if self._patterns else {}
+    def open_stored(self) -> Views:
+        """Return everything that was stored with the last counted update."""
+        states = self._states()
         file = self._select(states)
         if file is None:
             return {}
@@ -180,15 +182,15 @@ class LocalTensors:
                     "so no update is submitted; lower the learning rate, or check the data for NaN"
                 )
 
-    def write(self, own: AnyTensors) -> None:
-        """Store the local tensors for the next round.
+    def write(self, own: AnyTensors, objects: Views | None = None) -> None:
+        """Store the local tensors, and the encoded state of the script's objects.
 
         BF16 is stored as float32, so that an earlier release can read the file after a rollback.
         """
+        views = {name: tensor for name, tensor in as_views(own).items() if self.has(name)}
         local = {
             name: tensor.astype(np.dtype(np.float32)) if tensor.dtype == BF16 else tensor
-            for name, tensor in as_views(own).items()
-            if self.has(name)
+            for name, tensor in {**views, **(objects or {})}.items()
         }
         if local:
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
