@@ -15,6 +15,7 @@ import atexit
 import os
 import sys
 
+from roost.train import metrics
 from roost.train._aliases import ALIASES
 from roost.train.datasets.label_statistics import class_shares
 from roost.train.datasets.people import split_by_person
@@ -52,6 +53,7 @@ __all__ = [
     "has_test_set",
     "load",
     "log",
+    "metrics",
     "partition",
     "private",
     "round",

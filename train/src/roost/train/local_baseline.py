@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from roost.train.errors import TrainError
+from roost.train.evaluation import encode_pooled
 from roost.train.output.progress_output import warn
 from roost.train.participation import Participation
 from roost.train.tasks import LOCAL_BASELINE, LocalStep
@@ -42,7 +43,8 @@ class LocalParticipation(Participation):
                 "the comparison is invalid if the script loads saved state in round 1"
             )
         metrics = {LOCAL_BASELINE: self._samples, **(self._evaluation or {"num_samples": 0})}
-        (self._task.outputs / "metrics.json").write_text(json.dumps(metrics), encoding="utf-8")
+        content = json.dumps(metrics | encode_pooled(self._pooled))
+        (self._task.outputs / "metrics.json").write_text(content, encoding="utf-8")
         # The previous model stays, so that this task can be repeated.
         needed = self._file(self._step.previous), self._file(self._step.round)
         for file in set(needed[0].parent.glob("*")).difference(needed):

@@ -21,9 +21,11 @@ from roost.train.diagnostics.unchanged_parameters import (
     quick_checksum,
 )
 from roost.train.errors import UsageError
+from roost.train.evaluation import as_number, check_pooled_limits, encode_pooled, main_metrics_first
 from roost.train.frameworks.base_model import BaseModel
 from roost.train.frameworks.hugging_face import ADAPTER_CONFIG
 from roost.train.frameworks.model import Model
+from roost.train.metrics import Pooled
 from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.output.progress_output import warn
 from roost.train.privacy import DP_SGD
@@ -137,6 +139,7 @@ class Participation:
         self._frozen_tensors: frozenset[str] = frozenset()
         self._classes = ""
         self._evaluation: dict[str, float] = {}
+        self._pooled: dict[str, Pooled] = {}
         self._submitted_checksums: dict[str, int] = {}
 
     def shared_tensors(self) -> dict[str, Array]:
@@ -226,7 +229,11 @@ class Participation:
     def evaluate_base(self, function: EvaluateFunction) -> None:
         """Evaluate the base model, then restore its parameters for training."""
         with self._model.evaluation_context():
-            self._evaluation = dict(function())
+            result = function()
+        # Pooled values are kept apart, because the evaluation is also reported as progress.
+        self._pooled = {name: value for name, value in result.items() if isinstance(value, Pooled)}
+        means = {name: value for name, value in result.items() if name not in self._pooled}
+        self._evaluation = main_metrics_first(means, self.objective)
         if not self._task.is_evaluation:
             self._model.assign(self._base.tensors)
 
@@ -245,7 +252,8 @@ class Participation:
             self._write_total({})
             return self._evaluation
         metrics = self._evaluation or {_NUM_SAMPLES: 0}
-        (self._task.outputs / "metrics.json").write_text(json.dumps(metrics), encoding="utf-8")
+        content = json.dumps(metrics | encode_pooled(self._pooled))
+        (self._task.outputs / "metrics.json").write_text(content, encoding="utf-8")
         return metrics
 
     def replace_model(self, model: Model) -> None:
@@ -288,9 +296,10 @@ class Participation:
         steps = self._task.steps
         steps.check_taken(is_summed=self._uses_secure_aggregation)
         trained = {**self.metrics, **({STEPS_METRIC: steps.taken} if steps.taken else {})}
+        trained = main_metrics_first(trained, self.objective)
         metrics: dict[str, Any] = dict(trained)
         if self._evaluation:
-            metrics["base"] = self._evaluation
+            metrics["base"] = self._evaluation | encode_pooled(self._pooled)
         scaled = self._base.to_stored(steps.scaled_views(base, new, fixed))
         self._residuals.prune(time.time())
         if self._uses_secure_aggregation:
@@ -341,6 +350,8 @@ class Participation:
             new,
             is_private,
             self._frozen_tensors,
+            None if is_private else self._pooled,
+            self._task.sum_values,
         )
         write_contribution(self._task.outputs / "total", result, self._task.env)
 
@@ -469,16 +480,11 @@ def _warn_if_sending_frozen(fresh: AnyTensors, frozen: set[str]) -> None:
         print(message, file=sys.stderr, flush=True)  # noqa: T201 - for the person who runs it
 
 
-def as_number(value: Any) -> float:
-    """Convert a value to a float, detaching a tensor first to avoid a PyTorch warning."""
-    return float(value.detach() if hasattr(value, "detach") else value)
-
-
-def run_evaluation(function: Callable[[], object], samples: int | None) -> dict[str, float]:
+def run_evaluation(function: Callable[[], object], samples: int | None) -> dict[str, Any]:
     """Call a script's evaluation function and validate its result.
 
     Returns:
-        The metrics by name, including ``num_samples``; empty if there are no samples.
+        The numbers and pooled metrics by name, with ``num_samples``; empty without samples.
 
     Raises:
         UsageError: If the result is not a mapping, or the sample count is missing or negative.
@@ -501,6 +507,11 @@ def run_evaluation(function: Callable[[], object], samples: int | None) -> dict[
     if int(count) == 0:
         return {}
     metrics = {
-        str(name): as_number(value) for name, value in result.items() if name != _NUM_SAMPLES
+        str(name): value if isinstance(value, Pooled) else as_number(value, str(name))
+        for name, value in result.items()
+        if name != _NUM_SAMPLES
     }
+    check_pooled_limits(
+        {name: value for name, value in metrics.items() if isinstance(value, Pooled)}
+    )
     return {**metrics, _NUM_SAMPLES: int(count)}

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from roost.train.errors import TrainError, UsageError
+from roost.train.evaluation import MAX_POOLED_VALUES
 from roost.train.privacy import DP_SGD, DpSgdSettings
 from roost.train.ranks import is_under_torchrun
 from roost.train.seeds import seed_of
@@ -28,6 +29,7 @@ from roost.train.weights.model_files import read_metadata
 
 DIAGNOSED_VARIABLE = "ROOST_DIAGNOSED"
 """Set in a simulation whose earlier tasks have already checked the script for common mistakes."""
+_SUM_VALUES = "roost.sum_values"
 LOCAL_BASELINE = "roost.local_baseline"
 """The hyperparameter that requests a step of a local baseline, and the metric that confirms it."""
 _RELAYED_ROUND = re.compile(r"above:(.+):\d+")
@@ -202,7 +204,14 @@ class Task:
     @cached_property
     def settings(self) -> Mapping[str, Any]:
         """The round's hyperparameters."""
-        return {name: value for name, value in self._hyperparams.items() if name != LOCAL_BASELINE}
+        reserved = LOCAL_BASELINE, _SUM_VALUES
+        return {name: value for name, value in self._hyperparams.items() if name not in reserved}
+
+    @property
+    def sum_values(self) -> int | None:
+        """The number of pooled values in a secure sum's appendix; None if it has no appendix."""
+        count = self._hyperparams.get(_SUM_VALUES)
+        return count if type(count) is int and 0 <= count <= MAX_POOLED_VALUES else None
 
     @cached_property
     def _hyperparams(self) -> Mapping[str, Any]:

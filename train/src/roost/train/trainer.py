@@ -35,6 +35,7 @@ from roost.train.diagnostics.shard_agreement import (
 from roost.train.dp.private_round import PrivateLoader, PrivateParticipation
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
+from roost.train.evaluation import as_number
 from roost.train.frameworks.model import Model
 from roost.train.frameworks.model_binding import ModelVariableBinding, caller_frame
 from roost.train.frameworks.model_detection import as_model, is_torch_module
@@ -49,7 +50,7 @@ from roost.train.frameworks.scikit import (
 from roost.train.local_baseline import LocalParticipation
 from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.output.progress_output import reset_progress, warn
-from roost.train.participation import EvaluateFunction, Participation, as_number, run_evaluation
+from roost.train.participation import EvaluateFunction, Participation, run_evaluation
 from roost.train.process.setup_files import SetupFiles
 from roost.train.process.setup_inputs import SetupInputs
 from roost.train.project.project_sources import ORIGIN_VARIABLE, PROJECT_SOURCES, PROJECT_VARIABLE
@@ -306,8 +307,9 @@ class Trainer:
         before training. It is not called when the script runs standalone.
 
         Args:
-            function: Takes no arguments and returns mean metrics by name, such as
-                ``{"loss": 0.31, "accuracy": 0.9}``.
+            function: Takes no arguments and returns metrics by name, such as
+                ``{"loss": 0.31, "accuracy": 0.9}``. Numbers are averaged over devices; use
+                ``fl.metrics`` for F1, AUC, RMSE, counts and arrays.
             samples: The number of evaluation samples, unless ``function`` returns ``num_samples``.
             objective: The metric that ranks versions, such as ``"max:val/dice"`` or ``"min:mse"``,
                 unless the request names one. The default is accuracy, or else loss.
@@ -422,7 +424,7 @@ class Trainer:
         """
         if self._participation is None or not self._is_primary:
             return
-        values = {name: as_number(value) for name, value in metrics.items()}
+        values = {name: as_number(value, name) for name, value in metrics.items()}
         self._participation.metrics.update(values)
         _print(values)
 

@@ -3,6 +3,7 @@
 The file starts with the compact encoding, which every release writes. If the task sets
 `SUM_DEVICES`, the extension follows: wide fixed-point changes, a table of metrics and a trailer.
 The wide encoding, which `SUM_ENCODING` selects, drops the compact changes and the frozen tensors.
+On request, an appendix with more metrics and the pooled values ends the file.
 `roost.protocol.round.secure_aggregation_total` decodes the sum of these files.
 """
 
@@ -10,14 +11,15 @@ import json
 import math
 import operator
 import zlib
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import numpy as np
 from roost.train.errors import UsageError
+from roost.train.metrics import Pooled
 from roost.train.weights.tensors import AnyTensors, Array, as_tensor, subtract
 
 _MAX_SAMPLES = 1_000_000_000
@@ -49,6 +51,14 @@ _METRIC, _BASE_METRIC, _OVERFLOW, _UNDERFLOW = b"m", b"b", b"o", b"u"
 _SUPPORTS_WIDE = b"w"
 _WIDE_HEADER = (-1.0, *[0.0] * 9)
 
+_SUPPORTS_APPENDIX, _POOLED = b"a", b"t"
+_APPENDIX_MAGIC = (6_151, 3_079, 769)
+_APPENDIX_CELLS_PER_BANK, _APPENDIX_METRICS = 251, 256
+_SAFE_NAMES = 48
+"""The number of names above which the extension's table may not list them all."""
+_POOLED_DIGITS, _POOLED_FRACTION_BITS = 10, 60
+_MAX_POOLED_VALUE = 2.0 ** (_POOLED_DIGITS * _DIGIT_BITS - _POOLED_FRACTION_BITS)
+
 
 @dataclass(frozen=True, slots=True)
 class SecureAggregationInput:
@@ -62,6 +72,8 @@ class SecureAggregationInput:
         new: The trained model; empty if the device only evaluates.
         is_private: Whether it was made with differential privacy.
         frozen: The names of the tensors that the round's model lists as frozen.
+        pooled: The evaluation's counts and arrays; None to announce no support for the appendix.
+        appendix_values: The number of pooled values in the appendix; None if none is requested.
     """
 
     samples: int
@@ -71,6 +83,8 @@ class SecureAggregationInput:
     new: AnyTensors = field(default_factory=dict)
     is_private: bool = False
     frozen: frozenset[str] = frozenset()
+    pooled: Mapping[str, Pooled] | None = None
+    appendix_values: int | None = None
 
     @property
     def base_samples(self) -> int:
@@ -224,15 +238,45 @@ def _write_extension(
     for kind, indexes in ((_OVERFLOW, overflow), (_UNDERFLOW, underflow)):
         if indexes:
             table.add(kind, str(indexes[0]), 1, 0.0)
+    if result.pooled is not None:
+        needs_appendix = result.pooled or len(result.metrics) + len(result.evaluation) > _SAFE_NAMES
+        values = sum(metric.values.size for metric in result.pooled.values())
+        table.add(_SUPPORTS_APPENDIX, str(values) if needs_appendix else "", 1, 0.0)
+    _add_metrics(table, result, weight)
+    flags = (result.samples > weight, table.has_omitted, bool(overflow), bool(underflow))
+    counts = [*_digits(weight, _COUNT_DIGITS), *_digits(result.base_samples, _COUNT_DIGITS)]
+    digits = np.array([*table.digits(), *_MAGIC, 1, bits, *flags, *counts])
+    _write(out, digits / 2**_DIGIT_BITS)
+    if result.appendix_values is not None:
+        _write_appendix(out, result, weight, result.appendix_values)
+
+
+def _add_metrics(table: "_Table", result: SecureAggregationInput, weight: int) -> None:
     for name, value in result.metrics.items() if weight else ():
         table.add(_METRIC, name, weight, value)
     for name, value in result.evaluation.items() if result.base_samples else ():
         if name != _NUM_SAMPLES:
             table.add(_BASE_METRIC, name, result.base_samples, value)
-    flags = (result.samples > weight, table.has_omitted, bool(overflow), bool(underflow))
-    counts = [*_digits(weight, _COUNT_DIGITS), *_digits(result.base_samples, _COUNT_DIGITS)]
-    digits = np.array([*table.digits(), *_MAGIC, 1, bits, *flags, *counts])
-    _write(out, digits / 2**_DIGIT_BITS)
+    table.trim()
+
+
+def _write_appendix(out: BinaryIO, result: SecureAggregationInput, weight: int, size: int) -> None:
+    """Write a larger table of metrics, and `size` pooled values (UPDATE-032)."""
+    table = _Table(_APPENDIX_CELLS_PER_BANK, _APPENDIX_METRICS)
+    values, offset = np.zeros(size), 0
+    for name, metric in sorted((result.pooled or {}).items()):
+        end = offset + metric.values.size
+        fits = end <= size and bool((np.abs(metric.values) < _MAX_POOLED_VALUE).all())
+        if fits:
+            values[offset:end] = metric.values.reshape(-1)
+        shape = "".join(f"{length}," for length in metric.values.shape)
+        table.add(_POOLED, f"{offset} {metric.kind} {shape} {name}", 1, fits * result.base_samples)
+        offset = end
+    _add_metrics(table, result, weight)
+    scales = 2.0 ** (_POOLED_FRACTION_BITS - _DIGIT_BITS * np.arange(_POOLED_DIGITS))
+    pooled = np.fmod(np.trunc(values[:, None] * scales), 2**_DIGIT_BITS).reshape(-1)
+    trailer = [*_APPENDIX_MAGIC, 1, table.has_omitted, *_digits(size, 2)]
+    _write(out, np.concatenate([list(table.digits()), pooled, trailer]) / 2**_DIGIT_BITS)
 
 
 def _split(values: Array, bits: int, limbs: int) -> Array:
@@ -251,13 +295,20 @@ def _split(values: Array, bits: int, limbs: int) -> Array:
     return split
 
 
+class _Entry(NamedTuple):
+    """The fields that one named value adds to a table, and the indexes of its cells."""
+
+    fields: tuple[int, ...]
+    cells: list[int]
+
+
 class _Table:
     """An invertible Bloom lookup table: the sum of several tables still lists every name."""
 
-    def __init__(self) -> None:
+    def __init__(self, cells_per_bank: int = _CELLS_PER_BANK, limit: int = _MAX_METRICS) -> None:
         self.has_omitted = False
-        self._cells = [[0] * len(_FIELD_DIGITS) for _ in range(_BANKS * _CELLS_PER_BANK)]
-        self._entries = Counter[bytes]()
+        self._cells_per_bank, self._limit = cells_per_bank, limit
+        self._entries: dict[bytes, list[_Entry]] = defaultdict(list)
 
     def add(self, kind: bytes, name: str, weight: int, value: float) -> None:
         """Add a named, weighted value to the Bloom lookup table.
@@ -265,10 +316,9 @@ class _Table:
         A value that cannot be represented is only counted.
         """
         text = name.encode(errors="replace")
-        if len(text) > _NAME_BYTES or b"\0" in text or self._entries[kind] == _MAX_METRICS:
+        if len(text) > _NAME_BYTES or b"\0" in text or len(self._entries[kind]) == self._limit:
             self.has_omitted = True
             return
-        self._entries[kind] += 1
         key = kind + text.ljust(_NAME_BYTES, b"\0")
         checksum = zlib.crc32(key)
         fits = abs(weight * value) < _MAX_VALUE  # False for NaN
@@ -279,14 +329,36 @@ class _Table:
             int(math.ldexp(weight * value, _VALUE_FRACTION_BITS)) if fits else 0,
             int.from_bytes(key + checksum.to_bytes(4, "little"), "little"),
         )
-        for bank in range(_BANKS):
-            checksum, index = divmod(checksum, _CELLS_PER_BANK)
-            cell = self._cells[bank * _CELLS_PER_BANK + index]
-            cell[:] = map(operator.add, cell, entry)
+        size = self._cells_per_bank
+        cells = [bank * size + checksum // size**bank % size for bank in range(_BANKS)]
+        self._entries[kind].append(_Entry(entry, cells))
+
+    def trim(self) -> None:
+        """Omit the last metrics until the table can be listed, so that the first ones survive."""
+        while not self._can_be_listed():
+            longer = max(self._entries[_METRIC], self._entries[_BASE_METRIC], key=len)
+            if not longer:
+                return
+            longer.pop()
+            self.has_omitted = True
+
+    def _can_be_listed(self) -> bool:
+        rest = [entry.cells for entries in self._entries.values() for entry in entries]
+        while rest:
+            counts = Counter(index for cells in rest for index in cells)
+            shared = [cells for cells in rest if all(counts[index] > 1 for index in cells)]
+            if len(shared) == len(rest):
+                return False
+            rest = shared
+        return True
 
     def digits(self) -> Iterator[int]:
         """Yield the Bloom lookup table's cells, encoded as a flat sequence of digits."""
-        for cell in self._cells:
+        cells = [[0] * len(_FIELD_DIGITS) for _ in range(_BANKS * self._cells_per_bank)]
+        for entry in (entry for entries in self._entries.values() for entry in entries):
+            for index in entry.cells:
+                cells[index][:] = map(operator.add, cells[index], entry.fields)
+        for cell in cells:
             for number, count in zip(cell, _FIELD_DIGITS, strict=True):
                 yield from _digits(number, count)
 
