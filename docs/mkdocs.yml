@@ -93,6 +93,7 @@ nav:
           - guides/training/timeouts.md
           - guides/training/strategies.md
           - guides/training/compression.md
+          - guides/training/client-state.md
           - guides/training/checkpoints.md
           - guides/training/tuning.md
           - guides/training/fine-tuning.md
@@ -219,6 +220,7 @@ nav:
       - repository/specs/provenance.md
       - repository/specs/ready-devices.md
       - repository/specs/seeds.md
+      - repository/specs/client-state.md
       - repository/specs/standby.md
       - repository/specs/storage.md
       - repository/specs/statistics.md

@@ -1,8 +1,9 @@
-"""Objects in `keep` continue from the last round that counted (KEEP-001, KEEP-002)."""
+"""Objects in `keep` continue from the last round that counted (CSTATE-001, CSTATE-002)."""
 
 import json
 import random
 from contextlib import suppress
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -155,6 +156,16 @@ def test_a_schedule_continues_from_a_learning_rate_that_the_script_changed(tmp_p
 
         run_round(task, client.net, train, keep=[getattr(client, name) for name in kept])
     assert rates == [1, 1, 0.5, 4, 2]
+
+
+def test_the_guides_schedule_decays(tmp_path, capsys):
+    guide = Path(__file__).parents[2] / "docs/guides/training/client-state.md"
+    code = guide.read_text("utf-8").split("```python")[1].split("```")[0]
+    base = {"weight": np.zeros((1, 1), np.float32), "bias": np.zeros(1, np.float32)}
+    for task in tasks_of(tmp_path, ["counted"] * 3, base):
+        exec(code.replace("import roost.train as fl", ""), {"fl": trainer_for(task)})
+    lines = [line for line in capsys.readouterr().out.splitlines() if line.startswith("{")]
+    assert [json.loads(line)["lr"] for line in lines] == pytest.approx([0.1, 0.1, 0.01])
 
 
 def test_modules_and_arrays_are_shared_together(tmp_path):

@@ -1,4 +1,4 @@
-"""A notice names state that advances in the block but is not kept (KEEP-003)."""
+"""A notice names state that advances in the block but is not kept (CSTATE-003)."""
 
 import itertools
 import random

@@ -1,4 +1,4 @@
-"""Saving and restoring the objects in a round's `keep` (KEEP-001).
+"""Saving and restoring the objects in a round's `keep` (CSTATE-001).
 
 Their state is encoded as tensors, and stored in one file with the device-local tensors. Both
 therefore continue from the same round.
@@ -22,7 +22,7 @@ from roost.train.state.schedules import (
     write_groups,
 )
 from roost.train.tasks import Task
-from roost.train.weights.tensors import Views, as_tensor
+from roost.train.weights.tensors import Tensor, Views, as_tensor
 
 _PREFIX = "roost.state/"
 _PRIVATE_PREFIX = "roost.private_state/"
@@ -153,7 +153,7 @@ class ClientState:
         Raises:
             UsageError: If a state cannot be pickled.
         """
-        encoded = {}
+        encoded: dict[str, Tensor] = {}
         for name, kept in self._surviving.items():
             key = self._prefix + name
             try:

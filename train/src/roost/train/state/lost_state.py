@@ -1,4 +1,4 @@
-"""Notices about objects that advance in a round's block but are not in `keep` (KEEP-003)."""
+"""Notices about objects that advance in a round's block but are not in `keep` (CSTATE-003)."""
 
 import json
 import zlib
@@ -109,11 +109,13 @@ class LostStateDetector:
         iterators = [w for w in lost if w.kind is Kind.ITERATOR and not is_stateful(w.value)]
         others = [w for w in lost if all(w is not iterator for iterator in iterators)]
         if iterators:
-            also = f". To continue {_describe(momentum)} too, {self._fix(momentum)}"
+            also = ""
+            if momentum and not others:
+                also = f". To continue {_describe(momentum)} too, {self._fix(momentum)}"
             warn(
                 f"training advances {_describe(iterators)}, created before the round's block, "
                 f"which starts over {when} and can repeat the same batches. Create it, or the "
-                f"object that holds it, inside the block{also if momentum and not others else ''}"
+                f"object that holds it, inside the block{also}"
             )
         if others:
             warn(
@@ -169,4 +171,5 @@ def _exchange_record(
 
 def _describe(watched: list[_Watched]) -> str:
     names = [f"the {w.kind.value} `{w.name}`" for w in watched[:_MAX_NAMES]]
-    return " and ".join(names) + (" and others" if len(watched) > _MAX_NAMES else "")
+    *first, last = [*names, "others"] if len(watched) > _MAX_NAMES else names
+    return f"{', '.join(first)} and {last}" if first else last
