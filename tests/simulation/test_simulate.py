@@ -311,3 +311,24 @@ def test_strategy_that_keeps_state_on_itself_causes_a_warning(monkeypatch, capsy
     monkeypatch.setenv("ROOST_STRATEGIES", str(Path.cwd()))
     simulate("train.py", devices=1, rounds=2, strategy="counting")
     assert "the strategy changed self._calls" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("update_type", [None, pytest.param("sum", marks=pytest.mark.thorough)])
+def test_a_pooled_score_can_be_the_callers_objective(update_type: str | None) -> None:
+    def client() -> None:
+        model, y = {"w": np.zeros(1)}, np.arange(2 + 4 * fl.partition()[0]) % 2
+
+        def evaluate() -> dict[str, Any]:
+            p = np.where(np.arange(len(y)) < 4 * round(model["w"][0]), y, 1 - y) * 0.8 + 0.1
+            return fl.metrics.classification(y, p > 0.5, classes=2, probabilities=p)
+
+        fl.evaluate(evaluate, objective="max:auc")
+        with fl.round(model, samples=1):
+            model["w"] += 1
+
+    run = simulate(client, devices=3, rounds=2, objective="max:f1", update_type=update_type)
+    assert (run.verdict.objective, run.verdict.best.round) == ("max:f1", 2)
+    assert run.verdict.best.value == pytest.approx(16 / 18)
+    assert run.verdict.best.metrics["auc"] == pytest.approx(8 / 9)
+    with pytest.raises(UsageError, match="invalid objective 'f1': expected max:METRIC"):
+        simulate(client, objective="f1")

@@ -55,19 +55,19 @@ def test_metrics_are_sample_weighted_over_the_reporting_devices() -> None:
     assert world.outcome().metrics == {"loss": 1.75, "own": 5.0}
 
 
-def test_only_the_64_most_heavily_weighted_metrics_are_published() -> None:
-    """A model label holds at most 64 metrics (ROUND-021)."""
+def test_only_the_256_most_heavily_weighted_metrics_are_published() -> None:
+    """A round holds at most 256 metrics, and a model label 64 (ROUND-021)."""
     world = World()
     world.open(k=2)
     one, two = world.make_update("a"), world.make_update("b")
-    ours = {f"ours{number:02d}": 1.0 for number in range(64)}
-    theirs = {f"theirs{number:02d}": 1.0 for number in range(63)} | {"ours00": 2.0}
+    ours = {f"ours{number:02d}": 1.0 for number in range(256)}
+    theirs = {f"theirs{number:02d}": 1.0 for number in range(255)} | {"ours00": 2.0}
     world.deliver_update(replace(one, num_samples=10, metrics=ours))
     world.deliver_update(replace(two, num_samples=30, metrics=theirs))
-    kept = {"ours00": 1.75} | dict.fromkeys(list(theirs)[:63], 1.0)
+    kept = {"ours00": 1.75} | dict.fromkeys(list(theirs)[:255], 1.0)
     assert world.outcome().metrics == kept
     (sent,) = world.effects_of(PublishModel)
-    assert ModelLabel(metrics=dict(sent.metrics)).metrics == kept
+    assert ModelLabel(metrics=dict(sent.metrics)).metrics == dict(sorted(kept.items())[:64])
 
 
 def test_completion_waits_for_a_matching_index_on_the_current_connection() -> None:

@@ -119,7 +119,7 @@ def test_worst_tenth_and_spread_weight_devices_equally(
         (b'{"num_samples":', {}),
         (b"\x85", {}),
         (b"[3]", {}),
-        (b'{"num_samples":3}' + b" " * 65536, {}),
+        pytest.param(b'{"num_samples":3}' + b" " * 1_000_000, {}, id="too long"),
     ],
 )
 def test_parse_evaluation_distinguishes_evaluations_from_updates(

@@ -98,8 +98,8 @@ def test_invalid_and_excess_metrics_are_dropped() -> None:
         "good": 1.0
     }
     assert parse_update(json.dumps({**FIELDS, "metrics": [1]}).encode()).metrics == {}
-    many = {str(n): n for n in range(100)}
-    assert len(parse_update(json.dumps({**FIELDS, "metrics": many}).encode()).metrics) == 64
+    many = {str(n): n for n in range(2000)}
+    assert len(parse_update(json.dumps({**FIELDS, "metrics": many}).encode()).metrics) == 1024
     packed = msgpack.packb({**FIELDS, "metrics": {"a": 1.0, b"b": 2.0}})
     assert parse_update(packed).metrics == {"a": 1.0}
 

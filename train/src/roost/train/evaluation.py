@@ -10,7 +10,7 @@ from roost.train.metrics import Pooled
 from roost.train.output.progress_output import warn
 
 MAX_POOLED_METRICS = 64
-MAX_POOLED_VALUES = 16_384
+MAX_POOLED_VALUES = 65_536
 _MAX_POOLED_NAME_BYTES = 40
 _MAX_DIMENSIONS = 3
 _MAX_NAME_CHARS = 128

@@ -15,10 +15,10 @@ from roost.train.weights.tensors import Array
 __all__ = ["Pooled", "classification", "ratio", "regression", "total"]
 
 _BINARY = 2
-_AUC_BINS = 2048
+_AUC_BINS = 8192
 _AUC_STEPS = 2**16
 """The number of positions within a bin of the AUC's histogram."""
-_LOGIT_SCALE, _MAX_LOGIT = 0.01, 750.0
+_LOGIT_SCALE, _MAX_LOGIT = 0.03, 750.0
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -43,7 +43,8 @@ _MAX_SEEDS = 100
         "Cluster": "--ray --worker-cpus --worker-gpus",
         "Stored runs": "--name --resume --output",
         "Training": "--rounds --hyperparams --strategy",
-        "Evaluation and tracking": "--evaluate-every --local-baselines --tensorboard --mlflow",
+        "Evaluation and tracking": "--evaluate-every --objective --local-baselines --tensorboard "
+        "--mlflow",
         "Debugging": "--debug --debug-round --debug-device",
         "Stragglers and timeouts": "--slow --work --round-time",
         "Compression and privacy": "--update-type --epsilon",
@@ -112,6 +113,12 @@ _MAX_SEEDS = 100
     metavar="M",
     show_default="1 in a small simulation; otherwise only sampled devices evaluate",
     help="Federated evaluation: evaluate on all devices every M rounds, and after the last.",
+)
+@click.option(
+    "--objective",
+    metavar="max:METRIC",
+    show_default="the script's, or else accuracy or loss",
+    help="The metric that decides the best version, such as max:f1 or min:rmse.",
 )
 @local_baselines_option
 @tracking_options

@@ -22,7 +22,7 @@ NOTES: Final = "roost.script_option_notes"
 _SHARED_FLAGS: Final = frozenset(
     {"--workers", "--stay", "--no-stay", "--seeds", "--evaluate-every", "--local-baselines"}
     | {"--tensorboard", "--mlflow", "--debug", "--debug-round", "--debug-device"}
-    | {"--resume", "--name", "--isolate", "--ray", "--worker-cpus", "--worker-gpus"}
+    | {"--resume", "--name", "--isolate", "--ray", "--worker-cpus", "--worker-gpus", "--objective"}
 )
 """The options that earlier releases passed to the script."""
 _KNOWN_LIBRARIES: Final = sys.stdlib_module_names | frozenset(

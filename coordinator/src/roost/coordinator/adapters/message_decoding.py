@@ -81,7 +81,12 @@ from roost.protocol.round.topics import (
     ROUND_TOTAL,
     ROUND_UPDATE,
 )
-from roost.protocol.round.update import is_private, non_finite_metrics, parse_evaluation
+from roost.protocol.round.update import (
+    is_private,
+    non_finite_metrics,
+    parse_evaluation,
+    pooled_values,
+)
 from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
@@ -256,7 +261,8 @@ class MessageDecoder:
         except RejectedError as error:
             if evaluation := parse_evaluation(received.payload):
                 missing, noised = non_finite_metrics(received.payload), is_private(received.payload)
-                return EvaluationArrived(at, round_id, sender, evaluation, missing, noised)
+                pooled = pooled_values(received.payload)
+                return EvaluationArrived(at, round_id, sender, evaluation, missing, noised, pooled)
             return UpdateUnreadable(at, round_id, sender, error.refusal, error.detail)
         return UpdateArrived(at, round_id, arrival)
 

@@ -68,6 +68,7 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
         is_private=update.is_private,
         base_digest=update.base_digest,
         provenance=update.provenance,
+        pooled=update.pooled,
     )
 
 

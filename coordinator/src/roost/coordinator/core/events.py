@@ -21,6 +21,7 @@ from roost.protocol.round.messages import (
     Rollback,
     RoundStart,
 )
+from roost.protocol.round.pooled_metrics import PooledValues
 from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.topics import ROUND_START
 from roost.protocol.task.request import Limits
@@ -117,7 +118,7 @@ class EvaluationArrived(Event):
     """A participant evaluated the base model without training it.
 
     ``not_finite`` names the metrics that were NaN or infinite. ``is_private`` is set if the
-    participant reports that it added noise.
+    participant reports that it added noise. ``pooled`` holds its counts and arrays.
     """
 
     round_id: str
@@ -125,6 +126,7 @@ class EvaluationArrived(Event):
     evaluation: Evaluation
     not_finite: tuple[str, ...] = ()
     is_private: bool = False
+    pooled: Mapping[str, PooledValues] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

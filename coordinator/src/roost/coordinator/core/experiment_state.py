@@ -181,6 +181,8 @@ class DeviceHistory:
         clients: Each client's results, or None unless the strategy selects or configures clients.
         wide_encoding: The participants known to support secure aggregation's wide encoding, each
             with the round that first showed it.
+        sum_appendix: The participants known to support a secure sum's appendix, each with the round
+            that first showed it and the number of pooled values that this round needed.
     """
 
     sampling_seed: int | None = None
@@ -191,6 +193,7 @@ class DeviceHistory:
     straggler_models: tuple[str, ...] = ()
     clients: Mapping[str, Client] | None = None
     wide_encoding: Mapping[str, str] = field(default_factory=dict)
+    sum_appendix: Mapping[str, tuple[str, int]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

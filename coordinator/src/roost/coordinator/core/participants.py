@@ -14,6 +14,7 @@ from roost.coordinator.core.retry_state import TaskRetry
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import Evaluation
+from roost.protocol.round.pooled_metrics import PooledValues
 from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, NOT_FINITE, TOO_EARLY
 
@@ -49,6 +50,7 @@ class ReceivedUpdate:
         is_private: Whether the sender reports that it added the requested noise.
         base_digest: The digest of the model that the sender loaded; None if it reports none.
         provenance: The code that the sender ran; None if it reports none.
+        pooled: The counts and arrays of its evaluation, compressed.
     """
 
     sender: str
@@ -70,6 +72,7 @@ class ReceivedUpdate:
     beyond_bf16: tuple[str, ...] = ()
     base_digest: str | None = None
     provenance: Provenance | None = None
+    pooled: Mapping[str, PooledValues] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +177,8 @@ class Participant:
         update_scale: The factor that it applies to its parameter changes. None means 1.
         refusal_detail: The explanation for `refused`.
         retry: Its last failure that could be retried, or None.
+        pooled: The counts and arrays of its accepted update, until the round closes.
+        own_scores: The scores derived from them, only for a local baseline.
     """
 
     accepted: AcceptedUpdate | None = None
@@ -189,6 +194,8 @@ class Participant:
     update_scale: float | None = None
     refusal_detail: str | None = None
     retry: TaskRetry | None = None
+    pooled: Mapping[str, PooledValues] = field(default_factory=dict)
+    own_scores: Mapping[str, float] = field(default_factory=dict)
 
     @property
     def diverged(self) -> bool:

@@ -21,6 +21,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.notices import DeviceFailure, Notice
+from roost.protocol.round.pooled_metrics import PooledValues
 from roost.protocol.round.privacy import DpSgd, Mechanisms, Spent
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model, total_time_s
@@ -246,7 +247,9 @@ class Round:
         columns: The data features reported by the first accepted update.
         resumed: Whether the strategy resumed from its state for the base model, or None if the
             strategy is stateless.
-        objective: The declared objective, once a training round has completed, or None.
+        objective: The declared objective, once the round has closed, or None.
+        pooled_scores: The base model's scores that were derived from totals over all participants.
+        totals: The summed counts and arrays to publish, compressed.
         worse_than: The version to roll back to if the model became much worse.
         max_staleness: The number of later rounds in which its updates still count after it
             closes. Reset to 0 once the next round takes over its stragglers.
@@ -318,6 +321,8 @@ class Round:
     device_failures: tuple[DeviceFailure, ...] = ()
     objective: str | None = None
     retries: RoundRetries = field(default_factory=RoundRetries)
+    pooled_scores: Mapping[str, float] = field(default_factory=dict)
+    totals: Mapping[str, PooledValues] = field(default_factory=dict)
 
     @property
     def is_id_free(self) -> bool:

@@ -20,8 +20,8 @@ from roost.dashboard.core.rankings import experiment_ranking, index_ranking, mod
 from roost.dashboard.core.response_models import Epsilon, ResponseModel, Verdict
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
+from roost.protocol.round.metric_limits import MAX_METRICS
 from roost.protocol.round.topics import EXPERIMENT_STATE
-from roost.protocol.round.update import MAX_METRICS
 
 DEFAULT_MAX_POINTS: Final = 500
 _DATA_STATISTICS: Final = set(PLOTTED_METRICS) - {"accuracy", "loss"}
@@ -46,13 +46,13 @@ class Curve(ResponseModel):
     )
     training_loss: tuple[float | None, ...]
     metrics: dict[str, tuple[float | None, ...]] = Field(
-        description="a column for every metric on held-out samples, up to 64"
+        description="a column for every metric on held-out samples, up to 256"
     )
     training_metrics: dict[str, tuple[float | None, ...]] = Field(
-        description="a column for every training metric, up to 64"
+        description="a column for every training metric, up to 256"
     )
     test_metrics: dict[str, tuple[float | None, ...]] = Field(
-        description="a column for every metric on the test set, up to 64"
+        description="a column for every metric on the test set, up to 256"
     )
     objective: str | None = Field(description="not a column: such as max:val/dice")
     models: tuple[str | None, ...] = Field(description="model topics")

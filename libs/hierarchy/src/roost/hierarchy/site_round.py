@@ -147,7 +147,7 @@ class SiteRound:
         last = outcomes[-1]
         assert last.model_topic is not None
         version, learned = self._open(self._name, last.model_topic)
-        measured = outcomes[0].base_evaluation if start_digest == digest(base.tensors) else {}
+        measured = _scores(outcomes[0]) if start_digest == digest(base.tensors) else {}
         # The update becomes an output only after its parameters have been recorded.
         unsent = self.task.outputs / ".update"
         known = write_site_update(
@@ -258,7 +258,7 @@ class SiteRound:
             )
         if not is_known:
             self._start(round_id, topic, measure_on=self.task.args[-1])
-        evaluation = self._outcome(round_id).base_evaluation
+        evaluation = _scores(self._outcome(round_id))
         # Drop the spread across devices, which upstream would read as the spread across sites.
         return {
             name: n for name, n in evaluation.items() if not name.endswith((SPREAD, WORST_TENTH))
@@ -411,3 +411,9 @@ class SiteRound:
 def _local_metadata(base: Model) -> dict[str, Any]:
     """Return the metadata for the local copy of an upstream model."""
     return {**without_label(base.metadata), _UPSTREAM_DIGEST_KEY: digest(base.tensors)}
+
+
+def _scores(outcome: RoundComplete) -> Evaluation:
+    """Return a round's evaluation without its totals, which the parent site would average."""
+    totals = outcome.totals or {}
+    return {name: value for name, value in outcome.base_evaluation.items() if name not in totals}

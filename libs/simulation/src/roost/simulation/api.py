@@ -48,6 +48,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
     strategy: str | Strategy | type[Strategy] | None = None,
     seed: int | None = None,
     evaluate_every: int | None = None,
+    objective: str | None = None,
     local_baselines: bool = False,
     update_type: str | None = None,
     epsilon: float | None = None,
@@ -75,6 +76,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         seed: The seed of the initial model, the script's random numbers and client sampling.
         evaluate_every: The number of rounds between evaluations on all devices. With None, each
             round's devices evaluate the previous round's model.
+        objective: The metric that ranks versions, such as `max:f1`, or None for the script's.
         local_baselines: Whether each device then trains alone; see `results().sites` of the run.
         update_type: The encoding of updates, such as `I8`, `topk:0.05` or `sum`.
         epsilon: The differential privacy budget, or None to train without noise.
@@ -132,6 +134,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         workers=workers,
         stay=False,
         evaluate_every=evaluate_every,
+        objective=objective,
         local_baselines=local_baselines or None,
         sources=sources,
         isolate=isolate,

@@ -18,6 +18,7 @@ from roost.client.projects.arguments import (
 from roost.client.requests.defaults import RequestFields
 from roost.projects.arguments import Arguments
 from roost.proplet.cgroup import cpu_count
+from roost.protocol.round.objective import check_objective
 from roost.simulation.python_interpreter import ScriptInterpreter
 from roost.simulation.sources import Sources
 
@@ -99,6 +100,7 @@ class SimulationConfig:
         strategy_sources: The files that were made of a strategy class.
         local_baselines: Whether each device then trains alone, for comparison.
         shares_imports: Whether installed libraries stay imported for the next simulation.
+        objective: The metric that ranks versions, such as `max:f1`, or None for the script's.
     """
 
     script: Path
@@ -127,9 +129,15 @@ class SimulationConfig:
     strategy_sources: Mapping[str, bytes] = field(default_factory=dict)
     local_baselines: bool | None = None
     shares_imports: bool = False
+    objective: str | None = None
 
     def __post_init__(self) -> None:
-        """Raise `UsageError` for arguments that a site refuses, or features that Ray lacks."""
+        """Raise `UsageError` for an invalid objective or argument, or features that Ray lacks."""
+        if self.objective is not None:
+            try:
+                check_objective(str(self.objective))
+            except ValueError as error:
+                raise UsageError(f"invalid objective {self.objective!r}: {error}") from None
         if arguments := self.arguments:
             others, values = arguments.split(self.args)
             hyperparams = merge_hyperparams(arguments, values, self.hyperparams)

@@ -259,6 +259,8 @@ def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool)
         fields["evaluate_every"] = simulation.evaluate_every
     if simulation.local_baselines:
         fields["local_baselines"] = True
+    if simulation.objective is not None:
+        fields["objective"] = simulation.objective
     if simulation.update_type is not None:
         fields["update_type"] = simulation.update_type
     return {

@@ -31,7 +31,10 @@ from roost.coordinator.core.experiment.start_requests import (
     experiment_id_of,
     publish_round_start,
 )
-from roost.coordinator.core.experiment.sum_encoding import record_wide_support
+from roost.coordinator.core.experiment.sum_encoding import (
+    record_appendix_support,
+    record_wide_support,
+)
 from roost.coordinator.core.experiment.training_steps import assign_steps
 from roost.coordinator.core.experiment_state import (
     Baselines,
@@ -226,6 +229,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         experiment = result_table.add_round(experiment, context)
         experiment = record_round(experiment, context, measured)
         experiment = record_wide_support(record_client_results(experiment, context), context)
+        experiment = record_appendix_support(experiment, context)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
         causes = storage_faults.find_causes(context)
         if causes and lifecycle.can_repeat_round(experiment, round_):

@@ -97,8 +97,11 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
     topic = best.topic if best else experiment.model_uri
     version = int(topic.rpartition("_v")[2])
     sites = dict(state.sites)
-    for record in result_table.read_scores(changes, experiment):
-        if (record.version, record.split) == (version, Split.HELD_OUT) and record.device in sites:
+    scores = result_table.read_scores(changes, experiment)
+    records = [r for r in scores if (r.version, r.split) == (version, Split.HELD_OUT)]
+    # The table has no pooled score of a single device, so the first step must evaluate again.
+    for record in () if any(record.pooled for record in records) else records:
+        if record.device in sites:
             site = sites[record.device]
             sites[record.device] = replace(site, federated=site.federated or record)
     state = LocalBaselines(sites, topic, version, best.round if best else experiment.rounds_ended)
@@ -110,17 +113,20 @@ def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
     """Record the scores of a finished step, and request the next one."""
     state, sites, records = experiment.results.baselines, {}, []
     assert state is not None
-    accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
+    scores = {
+        device: {**p.accepted.evaluation, **p.own_scores}
+        for device, p in context.participants()
+        if p.accepted
+    }
     work = context.changes.get(KIND, round_id_of(experiment, state.step))
     request = EvaluationStart.decode(phases.expect(experiment, Baselines).request.encode())
     for device in request.participants:
-        site, update = state.sites[device], accepted.get(device)
-        score = dict(update.evaluation) if update else None
+        site, score = state.sites[device], scores.get(device)
         samples = work.devices[device][2] if work else None
         if problem := _find_problem(
             state, score, samples, derive_id(context.round.round_id, device)
         ):
-            consent = None if update else _missing_consent(context.changes, request, device)
+            consent = None if score else _missing_consent(context.changes, request, device)
             sites[device] = replace(site, note=consent or problem, alone=None)
             continue
         version, number = (None, site.previous) if state.step else (state.version, state.round)

@@ -11,6 +11,7 @@ from roost.coordinator.core.experiment.start_requests import (
     publish_round_start,
     round_id_of,
 )
+from roost.coordinator.core.experiment.sum_encoding import appendix_hyperparams
 from roost.coordinator.core.experiment_state import Comparing, Experiment
 from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.coordinator.core.planning.device_readiness import is_available
@@ -53,7 +54,10 @@ def request_round(experiment: Experiment, comparison: Comparison, at: float) -> 
     round_id = evaluation_round_id(round_id_of(experiment, experiment.rounds_ended), role)
     round_id += str(repeat + 1) if repeat else ""
     kind = EvaluationKind.TEST if request.test_on else EvaluationKind.EVALUATION
-    payload = build_request(request, round_id, topic, kind, comparison.devices, quorum=(1, 1))
+    appendix = appendix_hyperparams(experiment, round_id, comparison.devices)
+    payload = build_request(
+        request, round_id, topic, kind, comparison.devices, quorum=(1, 1), sum_hyperparams=appendix
+    )
     comparison = replace(comparison, request=payload.decode())
     after = phases.enter(experiment, Comparing(comparison), round_id)
     return after, publish_round_start(after, at)
@@ -71,7 +75,8 @@ def measure(context: RoundContext, declared: str | None) -> Measurement | None:
     name = metric_of(objective)
     scores = [update.base_evaluation for update in context.accepted_updates()]
     is_excluded = total and total.extension and name in total.extension.excluded
-    if is_excluded or any(score.get(NUM_SAMPLES) and name not in score for score in scores):
+    has_gaps = any(score.get(NUM_SAMPLES) and name not in score for score in scores)
+    if is_excluded or (has_gaps and name not in round_.pooled_scores):
         return None
     # Under differential privacy, the counts have new noise in every round.
     counts = [] if round_.policy.dp_sgd else [score.get(NUM_SAMPLES, 0) for score in scores]

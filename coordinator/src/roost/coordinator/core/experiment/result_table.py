@@ -12,7 +12,7 @@ from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.experiment.results import producing_round
 from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.reports import mean_metrics, total_samples
+from roost.coordinator.core.round.reports import mean_metrics, total_samples, with_pooled_scores
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.majority_baseline import with_baseline
 from roost.protocol.round.messages import Evaluation, MeasureOn, RoundStatus
@@ -49,12 +49,13 @@ def add_round(experiment: Experiment, context: RoundContext) -> Experiment:
     assert round_.base is not None
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
     records: list[ScoreRecord] = []
-    if mean := mean_evaluation(update.base_evaluation for update in context.accepted_updates()):
+    evaluations = (update.base_evaluation for update in context.accepted_updates())
+    if mean := with_pooled_scores(round_, mean_evaluation(evaluations, round_.objective)):
         split = Split.TEST if round_.policy.measure_on is MeasureOn.ALL else Split.HELD_OUT
         number = producing_round(experiment, context) or 0
         key = ScoreRecord(version=round_.base.version, round=number, split=split)
         scores = {d: u.base_evaluation for d, u in accepted.items() if u.base_evaluation}
-        records += _records(key, mean, scores)
+        records += _records(key, mean, scores, tuple(round_.pooled_scores))
     if round_.publication is not None:
         number = experiment.rounds_ended + 1
         key = ScoreRecord(version=round_.publication.version, round=number, split=Split.TRAINING)
@@ -70,7 +71,10 @@ def add_round(experiment: Experiment, context: RoundContext) -> Experiment:
 
 
 def _records(
-    key: ScoreRecord, mean: Evaluation, scores: Mapping[str, Evaluation]
+    key: ScoreRecord,
+    mean: Evaluation,
+    scores: Mapping[str, Evaluation],
+    pooled: tuple[str, ...] = (),
 ) -> Iterator[ScoreRecord]:
     """Yield the record of a mean and, unless the round is too large, one for each device."""
     total = with_score(key, None, mean)
@@ -79,7 +83,7 @@ def _records(
         for name in total.metrics
     }
     partial = {name: count for name, count in counts.items() if 0 < count < (total.samples or 0)}
-    yield total.model_copy(update={"partial": partial or None})
+    yield total.model_copy(update={"partial": partial or None, "pooled": pooled or None})
     if len(scores) <= MAX_LISTED_DEVICES:
         yield from (with_score(key, device, score) for device, score in scores.items())
 

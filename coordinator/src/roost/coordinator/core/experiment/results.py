@@ -125,14 +125,17 @@ def _score(
         return Score(topic, objective, Split.TRAINING, dict(metrics))
     kind = evaluation_kind_of(context.round.round_id)
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
+    pooled = context.round.pooled_scores.get(name)
     devices = {
-        device: DeviceScore(int(samples), update.base_evaluation.get(name))
+        device: DeviceScore(int(samples), update.base_evaluation.get(name, pooled))
         for device, update in accepted.items()
         if (samples := update.base_evaluation.get(NUM_SAMPLES))
     }
     is_sample = kind in (None, EvaluationKind.LAST) and _samples_clients(experiment)
     is_paired, total = not is_sample and len(accepted) <= MAX_PAIRED_DEVICES, context.secure_sum
     is_excluded = bool(total and total.extension and name in total.extension.excluded)
+    # A pooled score has no value per device, so it is ranked like a secure sum.
+    is_summed = bool(total) or (pooled is not None and kind is not EvaluationKind.TEST)
     # A sum of the first k updates has other contributors in every round, by design.
     awaits_all = context.round.policy.k >= context.round.invited
     return Score(
@@ -142,8 +145,8 @@ def _score(
         dict(metrics),
         is_sample=is_sample,
         has_gaps=is_excluded or any(device.value is None for device in devices.values()),
-        devices=devices if is_paired and not total else {},
-        contributors=tuple(sorted(accepted)) if is_paired and total and awaits_all else (),
+        devices=devices if is_paired and not is_summed else {},
+        contributors=tuple(sorted(accepted)) if is_paired and is_summed and awaits_all else (),
     )
 
 

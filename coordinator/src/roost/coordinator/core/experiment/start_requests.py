@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 from roost.chassis.effects import Effect, Publish, SetTimer
 from roost.coordinator.core.experiment import phases
-from roost.coordinator.core.experiment.sum_encoding import all_support_wide
+from roost.coordinator.core.experiment.sum_encoding import all_support_wide, appendix_hyperparams
 from roost.coordinator.core.experiment_state import (
     Baselines,
     Comparing,
@@ -115,14 +115,16 @@ def _build_evaluation(
     kind = evaluation_rounds.evaluation_kind_of(round_id)
     assert kind is not None
     is_initial = round_id == initial_test_round_id(experiment)
+    evaluators = evaluators or idle_participants(experiment, request)
     return evaluation_rounds.build_request(
         request,
         round_id,
         unquantized_topic(request.model_uri) if is_initial else experiment.model_uri,
         kind,
-        evaluators or idle_participants(experiment, request),
+        evaluators,
         timeout_s,
         experiment.devices.quorum,
+        sum_hyperparams=appendix_hyperparams(experiment, round_id, evaluators),
     )
 
 
@@ -137,8 +139,10 @@ def _build_training(experiment: Experiment, training: Training) -> bytes:
     policy["k_of_n"] = training.quorum or request.k_of_n
     policy["steps"] = dict(training.steps) or None
     policy["update_scales"] = update_scale_factors(training.steps, request.strategy)
+    appendix = appendix_hyperparams(experiment, round_id, policy["participants"])
+    policy["hyperparams"] = {**request.hyperparams, **appendix}
     policy["client_hyperparams"] = {
-        name: {**request.hyperparams, **values}
+        name: {**request.hyperparams, **values, **appendix}
         for name, values in training.client_hyperparams.items()
     } or None
     if request.sum_encoding is None and all_support_wide(

@@ -1,10 +1,14 @@
-"""Tracking of the participants that support secure aggregation's wide encoding (UPDATE-028)."""
+"""Tracking of the participants that support a secure sum's wide encoding and its appendix.
+
+See UPDATE-028 and UPDATE-031.
+"""
 
 from collections.abc import Iterable
 from dataclasses import replace
 
 from roost.coordinator.core.experiment_state import Experiment
 from roost.coordinator.core.round.context import RoundContext
+from roost.protocol.round.secure_aggregation_extension import SUM_VALUES
 
 
 def record_wide_support(experiment: Experiment, context: RoundContext) -> Experiment:
@@ -29,3 +33,27 @@ def all_support_wide(experiment: Experiment, round_id: str, participants: Iterab
     return all(
         experiment.devices.wide_encoding.get(name, round_id) != round_id for name in participants
     )
+
+
+def record_appendix_support(experiment: Experiment, context: RoundContext) -> Experiment:
+    """Update the devices known to support the appendix, if a finished round's total needed it."""
+    total = context.secure_sum
+    if total is None or total.extension is None or total.extension.appendix_values is None:
+        return experiment
+    contributors = set(context.invited) - set(total.missing)
+    if total.extension.appendix_devices != len(contributors):
+        return experiment
+    need = context.round.round_id, total.extension.appendix_values
+    known = {**dict.fromkeys(sorted(contributors), need), **experiment.devices.sum_appendix}
+    return replace(experiment, devices=replace(experiment.devices, sum_appendix=known))
+
+
+def appendix_hyperparams(
+    experiment: Experiment, round_id: str, participants: Iterable[str]
+) -> dict[str, int]:
+    """Return the request for the appendix; empty unless earlier rounds confirmed everyone."""
+    known = [experiment.devices.sum_appendix.get(name, (round_id, 0)) for name in participants]
+    # An owner may have fixed the length of a compatible input.
+    if experiment.request.sum_encoding == "compatible" or any(at == round_id for at, _ in known):
+        return {}
+    return {SUM_VALUES: max(values for _, values in known)} if known else {}

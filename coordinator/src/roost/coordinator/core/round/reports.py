@@ -29,6 +29,7 @@ from roost.protocol.round.metric_aggregation import (
     mean_evaluation_with_spread,
     weighted_metrics,
 )
+from roost.protocol.round.metric_limits import MAX_METRICS, limit_metrics
 from roost.protocol.round.notices import DeviceFailure
 from roost.protocol.round.refusals import LATE, NO_SUM, TIMED_OUT, UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE, quantized_topic
@@ -61,7 +62,8 @@ _IDS: Final = frozenset({"v", "round_id", "experiment_id"})
 def mean_metrics(context: RoundContext) -> dict[str, float]:
     """Return the metrics averaged over the accepted updates, in the order of the start request."""
     return weighted_metrics(
-        (update.num_samples, update.metrics) for update in context.accepted_updates()
+        ((update.num_samples, update.metrics) for update in context.accepted_updates()),
+        context.round.objective,
     )
 
 
@@ -77,7 +79,8 @@ def base_evaluation(context: RoundContext) -> Evaluation:
         context.round.round_id
     )
     combine = mean_evaluation_with_spread if is_requested else mean_evaluation
-    return combine(update.base_evaluation for update in context.accepted_updates())
+    evaluations = (update.base_evaluation for update in context.accepted_updates())
+    return with_pooled_scores(context.round, combine(evaluations, context.round.objective))
 
 
 def starting_model_evaluation(context: RoundContext) -> Evaluation:
@@ -85,7 +88,15 @@ def starting_model_evaluation(context: RoundContext) -> Evaluation:
 
     For stale updates, those models are older than the round's base model.
     """
-    return mean_evaluation(update.evaluation for update in context.accepted_updates())
+    evaluations = (update.evaluation for update in context.accepted_updates())
+    return with_pooled_scores(context.round, mean_evaluation(evaluations, context.round.objective))
+
+
+def with_pooled_scores(round_: Round, means: Evaluation) -> Evaluation:
+    """Add a round's pooled scores to the means of its evaluations."""
+    if not round_.pooled_scores:
+        return means
+    return limit_metrics({**means, **round_.pooled_scores}, MAX_METRICS, round_.objective)
 
 
 def evaluating_participants(context: RoundContext) -> Iterator[str]:
@@ -299,6 +310,8 @@ def make_outcome(
         cached_traffic=cached_traffic,
         metrics=mean_metrics(context),
         base_evaluation=base_evaluation(context),
+        pooled=tuple(round_.pooled_scores) or None,
+        totals={name: total.to_array().tolist() for name, total in round_.totals.items()} or None,
         measure_on=round_.policy.measure_on,
         verdicts=participant_verdicts(context),
         duration_s=round_duration_s(round_),

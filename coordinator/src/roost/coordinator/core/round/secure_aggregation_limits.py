@@ -6,6 +6,7 @@ from typing import Final
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.protocol.round.messages import RoundStart
+from roost.protocol.round.metric_limits import MAX_METRICS
 from roost.protocol.round.secure_aggregation_extension import (
     FixedPointOverflow,
     SecureTotalExtension,
@@ -94,6 +95,8 @@ def _extension_warnings(context: RoundContext, extension: SecureTotalExtension) 
         yield (
             "some metrics are missing: secure aggregation holds about 50 names of up to 64 bytes, "
             "for training and evaluation together; log fewer metrics or shorten their names"
+            f". An experiment holds {MAX_METRICS} of each once a round has shown that every "
+            "participant supports that"
         )
 
 

@@ -76,6 +76,7 @@ from roost.coordinator.core.round.update_validation import (
 from roost.coordinator.core.secure_aggregation import store_exclusion, store_outcome, store_total
 from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.metric_limits import MAX_LABEL_METRICS, limit_metrics
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.refusals import CANCELLED, DUPLICATE
 from roost.protocol.round.topics import MODEL
@@ -139,7 +140,12 @@ def _arrived(context: RoundContext, event: UpdateArrived) -> None:
 
 def _evaluated(context: RoundContext, event: EvaluationArrived) -> None:
     receive_evaluation(
-        context, event.sender, event.evaluation, event.not_finite, is_private=event.is_private
+        context,
+        event.sender,
+        event.evaluation,
+        event.not_finite,
+        is_private=event.is_private,
+        pooled=event.pooled,
     )
 
 
@@ -304,8 +310,10 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
         event.digest,
         round_.base.binary,
         round_.base.version,
-        mean_metrics(context),
-        parent_evaluation=base_evaluation(context),
+        limit_metrics(mean_metrics(context), MAX_LABEL_METRICS, round_.objective),
+        parent_evaluation=limit_metrics(
+            base_evaluation(context), MAX_LABEL_METRICS, round_.objective
+        ),
         privacy=round_.privacy,
         ancestry=_new_ancestry(context, round_.base.version),
         code=ModelCode.combine(code_reports(context)),

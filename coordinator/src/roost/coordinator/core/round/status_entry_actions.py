@@ -17,6 +17,7 @@ from roost.coordinator.core.round import admission, privacy_accounting, retries,
 from roost.coordinator.core.round.completion_notices import record_warnings
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import declared_objective, experiment_of
+from roost.coordinator.core.round.pooling import record_pooled_metrics
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     cancel_running_tasks,
@@ -63,6 +64,8 @@ def _open(context: RoundContext) -> None:
 
 
 def _aggregating(context: RoundContext) -> None:
+    context.update_round(objective=declared_objective(context))
+    record_pooled_metrics(context)
     round_ = context.round
     assert round_.base is not None
     if round_.is_evaluation:

@@ -106,6 +106,7 @@ def find_degradation(context: RoundContext, objective: str | None) -> ModelDegra
     pairs = list(_paired_evaluations(context, base.publish_id))
     if parent is not None and pairs and not _was_trained_before(context, base, versions):
         earlier, now = (mean_evaluation(evaluations) for evaluations in zip(*pairs, strict=True))
+        earlier, now = _with_pooled_scores(context, base.publish_id, earlier, now)
         count = int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES]))
         change = describe_degradation(earlier, now, count, objective)
         # If the same weights once scored much better, the data has changed and not the model.
@@ -130,6 +131,25 @@ def find_degradation(context: RoundContext, objective: str | None) -> ModelDegra
         f"{_describe_outliers(context)}. The learning rate may be too high, or the training data "
         "may have outliers; the next evaluation will show whether the model is worse",
     )
+
+
+def _with_pooled_scores(
+    context: RoundContext, earlier_id: str, earlier: Evaluation, now: Evaluation
+) -> tuple[Evaluation, Evaluation]:
+    """Add two rounds' pooled scores to their paired means, if the pairs cover all their samples."""
+    if not context.round.pooled_scores or not (
+        round_ := context.changes.get(kinds.ROUND, earlier_id)
+    ):
+        return earlier, now
+    whole = (
+        base_evaluation(RoundContext(context.changes, round_, context.at)),
+        base_evaluation(context),
+    )
+    is_paired = [score.get(NUM_SAMPLES) for score in whole] == [
+        earlier[NUM_SAMPLES],
+        now[NUM_SAMPLES],
+    ]
+    return whole if is_paired else (earlier, now)
 
 
 def _was_trained_before(

@@ -1,5 +1,6 @@
 """Update validation: each update is accepted once, or rejected with a reason and counted."""
 
+from collections.abc import Mapping
 from typing import TypeAlias
 
 from roost.chassis.effects import note
@@ -10,6 +11,7 @@ from roost.coordinator.core.states import BaseModelVersion, Round
 from roost.coordinator.core.tensor_shapes import describe_mismatch
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.notices import MAX_TEXT_CHARS
+from roost.protocol.round.pooled_metrics import PooledValues
 from roost.protocol.round.refusals import (
     BAD_SAMPLES,
     BAD_UPDATE,
@@ -73,6 +75,7 @@ def receive_evaluation(
     not_finite: tuple[str, ...] = (),
     *,
     is_private: bool = False,
+    pooled: Mapping[str, PooledValues] | None = None,
 ) -> None:
     """Validate the result of a participant that only evaluated the model."""
     problem = _sender_problem(context, sender)
@@ -84,7 +87,7 @@ def receive_evaluation(
         return
     samples = int(evaluation[NUM_SAMPLES])
     accepted = AcceptedUpdate("", samples, {}, evaluation, not_finite=not_finite)
-    context.update_participant(sender, accepted=accepted)
+    context.update_participant(sender, accepted=accepted, pooled=pooled or {})
 
 
 def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | None) -> None:
@@ -113,7 +116,7 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
         arrival.not_finite,
         arrival.provenance,
     )
-    context.update_participant(arrival.sender, accepted=accepted)
+    context.update_participant(arrival.sender, accepted=accepted, pooled=arrival.pooled)
     context.emit(
         note(
             "update.accepted",

@@ -105,9 +105,11 @@ def _curves(record: ExperimentRecord) -> Iterator[str]:
                 means[metric][_SPLITS[score.split]].append((score.round, value))
             elif (metric, score.split) == (record.metric, Split.HELD_OUT) and not record.sites:
                 by_device[score.device].append((score.round, value))
+    pooled = {name for score in record.scores for name in score.pooled or ()}
     for metric in sorted(means, key=lambda name: (name != record.metric, name)):
         if metric not in _NOT_PLOTTED:
-            yield _chart(f"{metric}, mean over devices", dict(sorted(means[metric].items())))
+            combined = "pooled over all samples" if metric in pooled else "mean over devices"
+            yield _chart(f"{metric}, {combined}", dict(sorted(means[metric].items())))
     if 1 < len(by_device) <= _MAX_DEVICE_CURVES:
         yield _chart(f"{record.metric} by device", by_device)
 

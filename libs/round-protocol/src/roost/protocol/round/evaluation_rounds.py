@@ -3,6 +3,7 @@
 import math
 import re
 import string
+from collections.abc import Mapping
 from enum import StrEnum
 
 from roost.protocol.round.messages import (
@@ -112,12 +113,15 @@ def build_request(
     evaluators: tuple[str, ...],
     within_s: float | None = None,
     quorum: tuple[int, int] | None = None,
+    *,
+    sum_hyperparams: Mapping[str, int] | None = None,
 ) -> bytes:
     """Build an evaluation round's start request. The same inputs always yield the same bytes.
 
     The same fraction of ``evaluators`` must respond as in a training round. Participants that miss
     the timeout are left out. The timeout is the request's, or ``within_s`` if that is shorter.
     ``quorum`` gives k and n of a training round when they do not follow from the request.
+    ``sum_hyperparams`` are added if the round uses secure aggregation.
     """
     required, invited = quorum or (
         request.k_of_n,
@@ -129,7 +133,7 @@ def build_request(
         evaluators, k, on = (request.test_on,), 1, MeasureOn.ALL
     # A test set reveals nothing about the devices that train, so it needs no secure aggregation.
     summed = request.update_type is UpdateType.SUM and on is MeasureOn.HELD_OUT
-    hyperparams = dict(request.hyperparams)
+    hyperparams = {**request.hyperparams, **((summed and sum_hyperparams) or {})}
     if on is MeasureOn.ALL and request.test_on not in request.participants:
         hyperparams.pop(DP_SGD, None)
     return EvaluationStart(

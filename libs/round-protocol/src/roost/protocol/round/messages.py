@@ -481,6 +481,13 @@ class RoundComplete(Message):
     base_evaluation: Evaluation = Field(
         default_factory=dict, description="evaluation of the base model on held-out samples"
     )
+    pooled: tuple[str, ...] | None = Field(
+        default=None,
+        description="metrics of `base_evaluation` that are pooled; the others are weighted means",
+    )
+    totals: dict[str, AnyJson] | None = Field(
+        default=None, description="counts and arrays of that evaluation, summed over participants"
+    )
     measure_on: MeasureOn | None = Field(
         default=None, strict=False, description="evaluation samples; omitted for a training round"
     )

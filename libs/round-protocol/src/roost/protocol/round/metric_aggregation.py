@@ -7,7 +7,8 @@ from typing import Final
 
 from roost.protocol.round.majority_baseline import with_baseline
 from roost.protocol.round.messages import Evaluation
-from roost.protocol.round.update import MAX_METRICS, NUM_SAMPLES
+from roost.protocol.round.metric_limits import MAX_METRICS, limit_metrics, main_metrics
+from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.message import MAX_SAFE_INT
 
 _TENTH: Final = 10
@@ -15,14 +16,17 @@ SPREAD: Final = "spread"
 WORST_TENTH: Final = "worst_tenth"
 
 
-def weighted_metrics(metrics: Iterable[tuple[int, Mapping[str, float]]]) -> dict[str, float]:
+def weighted_metrics(
+    metrics: Iterable[tuple[int, Mapping[str, float]]], objective: str | None = None
+) -> dict[str, float]:
     """Return the weighted mean of each metric over the participants that reported it.
 
-    If there are more metrics than a model's label can hold, those with the largest total weight are
+    Beyond `MAX_METRICS`, the objective, accuracy, loss and those with the largest total weight are
     kept. Label shares are converted into the majority-class baseline.
 
     Args:
         metrics: The weight and metrics of each participant, in summation order.
+        objective: The declared objective, or None.
     """
     sums: dict[str, float] = {}
     totals: dict[str, int] = {}
@@ -30,13 +34,14 @@ def weighted_metrics(metrics: Iterable[tuple[int, Mapping[str, float]]]) -> dict
         for name, value in values.items():
             sums[name] = sums.get(name, 0.0) + weight * value
             totals[name] = totals.get(name, 0) + weight
-    heaviest = sorted(sums, key=lambda name: (-totals[name], name))[:MAX_METRICS]
+    main = main_metrics(objective)
+    heaviest = sorted(sums, key=lambda name: (name not in main, -totals[name], name))[:MAX_METRICS]
     means = {name: sums[name] / totals[name] for name in sorted(heaviest)}
     finite = with_baseline({name: mean for name, mean in means.items() if math.isfinite(mean)})
-    return dict(sorted(finite.items())[:MAX_METRICS])
+    return limit_metrics(dict(sorted(finite.items())), MAX_METRICS, objective)
 
 
-def mean_evaluation(evaluations: Iterable[Evaluation]) -> Evaluation:
+def mean_evaluation(evaluations: Iterable[Evaluation], objective: str | None = None) -> Evaluation:
     """Merge several evaluations of one model, weighting each by its number of samples.
 
     Evaluations without a positive sample count are skipped. The result is ``{}`` if none remain.
@@ -49,10 +54,12 @@ def mean_evaluation(evaluations: Iterable[Evaluation]) -> Evaluation:
     if not weighted:
         return {}
     total = min(sum(samples for samples, _ in weighted), MAX_SAFE_INT)
-    return {**weighted_metrics(weighted), NUM_SAMPLES: total}
+    return {**weighted_metrics(weighted, objective), NUM_SAMPLES: total}
 
 
-def mean_evaluation_with_spread(evaluations: Iterable[Evaluation]) -> Evaluation:
+def mean_evaluation_with_spread(
+    evaluations: Iterable[Evaluation], objective: str | None = None
+) -> Evaluation:
     """Merge the participants' evaluations, and add how much the results vary between them.
 
     In addition to the weighted means, the result has ``accuracy_worst_tenth``, the mean over the
@@ -60,7 +67,7 @@ def mean_evaluation_with_spread(evaluations: Iterable[Evaluation]) -> Evaluation
     Both weight all participants equally, and both use the loss if no accuracy was reported.
     """
     measured = [evaluation for evaluation in evaluations if evaluation.get(NUM_SAMPLES, 0) > 0]
-    mean = mean_evaluation(measured)
+    mean = mean_evaluation(measured, objective)
     name = next((metric for metric in ("accuracy", "loss") if metric in mean), None)
     values = (
         sorted(evaluation[name] for evaluation in measured if name in evaluation) if name else []

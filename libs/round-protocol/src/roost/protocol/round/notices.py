@@ -35,6 +35,7 @@ class NoticeCode(StrEnum):
     STEP_BUDGET = "step_budget"
     NO_CONTRIBUTION = "no_contribution"
     NO_METRICS = "no_metrics"
+    METRICS = "metrics"
     PROMOTION = "promotion"
     RETRY = "retry"
     RESUMED = "resumed"

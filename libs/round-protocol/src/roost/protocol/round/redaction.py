@@ -11,6 +11,7 @@ _PUBLIC_CODES: Final = (
     NoticeCode.UNCHANGED,
     NoticeCode.NO_CONTRIBUTION,
     NoticeCode.NO_METRICS,
+    NoticeCode.METRICS,
     NoticeCode.OMITTED,
     NoticeCode.MODEL_WORSE,
     NoticeCode.PROMOTION,

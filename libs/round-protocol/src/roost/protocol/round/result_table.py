@@ -28,6 +28,9 @@ class ScoreRecord(MessagePart):
     partial: dict[str, Count] | None = Field(
         default=None, description="sample counts of the means that omit a device, as after a NaN"
     )
+    pooled: tuple[str, ...] | None = Field(
+        default=None, description="metrics that are pooled over all samples instead of averaged"
+    )
 
 
 class Effect(StrEnum):

@@ -1,9 +1,12 @@
 """Decoding of a total's extension: wide fixed-point changes, exact counts and named metrics.
 
-Rules UPDATE-019 to UPDATE-022 define the layout. `roost.train.updates.secure_aggregation` and the
-training guest write it, so none of these constants can change without a new magic number.
+Rules UPDATE-019 to UPDATE-022 and UPDATE-032 define the layout. The training guest and
+`roost.train.updates.secure_aggregation` write it, so no constant can change without a new magic
+number.
 """
 
+import math
+import re
 import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -12,7 +15,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
-from roost.protocol.round.update import MAX_METRICS
+from roost.protocol.round.pooled_metrics import MAX_POOLED_VALUES, PooledValues, is_valid_shape
 
 _MIN_BITS, _MIN_TOP = 71, 37
 _LIMB_BITS: Final = range(20, 30)
@@ -28,6 +31,15 @@ _SUPPORTS_WIDE: Final = b"w"
 _TRAILER_WORDS: Final = sum(_TRAILER_DIGITS)
 FIXED_WORDS: Final = _BANKS * _CELLS_PER_BANK * sum(_FIELD_DIGITS) + _TRAILER_WORDS
 """The number of float32 values in the table and the trailer together."""
+
+SUM_VALUES: Final = "roost.sum_values"
+"""The hyperparameter that requests the appendix, and gives its number of pooled values."""
+_SUPPORTS_APPENDIX, _POOLED = b"a", b"t"
+_APPENDIX_MAGIC: Final = (6_151, 3_079, 769)
+_APPENDIX_TRAILER_DIGITS: Final = (1, 1, 1, 1, 1, 2)
+_APPENDIX_TABLE_WORDS: Final = _BANKS * 251 * sum(_FIELD_DIGITS)
+_POOLED_DIGITS, _POOLED_FRACTION_BITS = 10, 60
+_DESCRIPTOR: Final = re.compile(r"([0-9]+) ([a-z]+) ((?:[0-9]+,)*) (.+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +69,10 @@ class SecureTotalExtension:
         excluded: By metric, the number of values that were NaN, infinite or too large.
         has_omitted: Whether some metrics are missing, because of their names or their number.
         wide_devices: The number of devices that support the wide encoding.
+        appendix_devices: The number of devices that support the appendix.
+        appendix_values: The most pooled values that one has; None if none needs the appendix.
+        has_appendix: Whether the total has the appendix.
+        pooled: The summed counts and arrays, by name.
     """
 
     bits: int
@@ -68,6 +84,10 @@ class SecureTotalExtension:
     excluded: dict[str, int] = field(default_factory=dict)
     has_omitted: bool = False
     wide_devices: int = 0
+    appendix_devices: int = 0
+    appendix_values: int | None = None
+    has_appendix: bool = False
+    pooled: dict[str, PooledValues] = field(default_factory=dict)
 
     @property
     def limbs(self) -> int:
@@ -99,6 +119,19 @@ class _Entry(NamedTuple):
     value: int
 
 
+def appendix_words(words: npt.NDArray[np.float32]) -> int:
+    """Return the number of float32 values in the appendix that ends a total; 0 if it has none."""
+    size = sum(_APPENDIX_TRAILER_DIGITS)
+    if len(words) < _APPENDIX_TABLE_WORDS or not np.isfinite(words[-size:]).all():
+        return 0
+    *magic, devices, _, values = _fields(_digits(words[-size:]), _APPENDIX_TRAILER_DIGITS)
+    if devices < 1 or magic != [devices * number for number in _APPENDIX_MAGIC]:
+        return 0
+    size += _APPENDIX_TABLE_WORDS + _POOLED_DIGITS * (values // devices)
+    is_valid = 0 <= values <= devices * MAX_POOLED_VALUES and size <= len(words)
+    return size if is_valid and np.isfinite(words[-size:]).all() else 0
+
+
 def read_extension(
     words: npt.NDArray[np.float32],
 ) -> tuple[SecureTotalExtension, dict[str, float], dict[str, float]] | None:
@@ -107,10 +140,11 @@ def read_extension(
     Returns:
         None if the total has only the compact encoding.
     """
-    tail = words[-FIXED_WORDS:]
+    end = len(words) - appendix_words(words)
+    tail, appendix = words[:end][-FIXED_WORDS:], words[end:]
     if len(tail) < FIXED_WORDS or not np.isfinite(tail).all():
         return None
-    digits = [int(digit) for digit in tail.astype(np.float64) * 2**_DIGIT_BITS]
+    digits = _digits(tail)
     *magic, devices, bits, capped, omitted, overflows, underflows, samples, base_samples = _fields(
         digits[-_TRAILER_WORDS:], _TRAILER_DIGITS
     )
@@ -118,11 +152,17 @@ def read_extension(
         return None
     if bits % devices or bits // devices not in _LIMB_BITS:
         return None
-    size = sum(_FIELD_DIGITS)
-    starts = range(0, FIXED_WORDS - _TRAILER_WORDS, size)
-    cells = [_fields(digits[start : start + size], _FIELD_DIGITS) for start in starts]
-    # Each entry empties one cell, so only a corrupt table could yield more.
-    entries = sorted(islice(_peel(cells), len(cells)))
+    entries, is_listed = _read_table(digits[:-_TRAILER_WORDS])
+    pooled: dict[str, PooledValues] = {}
+    if len(appendix):  # Its table repeats the metrics of the first one.
+        trailer = sum(_APPENDIX_TRAILER_DIGITS)
+        omitted = _fields(_digits(appendix[-trailer:]), _APPENDIX_TRAILER_DIGITS)[-2]
+        more, is_listed = _read_table(_digits(appendix[:_APPENDIX_TABLE_WORDS]))
+        entries = [entry for entry in entries if entry.kind not in (_METRIC, _BASE_METRIC)]
+        entries += [entry for entry in more if entry.kind in (_METRIC, _BASE_METRIC)]
+        pooled = _read_pooled(more, appendix[_APPENDIX_TABLE_WORDS:-trailer], base_samples)
+    support = [entry for entry in entries if entry.kind == _SUPPORTS_APPENDIX]
+    needs = [min(int(e.name), MAX_POOLED_VALUES) for e in support if e.name.isdecimal()]
     excluded: dict[str, int] = {}
     for entry in entries:
         if entry.excluded:
@@ -135,10 +175,48 @@ def read_extension(
         FixedPointOverflow(overflows, _tensors(entries, _OVERFLOW)),
         FixedPointOverflow(underflows, _tensors(entries, _UNDERFLOW)),
         excluded,
-        has_omitted=bool(omitted) or any(map(any, cells)),
+        has_omitted=bool(omitted) or not is_listed,
         wide_devices=sum(entry.weight for entry in entries if entry.kind == _SUPPORTS_WIDE),
+        appendix_devices=sum(entry.weight for entry in support),
+        appendix_values=max(needs, default=None),
+        has_appendix=bool(len(appendix)),
+        pooled=pooled,
     )
     return extension, _means(entries, _METRIC), _means(entries, _BASE_METRIC)
+
+
+def _digits(words: npt.NDArray[np.float32]) -> list[int]:
+    return [int(digit) for digit in words.astype(np.float64) * 2**_DIGIT_BITS]
+
+
+def _read_table(digits: list[int]) -> tuple[list[_Entry], bool]:
+    """Return the entries of a Bloom lookup table, and whether it could be listed completely."""
+    size = sum(_FIELD_DIGITS)
+    starts = range(0, len(digits), size)
+    cells = [_fields(digits[start : start + size], _FIELD_DIGITS) for start in starts]
+    # Each entry empties one cell, so only a corrupt table could yield more.
+    entries = sorted(islice(_peel(cells), len(cells)))
+    return entries, not any(map(any, cells))
+
+
+def _read_pooled(
+    entries: Iterable[_Entry], words: npt.NDArray[np.float32], samples: int
+) -> dict[str, PooledValues]:
+    """Return the summed values of each pooled metric; unusable unless they cover all `samples`."""
+    scales = 2.0 ** (_DIGIT_BITS * np.arange(1, _POOLED_DIGITS + 1) - _POOLED_FRACTION_BITS)
+    values = (words.reshape(-1, _POOLED_DIGITS) * scales).sum(axis=1)
+    pooled = {}
+    for entry in entries:
+        if entry.kind == _POOLED and (match := _DESCRIPTOR.fullmatch(entry.name)):
+            offset, kind, sizes, name = match.groups()
+            rest, shape = values[int(offset) :], [int(size) for size in sizes.split(",")[:-1]]
+            is_complete = entry.value == samples << _VALUE_FRACTION_BITS
+            pooled[name] = (
+                PooledValues.of(kind, rest[: math.prod(shape)].reshape(shape), entry.weight)
+                if is_complete and is_valid_shape(shape, len(rest))
+                else PooledValues()
+            )
+    return pooled
 
 
 def _fields(digits: list[int], sizes: Iterable[int]) -> list[int]:
@@ -153,7 +231,7 @@ def _peel(cells: list[list[int]]) -> Iterator[_Entry]:
 
     Decoding continues for as long as some cell holds a single key.
     """
-    pending = set(range(len(cells)))
+    pending, per_bank = set(range(len(cells))), len(cells) // _BANKS
     while pending:
         cell = cells[pending.pop()].copy()
         key = _single_key(cell)
@@ -161,8 +239,8 @@ def _peel(cells: list[list[int]]) -> Iterator[_Entry]:
             continue
         checksum = zlib.crc32(key)
         for bank in range(_BANKS):
-            checksum, index = divmod(checksum, _CELLS_PER_BANK)
-            index += bank * _CELLS_PER_BANK
+            checksum, index = divmod(checksum, per_bank)
+            index += bank * per_bank
             cells[index] = [left - right for left, right in zip(cells[index], cell, strict=True)]
             pending.add(index)
         yield _Entry(key[:1], key[1:].rstrip(b"\0").decode(errors="replace"), *cell[1:4])
@@ -185,10 +263,6 @@ def _tensors(entries: Iterable[_Entry], kind: bytes) -> tuple[int, ...]:
 
 
 def _means(entries: Iterable[_Entry], kind: bytes) -> dict[str, float]:
-    """Return the weighted mean of each metric of one kind, by name.
-
-    If there are too many metrics, those with the most samples are kept.
-    """
+    """Return the weighted mean of each metric of one kind, by name."""
     counted = [entry for entry in entries if entry.kind == kind and entry.weight > 0]
-    heaviest = sorted(counted, key=lambda entry: -entry.weight)[:MAX_METRICS]
-    return {e.name: e.value / (e.weight << _VALUE_FRACTION_BITS) for e in sorted(heaviest)}
+    return {e.name: e.value / (e.weight << _VALUE_FRACTION_BITS) for e in counted}

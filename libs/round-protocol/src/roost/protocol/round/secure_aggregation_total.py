@@ -24,6 +24,7 @@ from roost.protocol.round.refusals import BAD_UPDATE
 from roost.protocol.round.secure_aggregation_extension import (
     FIXED_WORDS,
     SecureTotalExtension,
+    appendix_words,
     read_extension,
 )
 from roost.protocol.round.tensorfile import DIFFERENCES, TensorEntry, block_ranges, make_header
@@ -89,7 +90,8 @@ def read_total(payload: bytes | memoryview) -> SecureAggregationTotal:
     is_wide = bool(head[0] < 0)
     if extended := read_extension(np.frombuffer(payload, "<f4")):
         extension, metrics, evaluation = extended
-        words = len(payload) // 4 - HEADER_VALUES - FIXED_WORDS
+        appendix = appendix_words(np.frombuffer(payload, "<f4"))
+        words = len(payload) // 4 - HEADER_VALUES - FIXED_WORDS - appendix
         parameters, mark = divmod(words, extension.limbs + (0 if is_wide else 1))
         if words < 0 or mark > 1:
             raise RejectedError(BAD_UPDATE, "the total's length does not match its extension")
@@ -135,7 +137,8 @@ def total_to_deltas(
     extension, omitted = total.extension, frozen if total.is_wide else ()
     count = sum(math.prod(entry.shape) for entry in base if entry.name not in omitted)
     width = 1 if extension is None else extension.limbs
-    position = HEADER_VALUES if extension is None else len(words) - FIXED_WORDS - width * count
+    end = len(words) - appendix_words(words) - FIXED_WORDS
+    position = HEADER_VALUES if extension is None else end - width * count
     yield deltas_header(base)
     for entry in base:
         for start, stop in block_ranges(math.prod(entry.shape), _BLOCK):

@@ -18,6 +18,7 @@ from roost.protocol.round.log_lines import (
     starts_with_text,
 )
 from roost.protocol.round.messages import MAX_SAMPLES, Evaluation, ModelUri
+from roost.protocol.round.metric_limits import MAX_METRICS, MAX_PARSED_METRICS, limit_metrics
 from roost.protocol.round.model import (
     ModelFormat,
     encode_safetensors,
@@ -25,6 +26,7 @@ from roost.protocol.round.model import (
     load_json,
     tensors_from_json,
 )
+from roost.protocol.round.pooled_metrics import PooledValues, parse_pooled
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_MODEL, BAD_UPDATE
@@ -47,10 +49,9 @@ from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import check_fields, flat_fields
 
-MAX_METRICS: Final = 64
 MAX_METRIC_NAME: Final = 128
 MAX_COLUMNS: Final = 1000
-MAX_EVALUATION_BYTES: Final = 65_536
+MAX_EVALUATION_BYTES: Final = 1_000_000
 BASE: Final = "base"
 """The key in ``metrics`` for the evaluation of the base model before training."""
 NUM_SAMPLES: Final = "num_samples"
@@ -100,6 +101,7 @@ class Update:
         magnitudes: The largest absolute value of each dense tensor, by name.
         base_digest: The digest of the model that the sender loaded; None if it reports none.
         provenance: The code that the sender ran; None if it reports none.
+        pooled: The counts and arrays of its evaluation, by name.
     """
 
     round_id: str
@@ -116,6 +118,7 @@ class Update:
     magnitudes: Mapping[str, float] = field(default_factory=dict)
     base_digest: str | None = None
     provenance: Provenance | None = None
+    pooled: Mapping[str, PooledValues] = field(default_factory=dict)
 
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
@@ -159,6 +162,7 @@ def parse_update(payload: bytes | memoryview) -> Update:
         magnitudes,
         header.base_digest,
         Provenance.parse(content.get(PROVENANCE)),
+        parse_pooled(metrics.get(BASE)) if isinstance(metrics, dict) else {},
     )
 
 
@@ -184,6 +188,11 @@ def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
 def non_finite_metrics(payload: bytes | memoryview) -> tuple[str, ...]:
     """Return the names of the metrics in an evaluation result that are NaN or infinite."""
     return _not_finite(_evaluation_content(payload))
+
+
+def pooled_values(payload: bytes | memoryview) -> dict[str, PooledValues]:
+    """Return the counts and arrays in an evaluation result, by name."""
+    return parse_pooled(_evaluation_content(payload))
 
 
 def is_private(payload: bytes | memoryview) -> bool:
@@ -271,7 +280,7 @@ def _finite_metrics(content: object) -> dict[str, float]:
         and isinstance(value, int | float)
         and is_finite(value)
     }
-    return dict(list(numbers.items())[:MAX_METRICS])
+    return limit_metrics(numbers, MAX_PARSED_METRICS)
 
 
 def _not_finite(content: object) -> tuple[str, ...]:

@@ -39,6 +39,8 @@ def describe_settings(simulation: SimulationConfig) -> dict[str, Any]:
     }
     if attachments := simulation.sources.attachments:
         settings["attachments"] = attachments.manifest.digest[:8]
+    if simulation.objective is not None:
+        settings["objective"] = simulation.objective
     if simulation.local_baselines:
         settings["local_baselines"] = True
     if files := strategy_files(simulation):
