@@ -6,6 +6,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from roost.chassis.effects import Publish
+from roost.client.formatting.notices import NoticePrinter
 from roost.coordinator.core.effects import PublishModel
 from roost.coordinator.core.events import EvaluationArrived
 from roost.protocol.round.messages import EvaluationStart, UpdateType
@@ -111,7 +112,9 @@ def test_a_mean_that_resembles_a_pooled_score_is_labelled():
     """ROUND-162."""
     outcome = close_round({}, {}, means={"val/F1": 0.4, "accuracy": 1, "steps": 2}).outcome()
     assert texts(outcome).startswith("val/F1: mean over devices")
-    assert outcome.message is None
+    lines = []
+    NoticePrinter(lines.append, warnings_only=True).show_round(outcome)
+    assert (lines, outcome.message) == ([texts(outcome)], None)
 
 
 @pytest.mark.parametrize("count", [200, 300])

@@ -39,7 +39,7 @@ class NoticePrinter:
     Args:
         tell: Receives each line.
         shown: The notices that the user has already seen.
-        warnings_only: Whether to skip informational notices.
+        warnings_only: Whether to skip informational notices, except those that label metrics.
     """
 
     def __init__(
@@ -59,7 +59,8 @@ class NoticePrinter:
     def show(self, notices: Iterable[Notice], participants: Collection[str] = ()) -> None:
         """Print the notices that are new. See `format_notice`."""
         for notice in notices:
-            if notice.key not in self._shown and not (self._warnings_only and notice.level == INFO):
+            is_optional = notice.level == INFO and notice.code != NoticeCode.METRICS
+            if notice.key not in self._shown and not (self._warnings_only and is_optional):
                 self._shown.add(notice.key)
                 self._tell(format_notice(notice, participants))
 
@@ -68,7 +69,7 @@ class NoticePrinter:
 
         The announcement of a retry is outdated once the round has ended.
         """
-        separate = (NoticeCode.PREPARATION, NoticeCode.OMITTED, *_PER_DEVICE)
+        separate = (NoticeCode.PREPARATION, NoticeCode.OMITTED, NoticeCode.METRICS, *_PER_DEVICE)
         self.skip(
             notice
             for notice in complete.notices
