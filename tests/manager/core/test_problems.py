@@ -149,6 +149,8 @@ def test_errors_after_a_long_healthy_run_are_a_problem_until_answers_follow(site
         report(site, "a", progress={"printed": printed, "error_lines": errors}, service={})
         site.run(10)
         assert site.listed == ["service_errors s: mostly answers with errors on a"] * is_open
+        assert [site.state("s:a").get("fault")] == ["erroring" if is_open else None]
+        assert all(problem.fix.endswith("the topic 'out'") for problem in site.problems)
 
 
 def test_the_error_rate_survives_a_restart_of_the_program_and_invalid_counts():

@@ -11,6 +11,7 @@ from pathlib import Path
 import httpx
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from roost.client import connect
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
 from roost.protocol.phone.topics import CARD, PHONES
@@ -105,6 +106,8 @@ class _Site:
         status = self.run("status --json", code=int(bool(expected))).json[0]
         assert {f"{p['kind']} {p['subject']}": p["code"] for p in status["problems"]} == expected
         assert set(status["services"].values()) == {"running"}
+        listed = connect(state=self.state.root).problems().problems
+        assert {problem.title: problem.code for problem in listed} == expected
         findings = {finding["what"] for finding in self.run("doctor --json", code=None).json}
         now = httpx.get(f"{self.dashboard}/api/v1/now", timeout=60).json()
         shown = {" ".join(alert["what"].lower().split()[:2]) for alert in now["needs_a_hand"]}
@@ -139,7 +142,7 @@ def cause_faults(site):
     site.run(["schedule", "add", "job", "* * * * *", "program:flaky", "--on", "proplet-2"])
     for device in ("proplet-1", "proplet-2"):
         site.run(f"data import {FRUIT} --label kind --dataset fruit --proplet {device}")
-    too_slow = '--round-time 2 --hyperparams {"epochs":10000,"batch_size":1}'
+    too_slow = '--round-time 0.1 --hyperparams {"epochs":10000,"batch_size":1}'
     for name, options in (("nightly", too_slow), ("lonely", "--at-least 3 --within 60")):
         start = f"experiment start --dataset fruit --model {name} --id {name} --rounds 50"
         site.run([*start.split(), *options.split(), "--at", "* * * * *", "--detach"])

@@ -1,6 +1,8 @@
 """`roost status`: one screen about a running site."""
 
 import os
+import shutil
+import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
@@ -17,7 +19,9 @@ from roost.wire.name_lists import abbreviate_names
 from roost.wire.problems import Problem
 
 _MAX_NAMES: Final = 3
-_SCREEN_ROWS, _SCREEN_COLUMNS, _LABEL_WIDTH = 22, 80, 12
+_LABEL_WIDTH: Final = 12
+_MAIL_SIZE: Final = 30, 10_000
+"""The rows and columns without a terminal, as for a cron job, where lines do not wrap."""
 
 
 @click.command("status")
@@ -38,19 +42,21 @@ def status(call: CommandContext) -> int:
         raise
     fields = asdict(site)
     fields |= site.problems.model_dump(mode="json", include={"problems", "omitted"})
-    call.out.result(fields, format_status(site))
+    screen = shutil.get_terminal_size()
+    size = (screen.lines - 2, screen.columns) if sys.stdout.isatty() else _MAIL_SIZE
+    call.out.result(fields, format_status(site, *size))
     return 0 if site.is_healthy else 1
 
 
-def format_status(site: SiteStatus) -> str:
-    """Format a status for an 80 by 24 terminal, with the problems that fit, and at least one."""
+def format_status(site: SiteStatus, height: int = 22, width: int = 80) -> str:
+    """Format a status for a screen, with the problems that fit, and at least one."""
     problems = _interleave_codes(site.problems.problems)
     total = len(problems) + sum(site.problems.omitted.values())
     rows = [*_summary_rows(site), ("problems", f"{total:,}" if total else "none")]
     last = [("warning", str(site.lockout))] if site.lockout else []
-    free, shown = _SCREEN_ROWS - 1 - sum(_height(text) for _, text in (*rows, *last)), 0
+    free, shown = height - 1 - sum(_height(text, width) for _, text in (*rows, *last)), 0
     for text in map(format_problem, problems):
-        free -= _height(text)
+        free -= _height(text, width)
         if free < 0 and shown:
             break
         rows.append(("", text))
@@ -78,10 +84,10 @@ def _interleave_codes(problems: Sequence[Problem]) -> list[Problem]:
     return [problem for _, problem in sorted(ranked, key=lambda pair: pair[0])]
 
 
-def _height(text: str) -> int:
+def _height(text: str, width: int) -> int:
     """Return the number of terminal rows that a text takes after its label."""
     lines = (" " * _LABEL_WIDTH + text).splitlines()
-    return sum(ceil(len(line) / _SCREEN_COLUMNS) or 1 for line in lines)
+    return sum(ceil(len(line) / width) or 1 for line in lines)
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:

@@ -137,8 +137,8 @@ from roost.supervisor.stored_options import MergedOptions, merge_options
 @click.option(
     "--alert-command",
     metavar="COMMAND",
-    help="Command to run when a device has been offline for long or has a fault, when it "
-    "recovers, and when a model is not promoted. It receives the message "
+    help="Command to run when a problem that `roost status` shows has lasted, when it "
+    "ends, and when a model is not promoted. It receives the message "
     "on standard input and in $ROOST_ALERT.",
 )
 @click.option("--alert-url", metavar="URL", help="Webhook that receives the same message by POST.")

@@ -14,6 +14,7 @@ from roost.client.state import queries
 from roost.client.state.entities import Proplet
 from roost.client.tasks import Tasks
 from roost.stats.api import Stats
+from roost.wire.problems import ProblemList
 
 _COLUMNS: Mapping[str, Callable[[Proplet], object]] = {
     "name": lambda proplet: proplet.name,
@@ -49,6 +50,11 @@ class Roost:
         """List every device that has ever connected, whether or not it is online."""
         with self.wire() as wire:
             return TabularList(queries.list_proplets(wire), _COLUMNS)
+
+    def problems(self) -> ProblemList:
+        """Return the open problems that `roost status` shows."""
+        with self.wire() as wire:
+            return queries.fetch_problems(wire)
 
     def label_proplet(
         self,

@@ -107,7 +107,8 @@ def _send(connection: BrokerConnection, name: str, request: RelabelProplet) -> N
         connection.publish(RELABEL.format(proplet_id=name), request)
         require_administrator(connection.requester, f"label proplet '{name}'")
     except ForbiddenError as error:
-        raise ForbiddenError(f"{error}. For an administrator: {_ACL_HINT}") from None
+        text = f"cannot label {name}: only administrators may. If you are one, {_ACL_HINT}"
+        raise ForbiddenError(text) from error
     except RejectedError as error:
         raise ForbiddenError(str(error), code=error.refusal.code) from None
 

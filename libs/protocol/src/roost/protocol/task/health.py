@@ -50,6 +50,7 @@ class ServiceFault(StrEnum):
     RESTARTING = "restarting"
     CRASHING = "crashing"
     UNHEALTHY = "unhealthy"
+    ERRORS = "erroring"
     FAILING = "failing"
     PENDING = "pending"
 

@@ -16,6 +16,7 @@ from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.release import UPDATE
 from roost.protocol.task.state import TaskStatus
+from roost.protocol.task.stream_topics import LOCAL_PREFIX
 
 START_GRACE_S: Final = 300.0
 """How long a service may take to start, for example to download and compile its image."""
@@ -93,7 +94,11 @@ def _output_errors(task: Task) -> Fault | None:
     if task.error_rate is None or (since := task.error_rate.high_since) is None:
         return None
     text = f"mostly answers with errors{_on(task)}"
-    fix = f"Read the errors on its output topic, which `roost task show {task.id}` names"
+    topic = task.stream.to if task.stream else ""
+    place = f"'{topic}'"
+    if topic.startswith(LOCAL_PREFIX):
+        place = f"'{topic.removeprefix(LOCAL_PREFIX)}' of that device's local broker"
+    fix = f"Read the errors on the topic {place}"
     return Fault(ProblemCode.SERVICE_ERRORS, "service", _service(task), text, fix, since=since)
 
 

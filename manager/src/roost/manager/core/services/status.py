@@ -23,6 +23,7 @@ from roost.manager.core.task.group import MAX_NAMES_SHOWN
 from roost.manager.core.task.model import Task
 from roost.manager.core.task.service_faults import service_fault, steady_at
 from roost.protocol.task.deployment import Deployment
+from roost.protocol.task.health import ServiceFault
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.state import Tally, TaskStatus
 from roost.wire.name_lists import abbreviate_names
@@ -123,7 +124,7 @@ def _classify(changes: ManagerChanges, task_id: str, at: float) -> tuple[str, st
     known = changes.get(KNOWN_PROPLET, task.request.proplet)
     if known is None or known.card.status is not PresenceStatus.ONLINE:
         name = "offline"
-    elif service_fault(task, at) is not None:
+    elif service_fault(task, at) not in (None, ServiceFault.ERRORS):  # Its input may be at fault.
         name = "unhealthy"
     else:
         name = "running" if task.status is TaskStatus.RUNNING else "pending"

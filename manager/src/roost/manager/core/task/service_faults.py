@@ -33,8 +33,10 @@ def service_fault(task: Task, at: float) -> ServiceFault | None:
         if last_refusal(task) is not None:
             return ServiceFault.REFUSED
         return ServiceFault.CRASHING if is_exit_loop(task) else ServiceFault.RESTARTING
-    is_unhealthy = task.service is not None and task.service.health is Health.UNHEALTHY
-    return ServiceFault.UNHEALTHY if is_unhealthy else None
+    if task.service is not None and task.service.health is Health.UNHEALTHY:
+        return ServiceFault.UNHEALTHY
+    has_errors = task.error_rate is not None and task.error_rate.high_since is not None
+    return ServiceFault.ERRORS if has_errors else None
 
 
 def _group_fault(counts: Deployment) -> ServiceFault | None:
