@@ -34,7 +34,7 @@ function Curves({ series }) {
   const tables = series.map(({ id }) => useResults(id, { device }));
   const devices = [...new Set(tables.flatMap(({ data }) => data?.devices ?? []))];
   const onDevice = series.map(({ id, curve }, n) => ({ id, curve: curveOf(tables[n].data?.rows.filter((row) => row.device === device && row.version !== null) ?? [], curve.objective) }));
-  const picker = devices.length > 0 && <Select isLabelHidden label="Device" name="device" value={device} options={["", ...devices].map((name) => [name, name || "Mean over devices"])} onChange={setDevice} />;
+  const picker = devices.length > 0 && <Select isLabelHidden label="Device" name="device" value={device} options={["", ...devices].map((name) => [name, name || "Mean over devices, or pooled"])} onChange={setDevice} />;
   return (
     <Section id="curves" title="Learning curves" aside={picker}>
       <div class="card padded"><Chart series={device ? onDevice : series} /><ErrorMessage text={tables.find(({ problem, status }) => problem && status !== 0)?.problem ?? ""} /></div>
