@@ -95,6 +95,23 @@ def test_a_service_that_crashes_on_rare_messages_is_one_problem_across_a_restart
     assert site.problems == ()
 
 
+def test_restarting_a_broken_service_does_not_clear_its_problem(site):
+    site.add("a")
+    declare(site)
+    site.run(10)
+    for restarts in range(1, 4):
+        crash(site, restarts)
+        site.run(10)
+    before = site.problems
+    declare(site, "2")
+    site.run(20)
+    report(site, "a")
+    site.run(20)
+    assert (site.problems, len(before)) == (before, 1)
+    site.run(60)
+    assert site.problems == ()
+
+
 def test_the_list_is_not_journaled_and_viewers_see_no_output(site):
     """WIRE-103, WIRE-105."""
     site.add("a")

@@ -55,6 +55,11 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         description="PEM files whose expiry is reported as a problem, separated as in PATH; "
         "`roost up` sets it",
     )
+    watched_backups: str = Field(
+        default="",
+        description="folder whose lack of a daily backup is reported as a problem; `roost up "
+        "--backups` sets it",
+    )
     forwarder_username: str | None = Field(
         default=None,
         description="username of the forwarding connection; default: the manager's username plus "

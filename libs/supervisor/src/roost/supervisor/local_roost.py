@@ -344,6 +344,8 @@ class LocalRoost:
         extra_env["coordinator"] = {**extra_env.get("coordinator", {}), **self.alerts}
         files = certificate_files(BrokerFolder(self.state.broker).paths)
         watched = {"ROOST_WATCHED_CERTIFICATES": os.pathsep.join(map(str, files))} if hosted else {}
+        if self.backups is not None:
+            watched["ROOST_WATCHED_BACKUPS"] = str(self.backups.absolute())
         extra_env[MANAGER] = {**extra_env[MANAGER], **watched}
         site = None
         if any(program.name == "join" for program in extra_programs):

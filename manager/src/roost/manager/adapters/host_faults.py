@@ -1,8 +1,10 @@
-"""Faults of the server that are not in the manager's state: its disk, certificates and bridge."""
+"""Faults of the server that are not in the manager's state: disk, backups, certificates, bridge."""
 
+import os
 import shlex
 import shutil
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +20,9 @@ from roost.wire.refusal import RejectedError
 
 CERTIFICATE_NOTICE_S: Final = 21 * 86_400.0
 """Less than the 30 days at which certificates are usually renewed automatically."""
+BACKUP_AGE_S: Final = 86_400.0
+BACKUP_GRACE_S: Final = 1800.0
+"""The time that a backup may take once it is due."""
 _MB: Final = 1024 * 1024
 _MAX_NAMES_SHOWN: Final = 5
 
@@ -67,6 +72,31 @@ def find_certificate_faults(files: Iterable[Path], wall: float) -> Iterator[Faul
             yield Fault(
                 ProblemCode.CERTIFICATE_EXPIRING, "certificate", file.name, text, fix, cause
             )
+
+
+class BackupWatcher:
+    """A check that a folder gets a backup every day, whatever may keep that from happening."""
+
+    def __init__(self, folder: Path) -> None:
+        """Watch the folder of `roost backup --keep`."""
+        self._folder = folder
+        self._due_since: float | None = None
+
+    def find_faults(self, at: float, wall: float) -> Iterator[Fault]:
+        """Yield a fault if a backup is due at the wall-clock time `wall`."""
+        ages = []
+        with suppress(OSError):
+            ages += (wall - file.stat().st_mtime for file in self._folder.glob("roost-*.backup"))
+        if ages and min(ages) < BACKUP_AGE_S:
+            self._due_since = None
+            return
+        self._due_since = self._due_since or at
+        cause, grace_s = f"{self._folder} has no backup from the last day", BACKUP_GRACE_S
+        if not os.access(self._folder, os.W_OK):
+            cause, grace_s = f"{self._folder} is missing or read-only", RECONNECT_S
+        fix = "Run `roost doctor` on the server for the error"
+        code = ProblemCode.BACKUP_MISSING
+        yield Fault(code, "server", "backup", "is overdue", fix, cause, self._due_since, grace_s)
 
 
 class BridgeWatcher:

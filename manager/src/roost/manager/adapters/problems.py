@@ -39,10 +39,13 @@ def monitor_host(
     """Create the monitor of the server's own problems, and register the gauge of both lists."""
     bridge = host_faults.BridgeWatcher(context.session)
     watched = [Path(name) for name in settings.watched_certificates.split(os.pathsep) if name]
+    backups = host_faults.BackupWatcher(Path(settings.watched_backups))
 
     def find_faults(at: float) -> Iterator[Fault]:
         yield from host_faults.find_disk_faults(settings.state_dir, context.trouble())
         yield from host_faults.find_certificate_faults(watched, time.time())
+        if settings.watched_backups:
+            yield from backups.find_faults(at, time.time())
         yield from bridge.find_faults(at)
 
     monitor = HostProblemMonitor(

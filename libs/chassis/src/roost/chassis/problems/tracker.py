@@ -59,13 +59,14 @@ def track(
 
     for entry in before.entries:
         if (fault := current.pop((entry.problem.code, entry.problem.subject), None)) is not None:
-            add(replace(entry, problem=_describe(fault, entry.problem.since)), fault)
+            problem = entry.problem if fault.is_unproven else _describe(fault, entry.problem.since)
+            add(replace(entry, problem=problem), fault)
         elif entry.is_alerted and times.alert_after_s is not None:
             alerts.append(_closing_alert(entry.problem))
     for fault in current.values():
         began_at = times.at if fault.since is None else min(fault.since, times.at)
         is_reconnecting = times.at - times.connected_at < min(fault.grace_s, RECONNECT_S)
-        if is_reconnecting or times.at - began_at < fault.grace_s:
+        if fault.is_unproven or is_reconnecting or times.at - began_at < fault.grace_s:
             continue
         if listed[fault.code] == MAX_PER_CODE:
             omitted[fault.code] += 1

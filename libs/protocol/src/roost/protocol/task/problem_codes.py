@@ -18,5 +18,6 @@ class ProblemCode(StrEnum):
     SCHEDULE_INVALID = "schedule_invalid"
     SCHEDULE_SKIPPING = "schedule_skipping"
     DISK_FULL = "disk_full"
+    BACKUP_MISSING = "backup_missing"
     CERTIFICATE_EXPIRING = "certificate_expiring"
     BRIDGE_DOWN = "bridge_down"

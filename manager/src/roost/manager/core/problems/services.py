@@ -9,7 +9,7 @@ from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.manager.core.states import ENDED, INACTIVE_MEMBER, KNOWN_PROPLET, TASK
 from roost.manager.core.task.model import Task
-from roost.manager.core.task.service_faults import is_exit_loop, is_recovering, steady_at
+from roost.manager.core.task.service_faults import STEADY_S, is_exit_loop, is_recovering, steady_at
 from roost.protocol.task.failure_remedies import describe_failure, suggest_remedy
 from roost.protocol.task.health import Health
 from roost.protocol.task.presence import PresenceStatus
@@ -30,6 +30,12 @@ def find_service_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
     for fault in (*_running_faults(state, at), *_failed_services(state, at)):
         if fault.subject != UPDATE:  # `roost proplet update` reports on Roost's own upgrade.
             faults[fault.code, fault.subject].append(fault)
+    for task in state.all(TASK).values():  # A restart or an update resets the count of exits.
+        code, subject = ProblemCode.SERVICE_CRASHING, _service(task)
+        if task.request.is_service and task.tally is None and (code, subject) not in faults:
+            is_new = task.status is not TaskStatus.RUNNING or at - task.since < STEADY_S
+            if (is_new or is_recovering(task, at)) and not _lacks_its_device(state, task):
+                yield Fault(code, "service", subject, "", "", is_unproven=True)
     for first, *others in (sorted(same, key=lambda f: f.since or 0.0) for same in faults.values()):
         more = f" and {len(others):,} more" if others else ""
         yield replace(first, text=first.text + more)
