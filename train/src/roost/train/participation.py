@@ -209,14 +209,14 @@ class Participation:
         self._residuals = replace(self._residuals, publish_id=metadata.get("publish_id", ""))
         loaded = self._load_tensors(own)
         del own, sent  # they would keep replaced arrays alive
+        if not self.state:
+            self._model.assign(loaded)
+        seed_all(self.seeds.for_block())
         if self.state:
             # A kept object may be a global generator, or wrap the model, so the order matters.
             check_state_path(self._task)
-            seed_all(self.seeds.for_block())
             self.state.restore(self._stored_state())
-        self._model.assign(loaded)
-        if not self.state:
-            seed_all(self.seeds.for_block())
+            self._model.assign(loaded)
 
     def _stored_state(self) -> Views:
         """Return the tensors that hold the state of the script's objects."""

@@ -8,9 +8,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 from roost.train.errors import UsageError
-
-_METHODS = (("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate"))
-"""The getter and setter names of PyTorch optimizers and schedulers, and of random generators."""
+from roost.train.frameworks.stateful import STATE_METHODS
 
 
 class StateAccessors(NamedTuple):
@@ -25,20 +23,13 @@ class StateAccessors(NamedTuple):
     put: Callable[[Any], object]
 
 
-def is_stateful(value: object) -> bool:
-    """Return whether an object has methods for its state, as optimizers and generators do."""
-    return isinstance(value, np.random.Generator) or any(
-        hasattr(value, get) and hasattr(value, put) for get, put in _METHODS
-    )
-
-
 def state_of(thing: Any) -> StateAccessors:
     """Return the state accessors for an object that the script wants checkpointed.
 
     Raises:
         UsageError: If the object cannot be restored in place.
     """
-    for get, put in _METHODS:
+    for get, put in STATE_METHODS:
         if hasattr(thing, get) and hasattr(thing, put):
             return StateAccessors(getattr(thing, get), getattr(thing, put))
     if isinstance(thing, np.random.Generator):

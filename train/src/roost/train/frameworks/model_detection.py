@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
-from roost.train.checkpoints.checkpoint_state import is_stateful
 from roost.train.errors import InvalidModelError, UsageError
 from roost.train.frameworks.arrays import is_array
 from roost.train.frameworks.keras_flax import LayerModel, variables_of
@@ -14,6 +13,7 @@ from roost.train.frameworks.model import Model
 from roost.train.frameworks.pytorch import TorchModel
 from roost.train.frameworks.pytrees import PytreeModel, Rebind, is_tree, named_entries
 from roost.train.frameworks.scikit import ScikitModel, is_estimator
+from roost.train.frameworks.stateful import is_stateful
 
 
 def is_torch_module(model: object) -> bool:

@@ -6,12 +6,13 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any
 
-from roost.train.checkpoints.checkpoint_state import is_stateful, state_of
+from roost.train.checkpoints.checkpoint_state import state_of
 from roost.train.errors import UsageError
 from roost.train.frameworks.arrays import is_array
 from roost.train.frameworks.model import Model
 from roost.train.frameworks.model_detection import is_module, is_torch_module
 from roost.train.frameworks.pytrees import named_entries
+from roost.train.frameworks.stateful import is_stateful
 
 
 @dataclass(frozen=True)

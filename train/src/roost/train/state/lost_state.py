@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from roost.train.checkpoints.checkpoint_state import is_stateful
 from roost.train.frameworks.model_binding import caller_frame
+from roost.train.frameworks.stateful import is_stateful
 from roost.train.output.progress_output import warn
 from roost.train.state.object_search import script_variables, search
 from roost.train.state.progress_probes import (
