@@ -27,10 +27,10 @@ _MIN_DEVICES: Final = 2
 _MAX_NAMES_SHOWN: Final = 12
 _NOT_ADDITIVE: Final = re.compile(
     r"(?<![a-z])(f1|f_?score|auc|auroc|auprc|rocauc|rmse|r2|recall|precision|sensitivity"
-    r"|specificity|mcc|kappa|m?ap|m?iou|dice|perplexity|ppl|[tf][pn]r?)(?![a-z])",
+    r"|specificity|mcc|kappa|m?ap|m?iou|perplexity|ppl|[tf][pn]r?)(?![a-z])",
     re.IGNORECASE,
 )
-"""The usual names of metrics whose mean over devices differs from their pooled value."""
+"""The usual names of metrics whose mean differs from their pooled value. Dice is per sample."""
 _INCOMPLETE: Final = (
     "no pooled value for {}: every device that evaluates must report it, finite and in the same "
     "shape; run the same script and release of Roost on all devices"
