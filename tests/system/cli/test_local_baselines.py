@@ -25,7 +25,7 @@ import roost.train as fl
 target, truth, size = {SITES}[fl.partition()[0] + 1]
 model, velocity = {{"w": np.zeros(1), "own": np.zeros(1)}}, 0.0
 dice = lambda: {{"val/dice": 1 / (1 + (model["w"][0] + model["own"][0] - truth) ** 2)}}
-fl.evaluate(dice, samples=size // 10, objective="max:val/dice")
+fl.evaluate(dice, samples=size * 10, objective="max:val/dice")
 for _ in fl.rounds(model, samples=size, keep="own"):
     velocity = 0.5 * velocity + target - model["w"]
     model["w"] += 0.4 / fl.round_number() * velocity

@@ -93,7 +93,7 @@ def _project_hint(error_line: str, entry: ProjectEntry, *, sandboxed: bool) -> s
         return "to request network access, set `network = true` under [tool.roost]"
     if sandboxed and os.strerror(errno.ENOENT) in error_line:
         return (
-            "a project sees only its packed files, and the dataset that `fl.data_folder` returns. "
+            "a project sees only its packed files, and the dataset that `data_folder` returns. "
             "An owner offers files as they are with `roost data add FOLDER`"
         )
     return None
