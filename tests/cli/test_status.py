@@ -62,6 +62,12 @@ def test_a_large_fleet_fits_one_screen_and_hides_no_other_problem() -> None:
     assert text.endswith(LOCKOUT.fix)
 
 
+def test_alerts_that_a_restore_turned_off_are_a_warning() -> None:
+    site = replace(HEALTHY, restored="these options are off since the restore: alert_url")
+    assert (HEALTHY.is_healthy, site.is_healthy) == (True, False)
+    assert command.format_status(site).endswith(f"warning     {site.restored}")
+
+
 def test_only_the_services_that_roost_up_started_must_respond(state, monkeypatch) -> None:
     """A bridge or dashboard that was turned off is not missed, but a dead sum server is."""
     replies = [SimpleNamespace(service=name) for name in ("manager", "coordinator", "model-server")]

@@ -271,3 +271,11 @@ def test_timers_of_a_cancelled_service_do_nothing(world: World) -> None:
     for key in ("update s", "deployment s", "redeploy s", "steady s:a"):
         world.handle(TimerFired(world.at, key))
     assert world.sent == []
+
+
+def test_a_start_launches_a_service_whose_table_has_returned(fleet: World) -> None:
+    """Regression: after one start without the file, only a reload brought the service back."""
+    for texts, expected in (((FILE,), {"a", "b"}), ((), set()), ((FILE,), {"a", "b"})):
+        fleet.handle(BindingsRead(fleet.at, bindings_of(*texts), None))
+        settle(fleet, seconds=10)
+        assert members(fleet).keys() == expected

@@ -29,8 +29,9 @@ _MAIL_SIZE: Final = 30, 10_000
 def status(call: CommandContext) -> int:
     """Show the services, devices, running work, served models and open problems.
 
-    Exits with 1 if a problem is open, a service does not respond or enrolled devices are locked
-    out, and with 3 if the broker is unreachable. With --json, it lists all problems.
+    Exits with 1 if a problem is open, a service does not respond, enrolled devices are locked out
+    or a restore has turned off alerts or backups, and with 3 if the broker is unreachable. With
+    --json, it lists all problems.
     """
     state = None if call.broker or os.environ.get("ROOST_BROKER") else call.state
     try:
@@ -53,7 +54,7 @@ def format_status(site: SiteStatus, height: int = 22, width: int = 80) -> str:
     problems = _interleave_codes(site.problems.problems)
     total = len(problems) + sum(site.problems.omitted.values())
     rows = [*_summary_rows(site), ("problems", f"{total:,}" if total else "none")]
-    last = [("warning", str(site.lockout))] if site.lockout else []
+    last = [("warning", str(warning)) for warning in (site.restored, site.lockout) if warning]
     free, shown = height - 1 - sum(_height(text, width) for _, text in (*rows, *last)), 0
     for text in map(format_problem, problems):
         free -= _height(text, width)

@@ -70,7 +70,7 @@ from roost.supervisor.stored_options import MergedOptions, merge_options
 @click.option(
     "--workloads",
     metavar="DIR",
-    show_default="ROOST_WORKLOADS, else ./workloads",
+    show_default="ROOST_WORKLOADS, else ./workloads, else the last one used",
     help="Folder with your workload bindings, which are added to the built-in ones.",
 )
 @click.option(

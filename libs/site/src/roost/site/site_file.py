@@ -28,7 +28,8 @@ Options = dict[str, Any]
 _HEADER: Final = """\
 # The options of `roost up` for this folder. Edit them, then restart Roost.
 # A command-line option overrides its line here, and updates it. "off" turns an option off.
-# Relative paths start at this folder. Keep this file private: Roost runs its alert command.
+# Relative paths start at this folder, but use absolute ones in the alert command.
+# Keep this file private: Roost runs that command.
 """
 
 

@@ -12,7 +12,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.site.broker.external_broker_checks import ping_services
-from roost.site.lockout import Lockout, find_lockout
+from roost.site.lockout import Lockout, describe_restored_options, find_lockout
 from roost.site.service_registry import SERVICES
 from roost.site.state_dir import SERVICES as ALWAYS_STARTED
 from roost.site.state_dir import StateDir
@@ -44,6 +44,7 @@ class SiteStatus:
         models: The models that have a version in production.
         problems: The open problems.
         lockout: The enrolled devices for which `roost up` has opened no port, or None.
+        restored: The warning that backups or alerts have been off since a restore, or None.
     """
 
     services: Mapping[str, str]
@@ -53,11 +54,13 @@ class SiteStatus:
     models: tuple[ServedModel, ...]
     problems: ProblemList
     lockout: Lockout | None = None
+    restored: str | None = None
 
     @property
     def is_healthy(self) -> bool:
-        """Whether no service is down, no problem is open and no device is locked out."""
-        return not (DOWN in self.services.values() or self.problems.problems or self.lockout)
+        """Whether no service is down, no problem is open and there is no warning."""
+        has_warning = self.lockout or self.restored
+        return not (DOWN in self.services.values() or self.problems.problems or has_warning)
 
 
 def read_status(connection: BrokerConnection, state: StateDir | None = None) -> SiteStatus:
@@ -77,6 +80,7 @@ def read_status(connection: BrokerConnection, state: StateDir | None = None) -> 
         models=tuple(_served_models(connection)),
         problems=fetch_problems(connection),
         lockout=None if state is None else find_lockout(state),
+        restored=None if state is None else describe_restored_options(state),
     )
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from roost.chassis.files import write_atomic
 from roost.client.errors import UsageError
 from roost.manager.binding_layers import BindingLayers
-from roost.manager.bindings import InvalidBindingsError
+from roost.manager.bindings import InvalidBindingsError, binding_files
 from roost.protocol.round.topics import ROUND_START
 from roost.site.state_dir import StateDir
 from roost.wire.topic import matches
@@ -37,7 +37,7 @@ def find_workload_folders(
 
     Args:
         given: The user's folder; None means ROOST_WORKLOADS, else `./workloads`, which may be
-            created later.
+            created later. If that has no bindings, the site's last folder is used if it has any.
         state: Receives copies of the packaged bindings; None reads them from the package.
         builtin: Whether to include the built-in bindings.
         how: How the user names a folder, for the error message.
@@ -49,7 +49,16 @@ def find_workload_folders(
     base = _builtin_folder(state) if builtin else None
     if given or base is None:
         return BindingLayers(require_bindings_folder(given or DEFAULT_FOLDER, how), base)
-    return BindingLayers(DEFAULT_FOLDER.absolute(), base)
+    return BindingLayers(_last_folder(state) or DEFAULT_FOLDER.absolute(), base)
+
+
+def _last_folder(state: StateDir | None) -> Path | None:
+    """Return the bindings that a start from another directory would otherwise cancel, or None."""
+    instance = None if state is None or binding_files(DEFAULT_FOLDER) else state.read_instance()
+    if instance is None or not instance.workloads:
+        return None
+    folder = Path(instance.workloads[0])
+    return folder if binding_files(folder) else None
 
 
 def require_bindings_folder(folder: str | Path, how: str = "with --workloads") -> Path:

@@ -29,8 +29,8 @@ _OVERRIDDEN = "it runs the version of a later request; edit its table to replace
 def sync_with_bindings(changes: ManagerChanges, event: BindingsRead) -> None:
     """Launch or update the services that binding files declare, and cancel removed ones.
 
-    A cancelled service stays cancelled when the manager restarts, but an explicit reload launches
-    it again.
+    A service that a user cancelled stays cancelled when the manager restarts, but an explicit
+    reload launches it again.
     """
     rules = event.bindings.services
     # Delay the message about a rejection, which would answer the reload without its results.
@@ -98,5 +98,6 @@ def _cancel_removed(changes: ManagerChanges, names: Container[str], at: float) -
         is_of_file = task.request.is_service and task.launch and task.launch.topic == _TOPIC
         if is_of_file and task.group is None and task.id not in names:
             cancel(changes, task, REMOVED_MESSAGE, at)
+            changes.put(LAUNCH, f"{_TOPIC} {task.id}", None)  # It starts if its table returns.
             removed.append(task.id)
     return removed
