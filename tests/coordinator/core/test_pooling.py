@@ -15,6 +15,7 @@ from roost.protocol.round.result_table import LOCAL_BASELINE
 from roost.protocol.round.secure_aggregation_extension import SUM_VALUES, SecureTotalExtension
 
 from tests.coordinator.core import test_experiments
+from tests.coordinator.core.test_promotion import start_site
 from tests.coordinator.core.test_result_table import requests, scores, sites, start_experiment
 from tests.coordinator.core.test_secure_aggregation import WHO, world_with_open_round
 from tests.coordinator.core.test_sum_encoding import finish_sum
@@ -73,6 +74,17 @@ def test_counts_are_published_only_as_totals():
     assert (outcome.pooled, outcome.totals) == (("f1", "tp"), {"m": [4, 6], "tp": 41731})
     assert texts(outcome).startswith("pooled over all samples: f1, tp")
     assert not any(b"40731" in message.payload for message in world.effects_of(Publish))
+    assert not any(p.pooled for p in world.participants().values())
+
+
+def test_a_failed_round_deletes_each_devices_values():
+    """ROUND-160."""
+    world = World()
+    world.open(k=2)
+    world.deliver_update(replace(world.make_update("a"), pooled={"tp": values("total", 45)}))
+    assert world.participants()["a"].pooled
+    world.advance_time(3600)
+    assert world.round().status == "failed"
     assert not any(p.pooled for p in world.participants().values())
 
 
@@ -145,6 +157,24 @@ def test_a_pooled_objective_ranks_versions_and_local_baselines():
     assert (site.federated, site.alone, site.effect) == ({"f1": 0.9}, {"f1": 0.5}, "better")
     assert not any("recall_0" in score.metrics for score in scores(world) if score.device)
     assert scores(world)[0].pooled == ("f1", "recall_0", "recall_1")
+
+
+@pytest.mark.parametrize(
+    ("hits", "outcome"),
+    [({"a": 90, "b": 0}, "promoted"), ({"a": 30, "b": 2}, "rejected"), ({"a": 90}, "unscored")],
+)
+def test_a_pooled_objective_decides_a_promotion(hits, outcome):
+    """The mean over devices would decide the opposite; a subset has no score (ROUND-162)."""
+    site = start_site(cron=None, rounds=1, objective="max:f1")
+    site.step()
+    for scored in (hits, {"a": 50, "b": 1}):  # The candidate, then the incumbent.
+        round_id = site.experiment("e").current_round
+        for device, total in (("a", 100), ("b", 2)):
+            pooled = {"f1": values("ratio", scored[device], total)} if device in scored else {}
+            means = {"num_samples": 100}
+            site.handle(EvaluationArrived(site.now, round_id, device, means, pooled=pooled))
+    assert site.decision.outcome == outcome
+    assert site.served == ([0, 1] if outcome == "promoted" else [0])
 
 
 def test_a_collapse_of_a_pooled_objective_is_reported():

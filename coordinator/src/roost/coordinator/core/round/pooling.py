@@ -116,6 +116,13 @@ def record_pooled_metrics(context: RoundContext) -> None:
             context.update_participant(device, pooled={}, own_scores=own)
 
 
+def discard_pooled_values(context: RoundContext) -> None:
+    """Delete each device's own values from a round that failed before pooling them."""
+    for device, participant in context.participants():
+        if participant.pooled:
+            context.update_participant(device, pooled={})
+
+
 def _own_scores(pooled: _Values, objective: str | None) -> dict[str, float]:
     """Return a device's scores for its local baseline: the objective and those not per class."""
     listed = {*pooled, *main_metrics(objective)}

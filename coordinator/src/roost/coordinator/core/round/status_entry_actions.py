@@ -17,7 +17,7 @@ from roost.coordinator.core.round import admission, privacy_accounting, retries,
 from roost.coordinator.core.round.completion_notices import record_warnings
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import declared_objective, experiment_of
-from roost.coordinator.core.round.pooling import record_pooled_metrics
+from roost.coordinator.core.round.pooling import discard_pooled_values, record_pooled_metrics
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     cancel_running_tasks,
@@ -132,6 +132,7 @@ def _failed(context: RoundContext) -> None:
         )
     context.update_round(max_staleness=0, publication=None)
     privacy_accounting.record_spend(context)
+    discard_pooled_values(context)
     _close(context)
     context.update_round(ended_at=context.at)
 
