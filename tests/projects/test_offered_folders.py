@@ -1,7 +1,11 @@
 """`roost data add` offers the owner's own folder, which Roost never changes."""
 
 import pytest
+from roost.client.errors import UsageError
 from roost.proplet.adapters.data.mounts import find_mounts
+from roost.simulation.digits_data import partition_digits
+from roost.site.collection.declaration import CollectionFiles
+from roost.site.state_dir import StateDir
 
 from tests.support.package_index import write_files
 
@@ -33,3 +37,20 @@ def test_a_file_the_proplets_own_folder_and_an_imported_dataset_are_refused(add,
     assert "contains the proplet's own files" in add(".").err
     write_files(tmp_path / ".roost/proplets/proplet-1/data", {"scans/x.npy": ""})
     assert "exists; choose another --dataset" in add("scans", "--replace").err
+
+
+def test_the_demo_does_not_write_into_an_offered_folder(roost, tmp_path):
+    write_files(tmp_path, {"scans/dataset.json": "{}"})
+    assert roost("data", "add", "scans", "--on", "proplet-2").code == 0
+    with pytest.raises(UsageError, match="is your folder"):
+        partition_digits(StateDir(tmp_path / ".roost"), ["proplet-1", "proplet-2"], 0)
+    assert [file.name for file in (tmp_path / "scans").iterdir()] == ["dataset.json"]
+
+
+@pytest.mark.parametrize("name", ["declaration", "inbox"])
+def test_a_dataset_that_collects_readings_is_refused(add, tmp_path, name):
+    """Its folder does not exist before the first row, which would then go to the owner's folder."""
+    files = CollectionFiles(tmp_path / ".roost/proplets/proplet-1/data/scans")
+    write_files(tmp_path, {str(getattr(files, name).relative_to(tmp_path)): ""})
+    assert "collects readings" in add("scans").err
+    assert not files.folder.is_symlink()

@@ -3,6 +3,7 @@
 import numpy as np
 from roost.client.demo import ALPHA, MOUNT, TEST_SPLIT
 from roost.client.digits import Split, demo_partitions, write_xy
+from roost.site.device.offered_folders import refuse_if_offered
 from roost.site.state_dir import StateDir
 
 __all__ = ["ALPHA", "MOUNT", "TEST_SPLIT", "partition_digits"]
@@ -17,8 +18,10 @@ def partition_digits(
         A summary row for each proplet, and the size of the test split.
 
     Raises:
-        UsageError: If there are too many proplets.
+        UsageError: If there are too many proplets, or one's dataset is an offered folder.
     """
+    for name in names:
+        refuse_if_offered(state.mount(name, MOUNT))
     parts, test = demo_partitions(len(names), seed, alpha)
     write_xy(state.held_out_dir(TEST_SPLIT), test)
     rows: list[dict[str, object]] = []

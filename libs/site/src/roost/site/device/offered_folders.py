@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
+from roost.site.collection.declaration import CollectionFiles
 from roost.site.device.local_proplets import LocalProplet
 
 _MARK: Final = f"{os.sep}."
@@ -47,6 +48,12 @@ def offer_folder(
                 f"cannot offer {folder}, because it contains the proplet's own files in {private}; "
                 "move the data to a folder of its own"
             )
+    collection = CollectionFiles(dataset)
+    if collection.declaration.exists() or collection.inbox.exists():
+        raise UsageError(
+            f"the dataset {dataset.name!r} collects readings, which would be written into "
+            f"{folder}; choose another --dataset"
+        )
     if is_offered(dataset) and (replace or dataset.resolve() == folder):
         dataset.unlink()
     elif is_offered(dataset):
