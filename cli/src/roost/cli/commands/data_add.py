@@ -36,7 +36,7 @@ def add(
     """
     if not source.is_dir():
         raise UsageError(
-            f"{source} is a file, but a dataset is a folder; move it to a folder of its own, and "
+            f"{source} is a file, but a dataset is a folder; move it to a separate folder, and "
             "offer that"
         )
     data = None if folder is None else local_proplets.require_enrolled_device(folder).data

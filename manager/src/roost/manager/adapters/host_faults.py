@@ -84,7 +84,7 @@ class BackupWatcher:
 
     def find_faults(self, at: float, wall: float) -> Iterator[Fault]:
         """Yield a fault if a backup is due at the wall-clock time `wall`."""
-        ages = []
+        ages: list[float] = []
         with suppress(OSError):
             ages += (wall - file.stat().st_mtime for file in self._folder.glob("roost-*.backup"))
         if ages and min(ages) < BACKUP_AGE_S:

@@ -18,7 +18,9 @@ from roost.train.process.module_changes import ModuleChangeDetector
 from roost.train.project.preload import is_fork_unsafe, list_preamble, preload_imports
 from roost.train.project.project_imports import ScriptProject
 from roost.train.project.project_sources import SOURCES_VARIABLE, is_installed
-from roost.train.simulated.fork_server import ForkServer
+from roost.train.simulated import fork_server
+
+assert sys.platform != "win32"
 
 _ROOST_FOLDERS: Final = tuple(sys.modules["roost"].__path__)
 
@@ -44,7 +46,8 @@ def serve_simulations(descriptor: int) -> None:
     preload_imports(script, _read_copy(script), modules)
     is_safe, files, client = not is_fork_unsafe(), ModuleChangeDetector(), os.dup(descriptor)
 
-    ForkServer(descriptor, modules, is_preloaded=True, is_loaded=True).serve().close()
+    server = fork_server.ForkServer(descriptor, modules, is_preloaded=True, is_loaded=True)
+    server.serve().close()
 
     sys.orig_argv = json.loads(os.environ.pop("ROOST_COMMAND"))
     sys.argv[1:] = sys.orig_argv[sys.orig_argv.index("roost.train") + 1 :]

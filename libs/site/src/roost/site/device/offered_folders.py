@@ -46,7 +46,7 @@ def offer_folder(
         if private.resolve().is_relative_to(folder):
             raise UsageError(
                 f"cannot offer {folder}, because it contains the proplet's own files in {private}; "
-                "move the data to a folder of its own"
+                "move the data to a separate folder"
             )
     collection = CollectionFiles(dataset)
     if collection.declaration.exists() or collection.inbox.exists():
