@@ -124,6 +124,18 @@ def test_a_device_that_fails_in_every_round_is_a_problem_until_it_contributes(st
     assert listed(fleet) == []
 
 
+def test_a_contributor_that_loses_its_dataset_is_a_problem_until_it_is_back():
+    fleet = Fleet()
+    fleet.core = ProblemReportingCore(fleet.core, experiment_problems(SETTINGS))
+    fleet.connect_and_sync("a", "b", mounts=("train",)).set_clock("2026-01-10T01:00+01:00")
+    fleet.start_experiment(cron="0 2 * * *", zone="Europe/Berlin", among={"mount": "train"})
+    run_night(fleet, 10, "trains")
+    fleet.bring_online("b", "newcomer")
+    assert listed(fleet) == ["participants_failing: gets no updates from b"]
+    fleet.bring_online("b", mounts=("train",))
+    assert listed(fleet) == []
+
+
 def test_a_model_without_a_known_history_is_a_problem_until_it_is_adopted():
     world = world_without_state()
     world.core = ProblemReportingCore(world.core, experiment_problems(SETTINGS))

@@ -64,6 +64,23 @@ def test_a_run_that_hangs_is_a_problem_until_it_ends(site):
     assert site.listed == []
 
 
+@pytest.mark.parametrize(
+    ("devices", "outcome", "is_listed"),
+    [(["a", "b"], "succeeded", False), (["a", "b"], "failed", True), (["b"], None, False)],
+)
+def test_a_schedule_does_not_fail_by_waiting_for_a_drained_device(
+    site, devices, outcome, is_listed
+):
+    site.add("b", draining=True, runtimes=["wasm"])
+    site.schedule(cron="* * * * *", task={"image": IMAGE, "proplets": devices})
+    site.run(60)
+    if outcome:
+        more = {"reason": "exit_code"} if outcome == "failed" else {}
+        end_run(site, outcome, site.job()["last_run"]["task_id"] + ":a", **more)
+    site.run(60)
+    assert site.listed == ["schedule_failing job: fails"] * is_listed
+
+
 @pytest.mark.parametrize("is_manual", [True, False])
 def test_a_missed_run_is_a_problem_until_another_run(site, is_manual):
     site.schedule(cron="0 2 * * *", zone="UTC", missed="skip", task={"image": IMAGE})

@@ -41,7 +41,8 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
     """Yield the current fault of each experiment and model that has one."""
     for experiment in state.all(kinds.EXPERIMENT).values():
         fault = _failing_rounds(experiment, at) or _long_wait(experiment)
-        if fault := fault or _long_round(state, experiment) or _failing_devices(experiment):
+        fault = fault or _long_round(state, experiment) or _failing_devices(experiment)
+        if fault := fault or _lost_datasets(state, experiment):
             yield fault
     status = state.get(STATUS, "")
     for name in status.unadopted if status else ():
@@ -75,6 +76,29 @@ def _failing_devices(experiment: Experiment) -> Fault | None:
         f"`roost round show {rounds.round_id}` has the details",
         f"{name} failed in {rounds.count} rounds in a row: {rounds.cause}",
         rounds.since,
+    )
+
+
+def _lost_datasets(state: TypedChanges, experiment: Experiment) -> Fault | None:
+    """Return the fault of an experiment that leaves out earlier contributors for lack of data."""
+    among = None if experiment.status.final else experiment.request.among
+    if among is None or among.mount is None:
+        return None
+    names = [
+        name
+        for name in sorted(experiment.diagnostics.contributed)
+        if (device := state.get(kinds.PROPLET, name)) and not device.offline
+        if among.mount not in device.capabilities.mounts
+    ]
+    if not names:
+        return None
+    return Fault(
+        ExperimentProblemCode.PARTICIPANTS_FAILING,
+        "experiment",
+        experiment.experiment_id,
+        f"gets no updates from {abbreviate_names(names, _MAX_NAMES_SHOWN)}",
+        "Run `roost doctor` there, or start the experiment again if the data was withdrawn",
+        f"the dataset '{among.mount}' is missing there",
     )
 
 

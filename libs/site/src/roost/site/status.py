@@ -112,7 +112,10 @@ def _ping(connection: BrokerConnection, required: Container[str]) -> dict[str, s
 
 def _task_statuses(site: ReadModel) -> Iterator[str]:
     tasks = (site.task(row.id) for row in site.unfinished(EntityKind.TASK) if not row.is_of_round)
-    return (task.condition for task in tasks if task.group is None)
+    for task in tasks:
+        if task.group is None:
+            counts = task.deployment
+            yield "offline" if counts and 0 < counts.offline == counts.desired else task.condition
 
 
 def _served_models(connection: BrokerConnection) -> Iterator[ServedModel]:

@@ -27,7 +27,7 @@ from roost.manager.core.schedule_planning import (
     plan_next_run,
     read_schedule,
 )
-from roost.manager.core.states import CLOCK, SCHEDULE, SINGLETON_ID, TASK
+from roost.manager.core.states import CLOCK, KNOWN_PROPLET, SCHEDULE, SINGLETON_ID, TASK
 from roost.manager.core.task.model import CancelRequested, Task
 from roost.protocol.task import cron
 from roost.protocol.task.failure_remedies import describe_failure
@@ -304,7 +304,8 @@ def on_task_ended(changes: ManagerChanges, task: Task) -> None:
     schedule = changes.get(SCHEDULE, ids["schedule_id"]) if ids else None
     if schedule is None:
         return
-    schedule = replace(schedule, failed_runs=_count_failure(schedule.failed_runs, task))
+    status = _status_without_drained(changes, task)
+    schedule = replace(schedule, failed_runs=_count_failure(schedule.failed_runs, task, status))
     if schedule.last is not None and schedule.last.task_id == task.id:
         ended = replace(schedule.last, outcome=task.status, reason=task.reason)
         schedule = replace(schedule, last=ended)
@@ -312,11 +313,31 @@ def on_task_ended(changes: ManagerChanges, task: Task) -> None:
     changes.put(SCHEDULE, schedule.id, schedule)
 
 
-def _count_failure(before: FailedRuns | None, run: Task) -> FailedRuns | None:
-    """Add a failed run to a schedule's failures. A success clears them, on whichever device."""
-    if run.status is TaskStatus.CANCELLED:
-        return before
+def _status_without_drained(changes: ManagerChanges, run: Task) -> TaskStatus:
+    """Return a run's outcome, ignoring the drained devices on which it never got its turn."""
     if run.status is TaskStatus.SUCCEEDED:
+        return run.status
+
+    def is_excused(task: Task) -> bool:
+        known = changes.get(KNOWN_PROPLET, task.request.proplet or "")
+        has_waited = task.status in (TaskStatus.CANCELLED, TaskStatus.EXPIRED)
+        return has_waited and not task.running_s and known is not None and known.card.draining
+
+    parts = changes.ended_members(run) or [run]
+    outcomes = {task.status for task in parts if not is_excused(task)}
+    if not outcomes:
+        return TaskStatus.CANCELLED
+    is_complete = len(parts) == (run.tally.proplets if run.tally else 0)
+    return (
+        TaskStatus.SUCCEEDED if is_complete and outcomes == {TaskStatus.SUCCEEDED} else run.status
+    )
+
+
+def _count_failure(before: FailedRuns | None, run: Task, status: TaskStatus) -> FailedRuns | None:
+    """Add a failed run to a schedule's failures. A success clears them, on whichever device."""
+    if status is TaskStatus.CANCELLED:
+        return before
+    if status is TaskStatus.SUCCEEDED:
         return FailedRuns(since=run.since)
     count, since = (before.count, before.since) if before and before.count else (0, run.since)
     cause = describe_failure(run.reason, run.message)
