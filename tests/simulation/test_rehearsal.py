@@ -58,6 +58,13 @@ def test_a_project_is_never_advised_to_send_its_data():
     ] * 2
 
 
+def test_data_beside_a_project_is_named():
+    files = {"study/t.py": SCRIPT.format('open("../data")'), "study/requirements.txt": ""}
+    notes = []
+    read_program(write_files(Path(), {**files, "data/x": ""}) / "study", notes.append)
+    assert notes[-1].startswith("'../data' is not packed")
+
+
 @pytest.mark.system
 def test_a_dependency_conflict_is_reported_without_writing_a_lock(tmp_path, capsys, monkeypatch):
     """PROG-097."""

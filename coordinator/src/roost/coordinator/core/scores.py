@@ -3,11 +3,15 @@
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import Final
 
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.objective import MAX_SAMPLE_RATIO, Split, metric_of, sign_of
 from roost.protocol.round.result_table import ScoreRecord
 from roost.protocol.round.update import NUM_SAMPLES
+
+EFFECTIVE_SAMPLES: Final = "roost.effective_samples"
+"""The key under which a device's own scores hold `LocalSite.effective_samples`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +70,8 @@ class LocalSite:
         alone: The score of its local model after the same work.
         best_alone: The best value of the objective that its local model has reached.
         note: Why it does not train alone, or None if it does.
+        effective_samples: The sample size behind a pooled objective, or None for all its samples.
+            It reveals a count of the device, so it is never published.
     """
 
     previous: int = 0
@@ -74,6 +80,7 @@ class LocalSite:
     alone: ScoreRecord | None = None
     best_alone: float | None = None
     note: str | None = None
+    effective_samples: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

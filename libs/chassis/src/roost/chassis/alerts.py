@@ -16,7 +16,11 @@ _MAX_TEXT: Final = 500
 
 
 class AlertChannels:
-    """A sender that delivers alerts one at a time, with retries."""
+    """A sender that delivers alerts one at a time, with retries.
+
+    Attributes:
+        failure: Since when deliveries have failed and the last reason, or None after a success.
+    """
 
     def __init__(
         self,
@@ -38,6 +42,7 @@ class AlertChannels:
             *([] if url is None else [lambda text: _post(url, text)]),
         ]
         self._clock, self._pause = clock, pause
+        self.failure: tuple[float, str] | None = None
 
     def deliver(self, text: str) -> None:
         """Send an alert on every channel, retrying each for up to ``RETRY_PERIOD_S``.
@@ -55,7 +60,9 @@ class AlertChannels:
                 way(text)
             except (OSError, ValueError, subprocess.SubprocessError) as error:
                 reason = _describe_error(error)
+                self.failure = (self.failure or (self._clock(),))[0], reason
             else:
+                self.failure = None
                 get_logger().info("alert.sent", text=text)
                 return
             if self._clock() >= deadline:

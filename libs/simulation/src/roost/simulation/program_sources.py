@@ -81,7 +81,7 @@ def _add_dependencies(
 
 
 def _unpacked_path(sources: Sources, project: ProjectFolder) -> str | None:
-    """Return a string of the code that names a path which was left out, or None."""
+    """Return a string of the code that names a path which was left out or is outside, or None."""
     left_out = {Path(name) for name in project.left_out}
     packed_folders = {
         folder for name in (*project.files, *project.large_files) for folder in Path(name).parents
@@ -89,5 +89,8 @@ def _unpacked_path(sources: Sources, project: ProjectFolder) -> str | None:
     left_out |= {folder for path in left_out for folder in path.parents} - packed_folders
     for text in sources.strings():
         if not left_out.isdisjoint((Path(text), *Path(text).parents)):
+            return text
+        is_outside = text.startswith("../") and text.strip("./")
+        if is_outside and os.path.exists(project.path / text):  # noqa: PTH110 - any text
             return text
     return None

@@ -46,6 +46,7 @@ def monitor_host(
         yield from host_faults.find_certificate_faults(watched, time.time())
         if settings.watched_backups:
             yield from backups.find_faults(at, time.time())
+        yield from host_faults.find_alert_faults(alerts.failure)
         yield from bridge.find_faults(at)
 
     monitor = HostProblemMonitor(

@@ -5,7 +5,7 @@ report only means. The compared version is the best of several on the same sampl
 devices are compared, so the level is divided by the larger of those numbers (Bonferroni).
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import sqrt
 from statistics import NormalDist
 from typing import Final
@@ -19,7 +19,10 @@ _PERCENT: Final = 100.0
 
 
 def add_verdicts(
-    sites: Sequence[SiteComparison], objective: str | None, versions: int
+    sites: Sequence[SiteComparison],
+    objective: str | None,
+    versions: int,
+    effective_samples: Mapping[str, float | None],
 ) -> list[SiteComparison]:
     """Add the verdicts to each comparison that has an effect.
 
@@ -27,6 +30,7 @@ def add_verdicts(
         sites: The comparison of each device.
         objective: The experiment's objective, or None.
         versions: The number of versions from which the compared one was chosen.
+        effective_samples: The sample size behind each device's score; None for all its samples.
     """
     compared = [site for site in sites if site.effect is not None]
     if objective is None or not compared:
@@ -35,7 +39,7 @@ def add_verdicts(
     threshold = sqrt(2) * NormalDist().inv_cdf(1 - SIGNIFICANCE_LEVEL / 2 / comparisons)
 
     def judge(group: Sequence[SiteComparison]) -> Verdict:
-        gain = _pooled_gain(group, objective)
+        gain = _pooled_gain(group, objective, effective_samples)
         if abs(gain) < threshold:
             return Verdict.UNCLEAR
         return Verdict.BETTER if gain > 0 else Verdict.WORSE
@@ -49,7 +53,9 @@ def add_verdicts(
     ]
 
 
-def _pooled_gain(sites: Sequence[SiteComparison], objective: str) -> float:
+def _pooled_gain(
+    sites: Sequence[SiteComparison], objective: str, effective_samples: Mapping[str, float | None]
+) -> float:
     """Return the federated model's gain on all of these devices' samples, in standard errors."""
     name = metric_of(objective)
     counts = [site.samples or 1 for site in sites]
@@ -57,13 +63,17 @@ def _pooled_gain(sites: Sequence[SiteComparison], objective: str) -> float:
         sum(count * score[name] for count, score in zip(counts, scores, strict=True)) / sum(counts)
         for scores in ([site.alone for site in sites], [site.federated for site in sites])
     )
+    samples = sum(counts) ** 2 / sum(
+        count**2 / min(count, effective_samples[site.device] or count)
+        for site, count in zip(sites, counts, strict=True)
+    )
     is_percentage = (
         sign_of(objective) > 0
         and min(alone, federated) >= 0
         and 1 < max(alone, federated) <= _PERCENT
     )
     before, after = (
-        {name: value / _PERCENT if is_percentage else value, "num_samples": sum(counts)}
+        {name: value / _PERCENT if is_percentage else value, "num_samples": samples}
         for value in (alone, federated)
     )
     return standardized_gain(before, after, objective)

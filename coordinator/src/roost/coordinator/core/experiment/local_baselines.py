@@ -23,7 +23,7 @@ from roost.coordinator.core.experiment.start_requests import (
 from roost.coordinator.core.experiment_state import Baselines, Ended, Experiment, Training
 from roost.coordinator.core.external_state import PropletInfo
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.scores import LocalBaselines, LocalSite
+from roost.coordinator.core.scores import EFFECTIVE_SAMPLES, LocalBaselines, LocalSite
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.evaluation_rounds import (
     EvaluationKind,
@@ -132,6 +132,7 @@ def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
         version, number = (None, site.previous) if state.step else (state.version, state.round)
         key = ScoreRecord(version=version, round=number, split=Split.HELD_OUT)
         metrics = {name: value for name, value in (score or {}).items() if name != LOCAL_BASELINE}
+        site = replace(site, effective_samples=metrics.pop(EFFECTIVE_SAMPLES, None))
         records.append(result_table.with_score(key, device, metrics))
         sites[device] = _with_score(site, records[-1], state, _objective(experiment))
     experiment = result_table.append(context.changes, experiment, records)
@@ -235,7 +236,8 @@ def finish(changes: StateChanges, experiment: Experiment) -> ExperimentChange:
         changes.put(KIND, round_id_of(experiment, number), None)
     objective = _objective(experiment)
     sites = [_compare(name, site, state, objective) for name, site in sorted(state.sites.items())]
-    sites = add_verdicts(sites, objective, experiment.completed + 1)
+    sizes = {name: site.effective_samples for name, site in state.sites.items()}
+    sites = add_verdicts(sites, objective, experiment.completed + 1, sizes)
     after = _with(result_table.append(changes, experiment, sites), None)
     after = phases.enter(after, Ended(after.status))
     return after, (ClearTimer(timer_key(after.experiment_id)),)

@@ -8,15 +8,18 @@ from typing import Final, TypeAlias
 
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import experiment_of
+from roost.coordinator.core.scores import EFFECTIVE_SAMPLES
 from roost.protocol.round.evaluation_rounds import is_local_baseline
 from roost.protocol.round.metric_limits import MAX_METRICS, limit_metrics, main_metrics
 from roost.protocol.round.notices import INFO, Notice, NoticeCode, merge_notices
+from roost.protocol.round.objective import metric_of
 from roost.protocol.round.pooled_metrics import (
     AUC,
     TOTAL,
     PooledValues,
     add_pooled,
     derive_scores,
+    effective_samples,
     is_auc_uncertain,
 )
 from roost.protocol.round.update import NUM_SAMPLES
@@ -126,7 +129,9 @@ def discard_pooled_values(context: RoundContext) -> None:
 def _own_scores(pooled: _Values, objective: str | None) -> dict[str, float]:
     """Return a device's scores for its local baseline: the objective and those not per class."""
     listed = {*pooled, *main_metrics(objective)}
-    return {name: score for name, score in _pool([pooled]).scores.items() if name in listed}
+    scores = {name: score for name, score in _pool([pooled]).scores.items() if name in listed}
+    samples = effective_samples(pooled, metric_of(objective or ""))
+    return scores if samples is None else {**scores, EFFECTIVE_SAMPLES: samples}
 
 
 def _notices(context: RoundContext, pool: _Pool) -> Iterator[Notice]:

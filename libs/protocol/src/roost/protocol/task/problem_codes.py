@@ -18,6 +18,7 @@ class ProblemCode(StrEnum):
     SCHEDULE_INVALID = "schedule_invalid"
     SCHEDULE_SKIPPING = "schedule_skipping"
     DISK_FULL = "disk_full"
+    ALERTS_UNDELIVERED = "alerts_undelivered"
     BACKUP_MISSING = "backup_missing"
     CERTIFICATE_EXPIRING = "certificate_expiring"
     BRIDGE_DOWN = "bridge_down"

@@ -115,6 +115,24 @@ def derive_scores(name: str, kind: str, total: Floats) -> dict[str, float]:
     return {f"{name}_{index}": score for index, score in enumerate(scores.tolist())}
 
 
+def effective_samples(pooled: Mapping[str, PooledValues], score: str) -> float | None:
+    """Return the number of samples on which an accuracy would be as uncertain as a pooled score.
+
+    That depends on the rarest class, not on all samples. Returns None for other kinds of score.
+    """
+    name, _, index = (score, "", "") if score in pooled else score.rpartition("_")
+    values = pooled.get(name, PooledValues())
+    if values.kind not in ("ratio", "macro", AUC):
+        return None
+    total = values.to_array()
+    counts = total[:, 0].sum(axis=1) if values.kind == AUC else total[1].reshape(-1)
+    if index.isdecimal():
+        counts = counts[int(index) : int(index) + 1]
+    counts = counts[counts > 0]
+    # F1 counts each sample up to twice, and so does this formula for the two classes of an AUC.
+    return float(len(counts) ** 2 / (1 / counts).sum() / 2) if len(counts) else None
+
+
 def _macro_average(total: Floats) -> Floats:
     above, below = total.reshape(2, -1)
     return np.asarray((above / below)[below != 0].sum() / np.count_nonzero(below))

@@ -1,0 +1,21 @@
+"""Alerts that cannot be delivered are a problem, since `roost status` is the only channel left."""
+
+from itertools import count
+
+from roost.chassis.alerts import AlertChannels
+from roost.manager.adapters.host_faults import find_alert_faults
+
+
+def test_a_failing_alert_command_is_a_fault_until_it_succeeds(tmp_path):
+    seen, repaired = [], tmp_path / "repaired"
+
+    def pause(_seconds):
+        seen.extend(find_alert_faults(channels.failure))
+        if len(seen) == 2:
+            repaired.touch()
+        return False
+
+    channels = AlertChannels(f"test -e '{repaired}'", None, count().__next__, pause)
+    channels.deliver("text")
+    assert [(fault.code, fault.since) for fault in seen] == [("alerts_undelivered", 1)] * 2
+    assert list(find_alert_faults(channels.failure)) == []
