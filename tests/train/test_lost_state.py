@@ -36,7 +36,7 @@ with fl.round(net, samples=1, keep=keep):
 BASE = {"weight": np.zeros((1, 1), np.float32)}
 
 
-def warnings_of(folder, capsys, setup, block):
+def warnings_of(folder, capsys, setup, block, phrase="training advances"):
     """Return the warnings of two rounds, each in a new namespace."""
     code = compile(SCRIPT.format(setup=setup, block=block), str(folder / "train.py"), "exec")
     libraries = {"torch": torch, "np": np, "random": random, "itertools": itertools}
@@ -44,7 +44,7 @@ def warnings_of(folder, capsys, setup, block):
     for task in tasks_of(folder, ["counted"] * 2, BASE):
         exec(code, {"__name__": "__main__", "fl": trainer_for(task), **libraries})
         texts = capsys.readouterr().out.splitlines()
-        rounds.append(" ".join(text for text in texts if "training advances" in text))
+        rounds.append(" ".join(text for text in texts if phrase in text))
     return rounds
 
 
@@ -59,7 +59,7 @@ def warnings_of(folder, capsys, setup, block):
         ("loader.generator = torch.Generator().manual_seed(0)", "[*loader]", "`loader.generator`"),
         ("e = Holder(a=RDPAccountant(steps=0))", "e.a.steps += 1", "privacy accountant `e.a`"),
         ("b = Holder(it=iter(loader))", "next(b.it)", "iterator `b.it`"),
-        ("b = itertools.cycle(loader)", "next(b)", "inside the block. To continue the optimizer"),
+        ("b = itertools.cycle(loader)", "next(b)", "that shuffles. To continue the optimizer"),
         ("b = forever()", "next(b)", "iterator `b`"),
         ("b = forever(); next(b)", "next(b)", "iterator `b`"),
         ("b = enumerate(zip(loader, loader))", "next(b)", "iterator `b`"),
@@ -128,3 +128,25 @@ for _ in fl.rounds(model, samples=1):
             outputs.append(process.finish()[0])
     assert outputs[0] == ""
     assert outputs[1].count("which reset the optimizer `adam`") == 1
+
+
+@pytest.mark.parametrize(
+    ("options", "block", "repeats"),
+    [
+        ("", "b = itertools.cycle(loader); next(b)", True),
+        ("", "b = forever(); next(b)", True),
+        ("", "b = Holder(it=iter(loader)); next(b.it)", True),
+        ("sampler=sampler", "b = iter(loader); next(b)", True),
+        ("sampler=sampler", "sampler.set_epoch(2); b = iter(loader); next(b)", False),
+        ("shuffle=True", "b = iter(loader); next(b)", False),
+        ("", "b = iter(loader); [*b]", False),
+    ],
+)
+def test_a_new_iterator_over_a_fixed_order_is_reported(tmp_path, capsys, options, block, repeats):
+    """Moving an iterator into the block must not hide that it repeats its batches."""
+    setup = (
+        "sampler = torch.utils.data.DistributedSampler(range(8), 1, 0)\n"
+        f"loader = torch.utils.data.DataLoader(range(8), {options})"
+    )
+    first, second = warnings_of(tmp_path, capsys, setup, block, "fixed order")
+    assert (first, "stopped after 1 of 8 batches" in second) == ("", repeats)

@@ -13,6 +13,7 @@ from roost.train.output.progress_output import warn
 from roost.train.state.object_search import script_variables, search
 from roost.train.state.progress_probes import (
     Kind,
+    find_fixed_order,
     has_chosen_seed,
     is_exhausted,
     kind_of,
@@ -89,6 +90,8 @@ class LostStateDetector:
             if w.kind not in _MOMENTUM
             and (w.name not in doubtful or previous["doubtful"].get(w.name) == doubtful[w.name])
         ]
+        if self._task.ancestry.rounds and not any(w.kind is Kind.ITERATOR for w in advanced):
+            _warn_of_fixed_order({id(w.value) for w in watched})
         if lost:
             self._warn(lost, momentum)
         elif self._is_first and (reset := [w for w in momentum if w.name in previous["carried"]]):
@@ -115,7 +118,7 @@ class LostStateDetector:
             warn(
                 f"training advances {_describe(iterators)}, created before the round's block, "
                 f"which starts over {when} and can repeat the same batches. Create it, or the "
-                f"object that holds it, inside the block{also}"
+                f"object that holds it, inside the block, with a loader that shuffles{also}"
             )
         if others:
             warn(
@@ -129,6 +132,21 @@ class LostStateDetector:
         return (
             f"add `{names}` to `keep`" if self._has_keep else f"pass `keep=[{names}]` to the round"
         )
+
+
+def _warn_of_fixed_order(earlier: set[int]) -> None:
+    """Warn if the block created an iterator that reads the same first batches in every round."""
+    with suppress(Exception):  # A diagnostic must not fail a round, whatever the objects do.
+        for name, value in search(script_variables(caller_frame(1)), _is_leaf):
+            is_new = id(value) not in earlier and kind_of(value) is Kind.ITERATOR
+            if is_new and (batches := find_fixed_order(value)):
+                warn(
+                    f"the iterator `{name}` stopped after {batches[0]} of {batches[1]} batches of "
+                    "a loader with a fixed order, so every round may read the same rows. Unless "
+                    "its dataset samples at random, pass `shuffle=True`, or call the sampler's "
+                    "`set_epoch(fl.round_number())`"
+                )
+                return
 
 
 def _is_optimizer(value: object) -> bool:

@@ -83,6 +83,21 @@ def is_exhausted(iterator: Any) -> bool:
     return type(iterator).__module__ == "builtins" and operator.length_hint(iterator, 1) == 0
 
 
+def find_fixed_order(iterator: Any, depth: int = _MAX_NESTING) -> tuple[int, int] | None:
+    """Return the batches read and available, if an iterator stopped within an unshuffled loader."""
+    attributes = attributes_of(iterator)
+    if (sampler := attributes.get("_index_sampler")) is None:
+        held = (value for value in attributes.values() if hasattr(type(value), "__next__"))
+        found = (
+            find_fixed_order(inner, depth - 1) for inner in (*_inner(iterator), *held) if depth
+        )
+        return next(filter(None, found), None)
+    order = attributes_of(sampler).get("sampler", sampler)
+    name, read = type(order).__name__, attributes["_num_yielded"]
+    is_fixed = name == "SequentialSampler" or (name == "DistributedSampler" and not order.epoch)
+    return (read, len(sampler)) if is_fixed and 0 < read < len(sampler) else None
+
+
 def _has_ended(loader_iterator: Any) -> bool:
     sampler = attributes_of(loader_iterator).get("_sampler_iter")
     return sampler is not None and is_exhausted(sampler)

@@ -63,6 +63,7 @@ class PackedProject:
         values: The request's hyperparameters, including the values of variable arguments.
         attachments: Its base models and large files, or None.
         left_out_warning: The warning about files that may be missing from it, or None.
+        uses_state_or_pooling: Whether it appears to use `fl.metrics`, or objects in `keep`.
     """
 
     name: str
@@ -76,6 +77,7 @@ class PackedProject:
     values: Mapping[str, object] = field(default_factory=dict)
     attachments: "LocalAttachments | None" = None
     left_out_warning: str | None = None
+    uses_state_or_pooling: bool = False
 
     @property
     def image(self) -> str:
@@ -191,6 +193,7 @@ def pack_project(
         values,
         attachments,
         folder.left_out_warning,
+        folder.uses_state_or_pooling,
     )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")

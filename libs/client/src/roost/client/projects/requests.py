@@ -138,6 +138,11 @@ def plan_training_delivery(
         _warn_missing_dataset(note, str(dataset), devices)
     if packed.declares_objective:
         _warn_older_devices(note, devices)
+    if packed.uses_state_or_pooling and (older := _list_releases(devices, "0.3.", "0.4.")):
+        note(
+            f"warning: `fl.metrics` and objects in `keep` will fail on {format_names(older)}: they "
+            "need Roost 0.5.0. Upgrade with `roost proplet update`"
+        )
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     require_possible(packed, progress)
     fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
@@ -188,11 +193,15 @@ def _warn_missing_dataset(note: Notify, dataset: str, devices: Mapping[str, Pres
         )
 
 
+def _list_releases(devices: Mapping[str, Presence], *series: str) -> list[str]:
+    return sorted(name for name, d in devices.items() if (d.release or "").startswith(series))
+
+
 def _warn_older_devices(note: Notify, devices: Mapping[str, Presence]) -> None:
     """Warn before the review. It is not an error yet, because they can be upgraded meanwhile."""
-    if older := [name for name, d in devices.items() if (d.release or "").startswith("0.3.")]:
+    if older := _list_releases(devices, "0.3."):
         note(
-            f"warning: fl.evaluate(objective=…) will fail on {format_names(sorted(older))}: "
+            f"warning: fl.evaluate(objective=…) will fail on {format_names(older)}: "
             "it needs Roost 0.4.0. Upgrade with `roost proplet update`, or remove the argument and "
             "pass --objective"
         )
