@@ -67,6 +67,7 @@ TOPICS = (
     "strategies",
     "training",
     "simulation",
+    "sweeps",
     "flower",
     "proplet",
     "components",
