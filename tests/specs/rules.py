@@ -11,7 +11,7 @@ from typing import Final
 ROOT: Final = Path(__file__).parents[2]
 UNTESTED: Final = Path(__file__).with_name("rules_without_test.txt")
 FAMILIES: Final = ("WIRE", "BLOB", "TASK", "FWD", "BIND", "GUEST", "ROUND", "UPDATE", "MODEL",
-                   "CODE", "NOTICE", "PROJ", "SEED",
+                   "CODE", "CSTATE", "NOTICE", "PROJ", "SEED",
                    "EXP", "SUM", "OBJ", "PHONE", "BROKER", "JOIN", "UPKEEP", "IMAGE", "PROG", "API",
                    "STREAM", "RELEASE", "BUDGET", "COMPAT", "DP", "WORK", "RULE",
                    "TABLE", "AUDIT", "GRAPH", "DATASET", "STAT", "DICT", "STORE",

@@ -10,6 +10,7 @@ from roost.manager.adapters.problems import work_problems
 from roost.manager.core.effects import Alert
 from roost.manager.core.handle import ManagerCore
 from roost.manager.core.task.error_rate import ErrorRate, update_error_rate
+from roost.protocol.task.runtimes import EXTENDED_STREAMS
 from roost.protocol.task.topics import PROBLEMS, TOPICS
 from roost.wire.redaction import redact_payload
 
@@ -158,16 +159,19 @@ def test_a_refused_service_is_a_problem_but_a_stopped_one_is_not(site):
     assert any("lsblk" in problem.fix for problem in site.problems)
 
 
-def test_errors_after_a_long_healthy_run_are_a_problem_until_answers_follow(site):
-    site.add("a", runtimes=["program", "services", "streams"])
-    declare(site, stream={"topics": ["in"], "to": "out"})
+@pytest.mark.parametrize(
+    ("topic", "place"), [("out", "'out'"), ("$local/out", "'out' of that device's local broker")]
+)
+def test_errors_after_a_long_healthy_run_are_a_problem_until_answers_follow(site, topic, place):
+    site.add("a", runtimes=["program", "services", "streams", EXTENDED_STREAMS])
+    declare(site, stream={"topics": ["in"], "to": topic})
     site.run(10)
     for printed, errors, is_open in ((9000, 1, 0), (9002, 3, 0), (9006, 6, 1), (9020, 7, 0)):
         report(site, "a", progress={"printed": printed, "error_lines": errors}, service={})
         site.run(10)
         assert site.listed == ["service_errors s: mostly answers with errors on a"] * is_open
         assert [site.state("s:a").get("fault")] == ["erroring" if is_open else None]
-        assert all(problem.fix.endswith("the topic 'out'") for problem in site.problems)
+        assert all(problem.fix.endswith(place) for problem in site.problems)
 
 
 def test_the_error_rate_survives_a_restart_of_the_program_and_invalid_counts():

@@ -273,6 +273,7 @@ class Roost(_AsyncWrapper[deployment.Roost]):
 
     proplets = _wrap_method(deployment.Roost.proplets)
     label_proplet = _wrap_method(deployment.Roost.label_proplet)
+    problems = _wrap_method(deployment.Roost.problems)
 
     def __init__(self, plain: deployment.Roost) -> None:
         super().__init__(plain)
