@@ -66,7 +66,7 @@ def main() -> None:
     """Run the script once per task. The parent process never returns from this function."""
     if len(sys.argv) == 1:
         sys.exit(_USAGE)
-    if sys.platform != "win32" and os.environ.pop(_IMPORT_SERVER_VARIABLE, None):
+    if sys.platform != "win32" and os.environ.pop(_IMPORT_SERVER_VARIABLE, ""):
         from roost.train.simulated.import_server import serve_simulations  # noqa: PLC0415 - Linux only
 
         serve_simulations(int(os.environ[_FORK_SERVER_VARIABLE]))
