@@ -47,7 +47,7 @@ def test_runs_share_installed_libraries_but_no_state(tmp_path, monkeypatch):
     packages, own = tmp_path / "site-packages", tmp_path / "own"
     for folder in (packages, own):
         folder.mkdir()
-    monkeypatch.setenv("PYTHONPATH", f"{packages}:{own}")
+    monkeypatch.setenv("PYTHONPATH", f"{packages}:{own}", prepend=":")
     monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")
     Path("train.py").write_text(COUNTING)
 
