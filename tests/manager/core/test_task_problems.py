@@ -125,3 +125,7 @@ def test_an_update_that_fails_on_a_returning_device_is_a_problem_but_its_absence
     report(site, "b", service={"restarts": 1})
     settle(site, "ab", 20)
     assert site.listed == ["update_failed s: has its new version on 1 of 2 devices"]
+    site.presence("a", "offline", runtimes=["program", "services"], programs=["x"],
+                  labels={"room": "attic"})  # fmt: skip
+    settle(site, "b", 40)
+    assert "update_failed s: has its new version on 1 of 2 devices" in site.listed

@@ -6,6 +6,7 @@ from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
+from roost.manager.core.services.selection import is_same_version
 from roost.manager.core.states import KNOWN_PROPLET, TASK
 from roost.manager.core.task.model import Task
 from roost.protocol.task.cron import parse_time
@@ -81,7 +82,8 @@ def find_failed_updates(state: TypedChanges, at: float) -> Iterator[Fault]:
         text = "was rolled back to its previous version"
         if not is_rolled_back:
             members = (other for other in tasks if task.id in (other.id, other.group))
-            absent = sum(_is_device_absent(state, member) for member in members)
+            outdated = (m for m in members if not is_same_version(task.request, m.request))
+            absent = sum(_is_device_absent(state, member) for member in outdated)
             if update.updated + absent >= update.devices:
                 continue
             text = f"has its new version on {update.updated} of {update.devices} devices"
