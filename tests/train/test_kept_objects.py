@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 from roost.coordinator.core.ancestry import Ancestry
 from roost.train import InvalidModelError, UsageError
+from roost.train.checkpoints.checkpoint_state import state_of
 from roost.train.state.client_state import ClientState
 from roost.train.tasks import LOCAL_BASELINE, TaskSource
 
@@ -261,3 +262,11 @@ for _ in fl.rounds(net, samples=200, keep=[optimizer, scheduler]):
             last = json.loads(process.finish()[0].splitlines()[-1])
         assert last["warnings"][0].endswith("start afresh in every round: SGD")
     assert [task.updated_tensors()["weight"].any() for task in tasks] == [True, False]
+
+
+@pytest.mark.parametrize("library", [np, torch])
+def test_the_state_of_another_shape_is_not_broadcast_into_an_array(library):
+    saved, target = state_of(library.ones(3)).get(), library.zeros((2, 3))
+    with pytest.raises(UsageError, match=r"shape \(3,\).*\(2, 3\)"):
+        state_of(target).put(saved)
+    assert not target.any()

@@ -36,16 +36,25 @@ def state_of(thing: Any) -> StateAccessors:
         bits = thing.bit_generator
         return StateAccessors(lambda: bits.state, partial(setattr, bits, "state"))
     if (torch := sys.modules.get("torch")) is not None and isinstance(thing, torch.Tensor):
-        return StateAccessors(thing.detach, lambda saved: thing.detach().copy_(saved))
+        return StateAccessors(thing.detach, lambda saved: thing.detach().copy_(_fit(thing, saved)))
     if isinstance(thing, MutableMapping):
         return StateAccessors(lambda: dict(thing), partial(_refill, thing))
-    if isinstance(thing, MutableSequence | np.ndarray):
-        whole: Any = ... if isinstance(thing, np.ndarray) else slice(None)
-        return StateAccessors(lambda: thing[whole], partial(thing.__setitem__, whole))
+    if isinstance(thing, np.ndarray):
+        return StateAccessors(thing.view, lambda saved: thing.__setitem__(..., _fit(thing, saved)))
+    if isinstance(thing, MutableSequence):
+        return StateAccessors(lambda: thing[:], partial(thing.__setitem__, slice(None)))
     raise UsageError(
         f"epochs cannot checkpoint a {type(thing).__name__}; pass PyTorch optimizers and "
         "schedulers, random generators, arrays, or lists and dictionaries that hold anything else"
     )
+
+
+def _fit(array: Any, saved: Any) -> Any:
+    """Return `saved` if it has the shape of `array`; an assignment would broadcast it silently."""
+    stored, expected = tuple(np.shape(saved)), tuple(array.shape)
+    if stored != expected:
+        raise UsageError(f"the saved array has shape {stored}, but the script's has {expected}")
+    return saved
 
 
 def state_of_estimator(estimator: Any) -> StateAccessors:
