@@ -79,8 +79,8 @@ def run_demo(
     """
     if (pid := state.running_pid()) is not None:
         raise UsageError(
-            f"Roost is already running in {state.root} (pid {pid}): stop it with Ctrl-C, or give "
-            "the demo another folder with --state"
+            f"Roost is already running in {state.root} (pid {pid}): stop it with "
+            f"`roost down{state.option}`, or give the demo another folder with --state"
         )
     if uses_postgresql(state):
         raise UsageError(
