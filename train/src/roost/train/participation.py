@@ -213,7 +213,7 @@ class Participation:
             self._model.assign(loaded)
         seed_all(self.seeds.for_block())
         if self.state:
-            # A kept object may be a global generator, or wrap the model, so the order matters.
+            # A kept object may be a global generator, or wrap the model, so restore it here.
             check_state_path(self._task)
             self.state.restore(self._stored_state())
             self._model.assign(loaded)

@@ -182,7 +182,6 @@ _VOLATILE_KINDS: Final[frozenset[str]] = frozenset(
         kinds.REJECTED_START,
         kinds.UNBOUND,
         kinds.PROPLET_COUNT,
-        kinds.OPERATOR_LABELS,
         download_queue.FETCHING,
         kinds.FINISHED_TASKS,
         *frozen_downloads.VOLATILE,

@@ -11,6 +11,7 @@ from pathlib import Path
 from roost.chassis.network.connector import open_connection
 from roost.client.errors import RoostError
 from roost.site.paths import SitePaths
+from roost.site.process_info import command_line
 from roost.site.settings import SiteSettings, local_connect_address
 
 if sys.platform != "linux":
@@ -32,7 +33,7 @@ def running_pid(paths: SitePaths) -> int | None:
     except (OSError, ValueError):
         return None
     cwd = _working_folder(pid)
-    arg_paths = {Path(os.path.normpath(cwd / arg)) for arg in _command_line(pid)}
+    arg_paths = {Path(os.path.normpath(cwd / arg)) for arg in command_line(pid)}
     return pid if paths.config in arg_paths else None
 
 
@@ -74,17 +75,6 @@ def wait_for_reload(site: SiteSettings) -> None:
     with suppress(OSError), open_connection(address, _RELOAD_TIMEOUT_S) as connection:
         connection.shutdown(socket.SHUT_WR)
         connection.recv(1)
-
-
-def _command_line(pid: int) -> list[str]:
-    """Return a process's command line, or an empty list if it has exited."""
-    if sys.platform != "linux":
-        with suppress(psutil.Error):
-            return list(psutil.Process(pid).cmdline())
-    else:
-        with suppress(OSError):
-            return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")
-    return []
 
 
 def _handles_hangup(pid: int) -> bool:
