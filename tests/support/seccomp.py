@@ -10,7 +10,8 @@ from pathlib import Path
 
 PIDFD_OPEN = 434
 SOCKET = 41 if platform.machine() == "x86_64" else 198
-_LOAD, _EQUALS, _RETURN = 0x20, 0x15, 0x06
+MOUNT, UNSHARE = (165, 272) if platform.machine() == "x86_64" else (40, 97)
+_LOAD, _EQUALS, _HAS_BITS, _RETURN = 0x20, 0x15, 0x45, 0x06
 _ALLOW, _FAIL = 0x7FFF0000, 0x00050000
 _NUMBER_AT, _ARGUMENT_AT = 0, 16
 _NO_NEW_PRIVS, _SECCOMP, _FILTER = 38, 22, 2
@@ -20,16 +21,24 @@ class _Program(ctypes.Structure):
     _fields_ = (("size", ctypes.c_ushort), ("steps", ctypes.c_char_p))
 
 
-def forbid(call: int, error: int, but: Sequence[int] = ()) -> None:
-    """Let a system call fail in this process and all below it, but with these first arguments."""
+def forbid(call: int, error: int, but: Sequence[int] = (), flags: int = 0) -> None:
+    """Make a system call fail in this process and its descendants.
+
+    Args:
+        call: The call's number.
+        error: The error number that it returns.
+        but: First arguments with which it still succeeds.
+        flags: If not 0, it fails only if its first argument has one of these bits.
+    """
 
     def step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
         return code.to_bytes(2, "little") + bytes([yes, no]) + value.to_bytes(4, "little")
 
-    after = len(but)
+    after = len(but) + bool(flags)
     steps = [
         step(_LOAD, _NUMBER_AT), step(_EQUALS, call, no=after + 2), step(_LOAD, _ARGUMENT_AT),
         *(step(_EQUALS, each, yes=after - n) for n, each in enumerate(but)),
+        *([step(_HAS_BITS, flags, no=1)] if flags else []),
         step(_RETURN, _FAIL | error), step(_RETURN, _ALLOW),
     ]  # fmt: skip
     program = _Program(len(steps), b"".join(steps))
