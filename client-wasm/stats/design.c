@@ -98,7 +98,7 @@ void add_unit_score(const design *d, model_sums *m, size_t row, double factor,
 
 void check_design(const design *d, const model_sums *m) {
     const policy *rules = d->scan->policy;
-    check_model_size(rules, m->used, d->p);
+    check_model_size(rules, m->used, d->p + d->scan->query->has_own_intercept);
     for (size_t i = 0; i < d->term_count; i++) check_term_cells(rules, &m->cells[i], d->terms[i]);
     check_weight_spread(rules, &m->weights);
     check_effective_size(rules, &m->prior_weights);

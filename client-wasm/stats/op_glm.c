@@ -1,10 +1,10 @@
 /* The operation `glm`: one Newton step of a generalized linear model with its canonical link. */
 #include <math.h>
 
-#include "design.h"
+#include "intercepts.h"
 #include "operations.h"
 
-enum { FIT_SUMS = 3 };
+enum { FIT_SUMS = 3, DEVICE_COUNTS = 2 };
 
 /* Keeps Pearson's statistic in range when a fitted value is numerically 0 or 1. */
 static const double min_variance = 1e-12;
@@ -56,22 +56,76 @@ static bool has_valid_response(const query *q, size_t row) {
     return q->family == GAUSSIAN || (q->family == POISSON ? y >= 0 : y == 0 || y == 1);
 }
 
-double glm_size(const query *q) { return TALLY_SIZE + FIT_SUMS * REAL_SIZE + newton_step_size(q); }
+static double count_failures(const query *q, size_t row) {
+    return q->failures ? q->failures->products[row] : 0;
+}
+
+static row_fit fit_row(const query *q, size_t row, double eta) {
+    double y = term_value(q->response, row);
+    if (q->failures != NULL) return fit_trials(y, count_failures(q, row), eta);
+    if (q->family == GAUSSIAN) return fit_gaussian(y, eta);
+    return q->family == BINOMIAL ? fit_binomial(y, eta) : fit_poisson(y, eta);
+}
+
+/* Returns the loaded row's linear predictor, with the offset but without an own intercept. */
+static double predict(const design *d, const model_sums *m, size_t row) {
+    const term *offset = d->scan->query->offset;
+    return linear_predictor(d, m) + (offset ? term_value(offset, row) : 0);
+}
+
+static void add_to_intercept(design *d, intercept *a, size_t row) {
+    const query *q = d->scan->query;
+    double eta = predict(d, load_row(d, row), row), weight = prior_weight(q, row);
+    if (a->passes == 0) {
+        double y = term_value(q->response, row);
+        double trials = q->failures ? y + count_failures(q, row) : 1;
+        add_response(a, d, eta, weight * y, weight * trials);
+        return;
+    }
+    row_fit fit = fit_row(q, row, eta + a->value);
+    add_residual(a, d, weight * fit.residual, weight * fit.variance);
+}
+
+/* Returns each group's intercept, and rewinds the scan. */
+static intercept *find_intercepts(design *d) {
+    scan *s = d->scan;
+    intercept *all = allocate(s->query->group_count, sizeof *all, "the model");
+    for (bool is_done = false; !is_done; rewind_scan(s)) {
+        while (next_block(s)) {
+            evaluate_terms(s, d->terms, d->term_count, true, has_valid_response);
+            FOR_EACH_ROW(row, s) {
+                if (!all[s->groups[row]].is_found) add_to_intercept(d, &all[s->groups[row]], row);
+            }
+        }
+        is_done = true;
+        for (intercept *a = all; a < all + s->query->group_count; a++) {
+            finish_intercept_pass(a, d);
+            is_done &= a->is_found;
+        }
+    }
+    return all;
+}
+
+double glm_size(const query *q) {
+    return TALLY_SIZE + FIT_SUMS * REAL_SIZE + newton_step_size(q) +
+           (q->has_own_intercept ? DEVICE_COUNTS * REAL_SIZE : 0);
+}
 
 void run_glm(scan *s, result *out) {
-    static row_fit (*const fit_row[])(double y, double eta) = {
-        [GAUSSIAN] = fit_gaussian, [BINOMIAL] = fit_binomial, [POISSON] = fit_poisson};
     const query *q = s->query;
     design *d = open_design(s);
+    const intercept *intercepts = q->has_own_intercept ? find_intercepts(d) : NULL;
     double(*fits)[FIT_SUMS] = allocate(q->group_count, sizeof *fits, "the model");
     while (next_block(s)) {
         evaluate_terms(s, d->terms, d->term_count, true, has_valid_response);
         FOR_EACH_ROW(row, s) {
             model_sums *m = load_row(d, row);
-            double eta = linear_predictor(d, m) + (q->offset ? term_value(q->offset, row) : 0);
+            const intercept *own = intercepts ? &intercepts[s->groups[row]] : NULL;
+            double eta = predict(d, m, row) + (own ? own->value : 0);
             double y = term_value(q->response, row), weight = prior_weight(q, row);
-            double failures = q->failures ? q->failures->products[row] : 0;
-            row_fit fit = q->failures ? fit_trials(y, failures, eta) : fit_row[q->family](y, eta);
+            double failures = count_failures(q, row);
+            row_fit fit = own && own->is_infinite ? (row_fit){0} : fit_row(q, row, eta);
+            if (own) center_row(own, d);
             add_row(d, m, row, weight * fit.residual, weight * fit.variance);
             count_weighted_terms(d, m, row, q->failures ? weight * (y + failures) : weight);
             if (q->sandwich) add_unit_score(d, m, row, weight * fit.residual, d->x);
@@ -91,6 +145,10 @@ void run_glm(scan *s, result *out) {
         check_design(d, &d->groups[g]);
         put_tally(out, d->groups[g].used);
         put_reals(out, fits[g], FIT_SUMS);
+        if (intercepts != NULL) {
+            put_real(out, d->groups[g].used.rows > 0);
+            put_real(out, d->groups[g].used.rows > 0 && !intercepts[g].is_infinite);
+        }
         put_newton_step(d, &d->groups[g], out);
     }
 }

@@ -111,8 +111,9 @@ void run_scores(scan *s, result *out) {
             bool is_known = has_known_class(m, row);
             if (m->classes[row] == NO_CELL) continue;
             if (is_known && !selects(&selector, m, row, data->people[row])) continue;
-            if (s->groups[row] == NO_CELL) continue;
-            probability p = is_known ? predict_row(m, row) : (probability){NAN, NAN};
+            if (s->groups[row] == NO_CELL || m->is_incomplete[row]) continue;
+            bool is_defined = is_known && !m->is_unknown[row];
+            probability p = is_defined ? predict_row(m, row) : (probability){NAN, NAN};
             if (isnan(p.positive)) {
                 count_undefined(s, row);
                 continue;

@@ -21,14 +21,14 @@ enum key {
     V, DATA, OP, WHERE, OPTIONAL, DEVICES, BY, PRIVACY, CELLS, COLUMNS, LEVELS, TERMS, COMPLETE,
     GRIDS, TIME, EVENT, TIME_STEP, FAMILY, RESPONSE, OFFSET, COEFFICIENTS, BINS, POSITIVE, ROWS,
     HOLDOUT, CURVES, COMPARE, COMBINE, UNTIL, DERIVED, WEIGHTS, FAILURES, SANDWICH, ENTRY, STRATA,
-    TIME_POWER, TIME_SCALE, DOMINANCE,
+    TIME_POWER, TIME_SCALE, DOMINANCE, OWN_INTERCEPT,
 };
 static const char *const keys[] = {
     "v", "data", "op", "where", "optional", "devices", "by", "privacy", "cells", "columns",
     "levels", "terms", "complete", "grids", "time", "event", "time_step", "family", "response",
     "offset", "coefficients", "bins", "positive", "rows", "holdout", "curves", "compare",
     "combine", "until", "derived", "weights", "failures", "sandwich", "entry", "strata",
-    "time_power", "time_scale", "dominance", NULL,
+    "time_power", "time_scale", "dominance", "own_intercept", NULL,
 };
 
 static const char *const operations[] = {"discover", "moments", "counts", "products", "survival",
@@ -46,7 +46,7 @@ static const struct {
     [SURVIVAL] = {BIT(TIME) | BIT(EVENT), BIT(BY) | BIT(CURVES)},
     [GLM] = {BIT(FAMILY) | BIT(RESPONSE) | BIT(TERMS),
              BIT(BY) | BIT(OFFSET) | BIT(COEFFICIENTS) | BIT(WEIGHTS) | BIT(FAILURES) |
-                 BIT(SANDWICH)},
+                 BIT(SANDWICH) | BIT(OWN_INTERCEPT)},
     [COX] = {BIT(TIME) | BIT(EVENT) | BIT(TERMS),
              BIT(BY) | BIT(COEFFICIENTS) | BIT(TIME_STEP) | BIT(WEIGHTS) | BIT(SANDWICH) |
                  BIT(ENTRY) | BIT(STRATA) | BIT(TIME_POWER) | BIT(TIME_SCALE)},
@@ -139,6 +139,7 @@ static void read_member(json *j, enum key key, query *q) {
         q->wants_series = true;
         break;
     case FAMILY: q->family = read_choice(j, "family", families); break;
+    case OWN_INTERCEPT: q->has_own_intercept = read_boolean(j, "own_intercept"); break;
     case RESPONSE: q->response = read_term(j, fields); break;
     case OFFSET: q->offset = read_term(j, fields); break;
     case DERIVED: read_derived(j, fields, q->derived); break;

@@ -60,6 +60,7 @@ typedef struct {
     const double *combined; /* indexes among the groups of all copies */
     size_t combined_count;
     enum family family;
+    bool has_own_intercept; /* whether the device fits an intercept besides `terms` */
     double *coefficients; /* this device's: (group_count, term_count) */
     size_t score_bins;
     const char *positive; /* NULL for the model's last class */

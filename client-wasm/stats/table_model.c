@@ -78,6 +78,8 @@ void find_classes(table_model *m, const table *data) {
 void encode_features(table_model *m, const table *data) {
     static int32_t cells[BLOCK_ROWS];
     float *out = memset(m->features, 0, data->rows * m->width * sizeof *out);
+    memset(m->is_incomplete, 0, sizeof m->is_incomplete);
+    memset(m->is_unknown, 0, sizeof m->is_unknown);
     for (size_t i = 0; i < m->schema.count; out += encoded_width(&m->schema.inputs[i++])) {
         const column *input = &m->schema.inputs[i];
         if (input->is_categorical) {
@@ -85,6 +87,8 @@ void encode_features(table_model *m, const table *data) {
             for (size_t row = 0; row < data->rows; row++) {
                 bool is_known = cells[row] != NO_CELL && (size_t)cells[row] < input->words.count;
                 if (is_known) out[row * m->width + (size_t)cells[row]] = 1;
+                else if (cells[row] == NO_CELL) m->is_incomplete[row] |= input->required;
+                else m->is_unknown[row] |= input->required;
             }
             continue;
         }
@@ -92,6 +96,7 @@ void encode_features(table_model *m, const table *data) {
         for (size_t row = 0; row < data->rows; row++) {
             double value = (values[row] - input->mean) / input->scale;
             if (!isnan(value)) out[row * m->width] = (float)fmax(-FLT_MAX, fmin(value, FLT_MAX));
+            else m->is_incomplete[row] |= input->required;
         }
     }
 }

@@ -15,6 +15,8 @@ typedef struct {
     /* In the current block: */
     float *features; /* (rows, width) */
     int32_t classes[BLOCK_ROWS]; /* NO_CELL if missing; the number of classes if unknown */
+    /* Whether a required input is missing, or has a category that the model lacks: */
+    bool is_incomplete[BLOCK_ROWS], is_unknown[BLOCK_ROWS];
 } table_model;
 
 /* Both are stored, because 1 - positive is imprecise near 1. */

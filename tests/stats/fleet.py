@@ -20,6 +20,7 @@ from roost.stats.api import Stats
 from roost.stats.classification import Classifier
 from roost.stats.options import Options
 from roost.stats.policies import Policies, refusal
+from roost.stats.regression_model import METADATA_KEY
 from roost.stats.study import Study
 from roost.stats.transport import choose_guest, guest_file
 from roost.sums.thresholds import BelowThresholdError, apply_thresholds
@@ -120,8 +121,17 @@ class LocalFleet(Stats):
         assert outcome.code == 0, outcome.stderr
         return outcome.outputs["result"].decode().split()
 
+    def _require_unused_name(self, name):
+        pass
+
+    def _publish(self, name, model):
+        self.model = model
+        return f"fl/models/{name}_v0"
+
     def _classifier(self, name, _which):
-        return Classifier(f"fl/models/{name}_v1", schema_from_json(self.model.metadata["schema"]))
+        metadata = self.model.metadata
+        schema = schema_from_json(metadata["schema"])
+        return Classifier(f"fl/models/{name}_v1", schema, is_regression=METADATA_KEY in metadata)
 
 
 def patients(rows: int, seed: int, wards=("east", "north", "west")):

@@ -333,7 +333,8 @@ def test_different_codings_are_reported_with_a_fix(tmp_path):
     for site in sites[:2]:
         site["sex"] = np.where(site["sex"] == "f", "female", "male")
     fleet = LocalFleet(tmp_path, sites)
-    (note,) = fleet.glm(DATA, "weight ~ sex + ward").notes
+    note, unadjusted = fleet.glm(DATA, "weight ~ sex + ward").notes
+    assert unadjusted.startswith("Not adjusted for site")
     assert "may code 'sex' differently" in note
     assert "f (1), female (2), m (1), male (2)" in note
     fixed = fleet.glm(DATA, "weight ~ I(sex in ('m', 'male'))")

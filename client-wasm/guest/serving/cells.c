@@ -138,6 +138,9 @@ bool encode_cell(const input_column *in, json value, bool may_be_missing, float 
     if (c->is_categorical) {
         size_t code = text == NULL ? c->words.count : find_category(&c->words, text);
         for (size_t i = 0; i < c->words.count; i++) out[i] = i == code;
+        if (code == c->words.count && c->required) {
+            return reject_message(f, "%s must be one of the model's categories", c->name);
+        }
         if (code == c->words.count && !is_missing) {
             warn_of_column(f, c->name, "has a category that the model does not know");
         }
@@ -145,5 +148,5 @@ bool encode_cell(const input_column *in, json value, bool may_be_missing, float 
     }
     if (!is_missing) return encode_number(in, parse_cell(c, text), out, f);
     *out = 0;
-    return may_be_missing || reject_cell(c, f);
+    return (may_be_missing && !c->required) || reject_cell(c, f);
 }

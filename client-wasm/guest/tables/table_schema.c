@@ -68,6 +68,7 @@ column read_column(json *j) {
         else if (strcmp(key, "squares") == 0) c.squares = json_number(j);
         else if (strcmp(key, "spread") == 0) c.spread = json_number(j);
         else if (strcmp(key, "exact") == 0) c.exact = read_flag(j);
+        else if (strcmp(key, "required") == 0) c.required = read_flag(j);
         else if (strcmp(key, "rounded") == 0) c.rounded = read_flag(j);
         else json_skip(j);
     }

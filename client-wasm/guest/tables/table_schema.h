@@ -20,6 +20,7 @@ typedef struct {
     bool exact; /* categories that differ only in spelling are distinct */
     double *numbers; /* each class's number in y.npy; NULL: its index */
     double mean, scale; /* in a schema */
+    bool required; /* in a schema: a row without a known value has no prediction */
     double count, sum, squares, spread; /* in table.json; spread is NaN in early releases */
     bool rounded; /* in a request for moments: round this column's statistics */
 } column;

@@ -276,6 +276,16 @@ def corr(stats: Stats, **options: Any) -> Result:
     default="gaussian",
     help="Linear, logistic or Poisson regression.",
 )
+@click.option(
+    "--adjust-for-site",
+    is_flag=True,
+    help="Give each device its own intercept (site fixed effects), which stays on the device.",
+)
+@click.option(
+    "--publish",
+    metavar="NAME",
+    help="Publish the fit as a new model, for `roost model predict` and `roost stats roc`.",
+)
 @_VARIANCE
 @_CONFIDENCE
 def glm(stats: Stats, **options: Any) -> Result:

@@ -2,18 +2,23 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Unpack
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
-from roost.client.models import find_version
+from roost.client.models import check_model_name, find_version, model_versions, publish_new_model
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
+from roost.client.state.queries import model_index
+from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.model import Model
 from roost.stats import classification, correlation, description, frequencies, regression
 from roost.stats.baseline import baseline
 from roost.stats.classification import Classifier
 from roost.stats.cox import cox
 from roost.stats.errors import require_packages
 from roost.stats.options import OptionArguments, Options, check_range
+from roost.stats.regression_model import METADATA_KEY
 from roost.stats.results import Result
 from roost.stats.study import Study
 from roost.stats.survival import km
@@ -121,6 +126,8 @@ class Stats:
         family: str = "gaussian",
         weights: str | None = None,
         standard_errors: str = "model",
+        adjust_for_site: bool = False,
+        publish: str | None = None,
         confidence: float = 0.95,
         **options: Unpack[OptionArguments],
     ) -> Result:
@@ -132,15 +139,39 @@ class Stats:
             family: `gaussian`, `binomial` or `poisson`, each with its canonical link.
             weights: A column of positive weights, or arithmetic such as `1 / p`; None for none.
             standard_errors: `model`, `robust` (HC0) or `cluster` (robust, clustered by person).
+            adjust_for_site: Whether each device has its own intercept, which stays on the device.
+            publish: A new name under which to publish the fit as a table model, whose topic is
+                then `details["model"]`; None publishes nothing.
             confidence: The confidence level of the intervals.
             options: The shared options.
         """
         _check_inference("glm", confidence, "formulaic")
         subject = f"{formula!r} --family {family}{_variance_flags(weights, standard_errors)}"
+        subject += " --adjust-for-site" * adjust_for_site
+        if publish is not None:
+            check_model_name(publish)
+            self._require_unused_name(publish)
+        models: list[Model] = []
         with self._study("glm", subject, data, options) as study:
-            return regression.glm(
-                study, formula, family, confidence, weights=weights, standard_errors=standard_errors
+            result = regression.glm(
+                study,
+                formula,
+                family,
+                confidence,
+                weights=weights,
+                standard_errors=standard_errors,
+                adjust_for_site=adjust_for_site,
+                on_model=None if publish is None else models.append,
             )
+        if publish is None:
+            return result
+        topic = self._publish(publish, models[0])
+        note = (
+            f"Published as {topic}; apply it with `roost model predict FILE --name {publish}`. "
+            "Rows with a missing value or an unknown category get no prediction."
+        )
+        details = {**result.details, "model": topic}
+        return replace(result, notes=(*result.notes, note), details=details)
 
     def km(
         self,
@@ -237,6 +268,7 @@ class Stats:
             threshold: The score from which the confusion matrix counts a row as positive.
             bins: The number of bins into which scores are rounded.
             all_rows: Whether to use all labeled rows, rather than those that training holds out.
+                A published `glm` holds out none, so it always uses all.
             holdout: The training's hyperparameter `holdout`, if it was set.
             options: The shared options.
         """
@@ -260,14 +292,26 @@ class Stats:
         with self._connect() as wire:
             yield open_study(wire, analysis, subject, options)
 
+    def _require_unused_name(self, name: str) -> None:
+        with self._connect() as wire:
+            if model_versions(model_index(wire) or ModelIndex(), name):
+                raise UsageError(f"the model {name!r} already exists; publish under another name")
+
+    def _publish(self, name: str, model: Model) -> str:
+        with self._connect() as wire:
+            return publish_new_model(wire, name, model, RESPONSE_TIMEOUT_S).topic
+
     def _classifier(self, name: str, which: str) -> Classifier:
         with self._connect() as wire:
             version = find_version(wire, name, which)
-            schema = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata.get("schema")
-        if schema is None:
+            metadata = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata
+        if (schema := metadata.get("schema")) is None:
             raise UsageError(f"{name} is not a model for tables (`roost model init --dataset`)")
         return Classifier(
-            version.topic, schema_from_json(schema), is_private=version.privacy is not None
+            version.topic,
+            schema_from_json(schema),
+            is_private=version.privacy is not None,
+            is_regression=METADATA_KEY in metadata and version.version == 0,
         )
 
 

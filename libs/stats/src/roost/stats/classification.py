@@ -30,11 +30,13 @@ class Classifier:
         topic: The version's topic.
         schema: Its columns.
         is_private: Whether it was trained with DP-SGD, which holds out other rows.
+        is_regression: Whether it is a published `glm`, which holds out no rows.
     """
 
     topic: str
     schema: Schema
     is_private: bool = False
+    is_regression: bool = False
 
 
 @dataclass(frozen=True)
@@ -67,6 +69,8 @@ def roc(
     index = -1 if positive is None else CategoryLookup(output.classes).index_of(str(positive))
     if index is None:
         raise UsageError(f"positive must be one of {', '.join(output.classes)}, got {positive!r}")
+    all_rows |= model.is_regression
+    required = _required_inputs(study, model)
     query: dict[str, Any] = {"op": "scores", "bins": bins, "positive": output.classes[index]}
     query["rows"] = "all" if all_rows else "held_out_private" if model.is_private else "held_out"
     if holdout is not None:
@@ -79,8 +83,9 @@ def roc(
     binned = Section(bins, _COUNTS + REAL_DIGITS, CellRule.MERGE, counts=_COUNTS)
     total = study.sum(query, [single_cell(2 + 2 * REAL_DIGITS), binned], model=model.topic)
     if total.has_undefined:
-        study.note("Rows of a class that the model lacks were left out.")
-    study.required = [output.name, *filter(None, [study.options.by])]
+        kind = "class or category" if required else "class"
+        study.note(f"Rows of a {kind} that the model lacks were left out.")
+    study.required = [output.name, *required, *filter(None, [study.options.by])]
     if (
         total.has_undefined
         or not all_rows
@@ -124,6 +129,14 @@ def roc(
         "evaluated": sum(row["n"] for row in tables["summary"]),
     }
     return study.result(title, tables, used, **details)
+
+
+def _required_inputs(study: Study, model: Classifier) -> list[str]:
+    """Return the inputs without which a row has no score, and refuse a guest that imputes them."""
+    names = [column.name for column in model.schema.inputs if column.required]
+    if names:
+        study.require_current_guest("a model from `roost stats glm`", is_new=True)
+    return names
 
 
 def _read_scores(study: Study, block: Block, bins: int) -> _Scores | None:

@@ -174,6 +174,7 @@ def build_terms(study: Study, formula: Formula, *, has_intercept: bool) -> list[
     factors = {factor for term in formula.terms for factor in term}
     categorical = [factor for factor in factors if _is_categorical(study, factor)]
     levels = levels_in_use(study, [*categorical, *(factor for factor in factors if factor.basis)])
+    study.fitted_levels |= levels
     spanned: set[frozenset[Factor]] = {frozenset()} if has_intercept else set()
     terms: list[Term] = []
     for term in formula.terms:

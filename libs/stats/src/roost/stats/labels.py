@@ -18,11 +18,13 @@ class Labels:
     """A dictionary's labels. One that an earlier release published supplies only `levels`.
 
     Attributes:
+        dictionary: The dictionary; None if the tables share none.
         levels: The categories of each column.
         titles: The title of each column that has one.
     """
 
     def __init__(self, dictionary: DataDictionary | None) -> None:
+        self.dictionary = dictionary
         columns = dictionary.columns if dictionary else ()
         self.levels = {column.name: column.levels for column in columns}
         self._fields = {c.name: c for c in columns if dictionary and dictionary.labels_results}

@@ -21,6 +21,9 @@ _COLLAPSED: Final = 1e-7
 """Under separation, the information along the step vanishes relative to that at the start."""
 _COLLAPSING: Final = 0.1
 _ROUNDING: Final = 1e-10
+_COX_STRATA: Final = (
+    ", among the rows at risk in one stratum. Devices are strata, whose baseline hazards absorb it"
+)
 
 
 @dataclass(frozen=True)
@@ -49,6 +52,7 @@ class NewtonFit:
         is_converged: Whether the fit is complete.
         start: The first coefficients.
         steps: The number of evaluations so far.
+        weight: The information of a standardized term at the start, roughly.
     """
 
     def __init__(
@@ -59,6 +63,7 @@ class NewtonFit:
         *,
         is_linear: bool = False,
         stratified: Sequence[str] = (),
+        absorption: str = _COX_STRATA,
     ) -> None:
         """Start a fit.
 
@@ -68,10 +73,11 @@ class NewtonFit:
             weight: The information of a standardized term at the start, roughly.
             is_linear: Whether the log-likelihood is quadratic, so that no step is too long.
             stratified: In a model stratified by device, the terms that vary in the pooled rows.
+            absorption: Why one that is "constant within each device" cannot be estimated.
         """
-        self._stratified = stratified
+        self._stratified, self._absorption = stratified, absorption
         self.coefficients, self.is_converged, self.steps = start, False, 0
-        self._names, self.start, self._weight, self._is_linear = names, start, weight, is_linear
+        self._names, self.start, self.weight, self._is_linear = names, start, weight, is_linear
         self._first: Evaluation | None = None
         self._best: Evaluation | None = None
         self._base, self._step, self._curvature = start, np.zeros_like(start), 1.0
@@ -115,7 +121,7 @@ class NewtonFit:
         if self._best is None:
             return False
         best = self._best.objective
-        return evaluation.objective < best - _ROUNDING * (abs(best) + self._weight)
+        return evaluation.objective < best - _ROUNDING * (abs(best) + self.weight)
 
     def _newton_step(self, evaluation: Evaluation) -> Array:
         try:
@@ -127,7 +133,7 @@ class NewtonFit:
             self.is_converged = True
         elif not self._is_linear:
             self._step = step
-            self._curvature = float(step @ evaluation.score) / (size**2 * self._weight)
+            self._curvature = float(step @ evaluation.score) / (size**2 * self.weight)
             if self._curvature < _COLLAPSED:
                 raise self._separation()
             return step * min(1.0, max(_MIN_STEP_LIMIT, self._size(self._base - self.start)) / size)
@@ -135,11 +141,11 @@ class NewtonFit:
 
     def _size(self, step: Array) -> float:
         """Return the root mean square change of the linear predictor that a step causes."""
-        return math.sqrt(max(0.0, float(step @ self.first.information @ step)) / self._weight)
+        return math.sqrt(max(0.0, float(step @ self.first.information @ step)) / self.weight)
 
     def _check_rank(self, information: Array) -> None:
         values, vectors = np.linalg.eigh(information)
-        is_null = values < _SINGULAR * max(self._weight, values[-1])
+        is_null = values < _SINGULAR * max(self.weight, values[-1])
         if not is_null.any():
             return
         terms = self._largest(np.abs(vectors[:, is_null]).max(axis=1), 1e-3)
@@ -148,12 +154,11 @@ class NewtonFit:
             if len(terms) == 1
             else f"the terms {', '.join(terms)} are collinear; remove one from the formula"
         )
-        is_flat = np.diag(information) < _SINGULAR * max(self._weight, values[-1])
+        is_flat = np.diag(information) < _SINGULAR * max(self.weight, values[-1])
         if flat := [name for name in compress(self._names, is_flat) if name in self._stratified]:
             problem = (
-                f"{', '.join(flat)} is constant within each device, among the rows at risk "
-                "in one stratum. "
-                "Devices are strata, whose baseline hazards absorb it; remove it from the formula"
+                f"{', '.join(flat)} is constant within each device{self._absorption}; remove it "
+                "from the formula"
             )
         raise FitError(problem, reason="collinearity", terms=terms)
 

@@ -1,13 +1,16 @@
 """The `glm` analysis: linear, logistic and Poisson regression."""
 
 import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final
 
 import numpy as np
 from roost.client.errors import UsageError
 from roost.client_wasm.stats_vectors import REAL_DIGITS
-from roost.stats import fitting
+from roost.protocol.round.model import Model
+from roost.stats import fitting, site_adjustment
 from roost.stats.design import (
     INTERCEPT,
     Scaling,
@@ -24,9 +27,10 @@ from roost.stats.formulas import Formula, parse_formula, uses_all_columns
 from roost.stats.inference import Array
 from roost.stats.moments import Moments
 from roost.stats.newton import Evaluation, NewtonFit
+from roost.stats.regression_model import TableModel, refuse_publishing
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
-from roost.stats.totals import decode_reals, single_cell
+from roost.stats.totals import Section, decode_reals, single_cell
 from roost.stats.variance import MODEL, Variance
 
 GAUSSIAN, BINOMIAL, POISSON = FAMILIES = ("gaussian", "binomial", "poisson")
@@ -63,6 +67,14 @@ class _Model:
     scale: float
     failures: Term | None
     variance: Variance
+    has_site_intercepts: bool = False
+
+    @property
+    def sections(self) -> list[Section]:
+        """The layout of a group's block."""
+        size = len(self.scaling.terms)
+        reals = _STATISTICS + site_adjustment.COUNTS * self.has_site_intercepts
+        return [single_cell(2 + REAL_DIGITS * (reals + size + size * (size + 1) // 2))]
 
     @property
     def has_intercept(self) -> bool:
@@ -80,6 +92,8 @@ class _Model:
             "family": self.family,
             "terms": self.scaling.to_query(),
         }
+        if self.has_site_intercepts:
+            query["own_intercept"] = True
         if self.offset is not None:
             query["offset"] = self.offset.to_query(scale=self.unit / self.offset.multiplier)
         if self.failures is not None:
@@ -99,7 +113,8 @@ def _open_outcome(
     formula = parse_formula(text)
     if formula.response is None or formula.strata:
         raise UsageError(
-            "Surv() and strata() need `roost stats cox`; in glm, adjust with factor(x)"
+            "Surv() and strata() need `roost stats cox`; in glm, adjust with factor(x), or for the "
+            "devices with --adjust-for-site"
         )
     if formula.failures is not None:
         if family != BINOMIAL:
@@ -124,15 +139,27 @@ def glm(
     *,
     weights: str | None = None,
     standard_errors: str = MODEL,
+    adjust_for_site: bool = False,
+    on_model: Callable[[Model], None] | None = None,
 ) -> Result:
-    """Fit a generalized linear model with the canonical link."""
+    """Fit a generalized linear model with the canonical link.
+
+    `on_model`, unless it is None, receives the fit as a table model.
+    """
     variance = Variance.parse(study, weights, standard_errors)
+    if on_model:
+        _check_publishable(study, text, family, adjust_for_site=adjust_for_site)
+    if adjust_for_site:
+        site_adjustment.check(study, parse_formula(text), text)
     formula, response, failures = _open_outcome(study, text, family, variance)
     offset = None if formula.offset is None else numeric_term(study, formula.offset)
     terms = [Term(INTERCEPT)] if formula.has_intercept else []
     terms += build_terms(study, formula, has_intercept=formula.has_intercept)
     if not terms:
         raise UsageError(f"the formula {text!r} has no terms")
+    inputs = [*terms, *filter(None, [offset])]
+    is_binary = family == BINOMIAL
+    plan = TableModel.plan(study, inputs, response, is_binary=is_binary) if on_model else None
 
     size = len(terms)
     others = [response, *filter(None, [failures, offset]), *variance.terms.values()]
@@ -143,37 +170,113 @@ def glm(
     if family == GAUSSIAN:
         own = Scaling.of([response], moments[size : size + 1], centred=formula.has_intercept)
         model = replace(model, center=float(own.centers[0]), scale=float(own.scales[0]))
-    undefined = (
-        f"the {family} family needs a response that is {_DOMAINS.get(family, 'finite')}, but "
-        f"{response.name} has other values; use a condition such as I({response.name} > 0)"
-        + (", or cbind(successes, failures) for counts" if family == BINOMIAL else "")
-    )
-    if failures is not None:
-        undefined = (
-            f"{response.name} and {failures.name} must be counts that are not both 0; exclude "
-            "other rows with --where"
-        )
+    undefined = _explain_undefined(model)
     for group in groups:
         if group.error is None:
             _start(model, group, undefined, study.options.min_count)
-    sections = [single_cell(2 + REAL_DIGITS * (_STATISTICS + size + size * (size + 1) // 2))]
-    fitted = fitting.iterate(
-        study,
-        groups,
-        model.to_query(),
-        sections,
-        lambda g: _evaluate(model, g),
-        variance.explain_undefined(undefined),
-    )
-    tables: dict[str, list[Row]] = {"coefficients": [], "fit": [], "tests": []}
-    covariances = variance.covariances(fitted, model.to_query(), sections)
-    for group, covariance in zip(fitted, covariances, strict=True):
-        for name, rows in _summarize(study, model, group, covariance, confidence).items():
-            tables[name] += rows
+    fit = _fit_by_site if adjust_for_site else _fit_pooled
+    tables = _tabulate(*fit(model, groups, variance.explain_undefined(undefined)), confidence)
     used = (group.rows for group in groups)
     details: dict[str, Any] = {"formula": text, "family": family, "confidence": confidence}
     details |= {**variance.details, "references": fitting.references(terms)}
-    return study.result(f"{_TITLES[family]} regression: {text}", tables, used, **details)
+    details |= {"adjust_for_site": adjust_for_site}
+    title = f"{_TITLES[family]} regression{', adjusted for site' * adjust_for_site}: {text}"
+    result = study.result(title, tables, used, **details)
+    if plan and on_model:
+        estimates = [row["coef"] for row in tables["coefficients"]] + [1.0] * (offset is not None)
+        scalings = [*moments[:size], *moments[size + 1 :]][: len(inputs)]
+        description = {"formula": text, "family": family, "where": study.options.filters}
+        on_model(plan.build(estimates, scalings, moments[size], description))
+    return result
+
+
+def _check_publishable(study: Study, text: str, family: str, *, adjust_for_site: bool) -> None:
+    """Reject the options that a table model cannot represent, before any sum."""
+    if adjust_for_site:
+        refuse_publishing(
+            "a prediction needs the site's intercept, which never leaves its device",
+            "publish a fit without --adjust-for-site",
+        )
+    if study.options.by or study.options.per_device:
+        refuse_publishing("--by and --per-device give several fits", "select one with --where")
+    if family == POISSON:
+        refuse_publishing(
+            "a table model has no log link for Poisson regression",
+            "compute exp(linear predictor) from the coefficients in --json",
+        )
+    if parse_formula(text).failures is not None:
+        refuse_publishing(
+            "a table model predicts one column, not cbind()", "import one row per trial"
+        )
+
+
+def _explain_undefined(model: _Model) -> str:
+    name, family = model.response.name, model.family
+    if model.failures is not None:
+        return (
+            f"{name} and {model.failures.name} must be counts that are not both 0; exclude "
+            "other rows with --where"
+        )
+    return (
+        f"the {family} family needs a response that is {_DOMAINS.get(family, 'finite')}, but "
+        f"{name} has other values; use a condition such as I({name} > 0)"
+        + (", or cbind(successes, failures) for counts" if family == BINOMIAL else "")
+    )
+
+
+_Fits = tuple[_Model, list[GroupFit], list[float | None]]
+"""The model that was fitted, the groups that converged, and their null deviances."""
+
+
+def _iterate(model: _Model, groups: Sequence[GroupFit], undefined: str) -> list[GroupFit]:
+    query, evaluate = model.to_query(), partial(_evaluate, model)
+    return fitting.iterate(model.variance.study, groups, query, model.sections, evaluate, undefined)
+
+
+def _fit_pooled(model: _Model, groups: Sequence[GroupFit], undefined: str) -> _Fits:
+    fitted = _iterate(model, groups, undefined)
+    site_adjustment.note_unadjusted(model.variance.study)
+    fits = (group.newton for group in fitted if group.newton)
+    return model, fitted, [_null_deviance(model, fit.start, fit.first) for fit in fits]
+
+
+def _fit_by_site(pooled: _Model, groups: Sequence[GroupFit], undefined: str) -> _Fits:
+    """Fit the slopes alone. As with a site factor, the null model has one common intercept."""
+    study, scaling = pooled.variance.study, pooled.scaling
+    slopes = Scaling(scaling.terms[1:], scaling.centers[1:], scaling.scales[1:])
+    model = replace(pooled, scaling=slopes, has_site_intercepts=True)
+    starts = {group.block.index: group.newton.start for group in groups if group.newton}
+    for group in groups:
+        site_adjustment.restart(group, slopes.terms, is_linear=model.family == GAUSSIAN)
+    fitted = _iterate(model, groups, undefined)
+    site_adjustment.note_adjusted(study, [(group, _count_sites(group)) for group in fitted])
+    zeros = np.zeros(len(scaling.terms))
+    coefficients = [starts.get(index, zeros).tolist() for index in range(study.block_count)]
+    total = study.sum({**pooled.to_query(), "coefficients": coefficients}, pooled.sections)
+    blocks = {block.index: block for block in total.blocks}
+    nulls = [
+        None
+        if total.has_overflow
+        else _null_deviance(pooled, starts[i], _evaluate(pooled, replace(group, block=blocks[i])))
+        for group, i in ((group, group.block.index) for group in fitted)
+    ]
+    return model, fitted, nulls
+
+
+def _count_sites(group: GroupFit) -> site_adjustment.SiteCounts:
+    reals = decode_reals((group.block.sections[0][0].values or ())[2:])
+    return site_adjustment.SiteCounts(*map(round, reals[_STATISTICS:][: site_adjustment.COUNTS]))
+
+
+def _tabulate(
+    model: _Model, fitted: Sequence[GroupFit], nulls: Sequence[float | None], confidence: float
+) -> dict[str, list[Row]]:
+    tables: dict[str, list[Row]] = {"coefficients": [], "fit": [], "tests": []}
+    covariances = model.variance.covariances(fitted, model.to_query(), model.sections)
+    for group, covariance, null in zip(fitted, covariances, nulls, strict=True):
+        for name, rows in _summarize(model, group, covariance, null, confidence).items():
+            tables[name] += rows
+    return tables
 
 
 def _start(model: _Model, group: GroupFit, undefined: str, min_count: int) -> None:
@@ -216,24 +319,27 @@ def _start(model: _Model, group: GroupFit, undefined: str, min_count: int) -> No
 def _evaluate(model: _Model, group: GroupFit) -> Evaluation:
     values = group.block.sections[0][0].values or ()
     deviance, _, _, *derivatives = decode_reals(values[2:])
+    if model.has_site_intercepts:
+        _count_sites(group).check(values[1], len(model.scaling.terms))
+        derivatives = derivatives[site_adjustment.COUNTS :]
     if model.family == GAUSSIAN and deviance < _EXACT_FIT * values[1] * model.variance.mean_weight(
         group
     ):
         names = [term.name for term in model.scaling.terms if term.factors]
         raise FitError(
             f"the response {model.response.name} is an exact linear function of "
-            f"{', '.join(names)}, so there are no standard errors",
+            f"{', '.join(names)}{' and the site' * model.has_site_intercepts}, so there are no "
+            "standard errors",
             reason="collinearity",
             terms=names,
         )
     return Evaluation.unpack(-deviance / 2, derivatives, len(model.scaling.terms))
 
 
-def _null_deviance(model: _Model, fit: NewtonFit) -> float | None:
+def _null_deviance(model: _Model, coefficients: Array, start: Evaluation) -> float | None:
     """Return the deviance with only the intercept and the offset; None if it needs another fit."""
     if not model.has_intercept or (model.offset is not None and model.family == BINOMIAL):
         return None
-    start = fit.first
     residual, information = float(start.score[0]), float(start.information[0, 0])
     if model.family == POISSON:  # The best intercept scales the fitted total to the observed one.
         gain = (information + residual) * math.log1p(residual / information) - residual
@@ -242,24 +348,26 @@ def _null_deviance(model: _Model, fit: NewtonFit) -> float | None:
     elif model.family == GAUSSIAN:
         gain = residual**2 / (2 * information)
     else:
-        successes, failures = (information * (1 + math.exp(s * fit.start[0])) for s in (1, -1))
+        successes, failures = (information * (1 + math.exp(s * coefficients[0])) for s in (1, -1))
         gain = (successes + residual) * math.log1p(residual / successes)
         gain += (failures - residual) * math.log1p(-residual / failures)
     return -2 * (start.objective + gain) * model.unit**2
 
 
 def _summarize(
-    study: Study, model: _Model, group: GroupFit, covariance: Array, confidence: float
+    model: _Model, group: GroupFit, covariance: Array, null: float | None, confidence: float
 ) -> dict[str, list[Row]]:
     """Return a converged group's rows of each table, in the formula's units."""
-    fit, terms = group.newton, model.scaling.terms
+    study, fit, terms = model.variance.study, group.newton, model.scaling.terms
     assert fit is not None
     _, rows, *digits = group.block.sections[0][0].values or ()
     deviance, pearson, likelihood = decode_reals(digits)[:_STATISTICS]
-    freedom, is_gaussian = rows - len(terms), model.family == GAUSSIAN
+    parameters = len(terms) + (_count_sites(group).with_rows if model.has_site_intercepts else 0)
+    freedom, is_gaussian = rows - parameters, model.family == GAUSSIAN
     mapping = model.scaling.to_original_units() * model.unit
     estimates = mapping @ fit.coefficients
-    estimates[0] += model.center * model.response.multiplier
+    if model.has_intercept:
+        estimates[0] += model.center * model.response.multiplier
     is_model_based = model.variance.kind == MODEL
     t_freedom = freedom if is_gaussian and is_model_based else None
     covariance = mapping @ covariance @ mapping.T * (deviance / freedom if t_freedom else 1)
@@ -272,7 +380,7 @@ def _summarize(
         ratio=_RATIOS.get(model.family),
         freedom=t_freedom,
     )
-    if (null := _null_deviance(model, fit)) is None:
+    if null is None:
         study.note(
             "There is no null deviance for a model without an intercept, or a logistic model with "
             "an offset. Fit the null model separately to compare deviances."
@@ -293,6 +401,6 @@ def _summarize(
             f"{pearson / freedom:.2g} times its degrees of freedom), so intervals are too narrow. "
             "Use --standard-errors robust."
         )
-    row |= {"log_likelihood": likelihood, "aic": 2 * len(terms) - 2 * likelihood}
+    row |= {"log_likelihood": likelihood, "aic": 2 * parameters - 2 * likelihood}
     tests = fitting.joint_tests(group, terms, estimates, covariance, t_freedom)
     return {"coefficients": coefficients, "fit": [{**row, "iterations": fit.steps}], "tests": tests}

@@ -92,6 +92,7 @@ class Study:
         policies: The devices and their owners' published policies.
         columns: The columns that the analysis reads, by name. `open` fills it.
         derived: The derived columns, by name. They are in `columns` too.
+        fitted_levels: The categories of each factor of a model that occur in the selection.
         by_axis: The guest's axis for the groups; None without `by`. `open` sets it.
         notes: The caveats collected for the result.
         known_moments: The rows, mean and standard deviation of columns, if the analysis computed
@@ -112,6 +113,7 @@ class Study:
         self.analysis, self.options, self.policies = analysis, options, policies
         self.columns: dict[str, Column] = {}
         self.derived: dict[str, Derived] = {}
+        self.fitted_levels: dict[str, list[str]] = {}
         self.by_axis: dict[str, Any] | None = None
         self.notes = describe_conformance(policies.presences, policies.mount)
         self.known_moments: dict[str, Sequence[float]] = {}
@@ -217,14 +219,18 @@ class Study:
             if not self.is_noisy:
                 self._count_groups(by)
 
-    def require_current_guest(self, feature: str) -> None:
-        """Raise `AnalysisRefusedError` if an owner allows only the guest of an earlier release."""
+    def require_current_guest(self, feature: str, *, is_new: bool = False) -> None:
+        """Raise `AnalysisRefusedError` if an owner allows only a guest that lacks a feature.
+
+        Every earlier guest lacks a feature that `is_new`, and that of 0.2.0 also lacks the others.
+        """
+        devices = self.policies.requiring_earlier_guest if is_new else self.policies.outdated
         reason = (
             f"{feature} needs this release's statistics guest, but only an earlier one is allowed; "
             "after upgrading, the owner can run "
             f"`roost stats allow --dataset {self.policies.mount}`"
         )
-        if error := refusal(((name, reason) for name in self.policies.outdated), "would refuse"):
+        if error := refusal(((name, reason) for name in devices), "would refuse"):
             raise error
 
     def has_column(self, name: str) -> bool:

@@ -33,6 +33,7 @@ class InputColumn:
         mean: The value subtracted from each number. It also replaces missing values.
         scale: The divisor applied after subtracting the mean.
         words: The categories, one-hot encoded. A missing or unknown one is encoded as all zeros.
+        required: Whether a row with a missing value or an unknown category has no prediction.
     """
 
     name: str
@@ -41,6 +42,7 @@ class InputColumn:
     mean: float = 0.0
     scale: float = 1.0
     words: tuple[str, ...] = ()
+    required: bool = False
 
     @property
     def width(self) -> int:
@@ -83,9 +85,9 @@ class Schema:
     def to_json(self) -> str:
         """Serialize the schema as JSON, identical on every machine."""
         inputs = [
-            {"name": column.name, "kind": column.kind, "words": column.words}
-            if column.kind == "words"
-            else {"name": column.name, "kind": column.kind, **_scaled(column)}
+            {"name": column.name, "kind": column.kind}
+            | ({"words": column.words} if column.kind == "words" else _scaled(column))
+            | ({"required": True} if column.required else {})
             for column in self.inputs
         ]
         out = self.output
