@@ -8,6 +8,7 @@ import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests import initial_model_creation as creation
 from roost.client.requests.initial_model_creation import create_initial_model
 from roost.protocol.task.state import TaskState, TaskStatus
 
@@ -66,3 +67,24 @@ def test_missing_model_error_starts_with_the_cause_and_omits_progress_bars() -> 
         first = "the script ended without" if said else "it exited successfully, but"
         assert f"on board produced no model: {first}" in str(told.value)
         assert "100%" not in str(told.value)
+
+
+def test_another_device_tries_after_a_failure(monkeypatch):
+    """MODEL-088."""
+    tried, notes = [], []
+
+    def create(wire, name, image, devices, **options):
+        tried.extend(devices)
+        if devices != ["good"]:
+            create_initial_model(Answering(b"{}", ""), name, image, ["board"], **options)
+
+    def ensure(*devices):
+        monkeypatch.setattr(creation, "find_model_creators", lambda *_: ("program:m", devices))
+        creation.ensure_program_model(None, {"model_uri": "m"}, notes.append)
+
+    monkeypatch.setattr(creation, "create_initial_model", create)
+    ensure("a", "good", "b")
+    assert tried == ["a", "good"]
+    assert notes[0].startswith("good tries to create the initial model, since a failed: it exited")
+    with pytest.raises(RoostError, match=r"produced no model: .* \(it also failed on a\)"):
+        ensure("a", "board")

@@ -290,6 +290,7 @@ def test_creation_for_an_earlier_client_times_out_after_half_an_hour():
 )
 def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
     study = study_with_new_model()
+    study.report("bc", "offline")
     study.fetched(problem="empty")
     study.set_task(state, **fields)
     study.skip(10)
@@ -297,6 +298,43 @@ def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
     assert "on a produced no model" in study.message
     assert text in study.message
     assert [failure.device for failure in study.experiment("e").device_failures] == ["a"]
+
+
+def test_another_device_creates_the_model_after_a_failure():
+    """EXP-062."""
+    study = study_with_new_model()
+    study.set_task("failed", reason="exit_code", message="Read-only file system")
+    study.reboot("ready")
+    assert study.shown.waiting.devices == {"b": "working"}
+    study.fetched(digest=WEIGHTS)
+    study.advance_time(5)
+    assert study.invited_names("e:0001") == "abc"
+    notices = [notice.text for notice in study.experiment("e").notices]
+    assert notices == ["b tries to create the initial model, since a failed: Read-only file system"]
+
+
+def test_creation_fails_once_every_device_has_tried():
+    """EXP-062."""
+    study = study_with_new_model()
+    for device in "abc":
+        task_id = study.shown.waiting.task_id
+        study.set_task("failed", reason="exit_code", message=f"bug at {device}")
+    assert study.message.endswith("on c produced no model: bug at c (it also failed on a, b)")
+    assert study.shown.failed_while.task_id == task_id
+    assert [failure.device for failure in study.experiment("e").device_failures] == ["c", "b", "a"]
+
+
+def test_device_that_does_not_participate_never_creates_the_model():
+    study = fleet("ready", versions=[]).submit("new", needed=1, participants=["a"], k_of_n=1)
+    study.set_task("failed", reason="exit_code", message="bug")
+    assert study.message.endswith("on a produced no model: bug")
+
+
+@pytest.mark.parametrize(("state", "reason"), [("failed", "time_limit"), ("cancelled", None)])
+def test_creation_that_the_user_ended_is_not_repeated(state, reason):
+    study = study_with_new_model()
+    study.set_task(state, reason=reason)
+    assert study.shown.state == "failed"
 
 
 def test_interrupted_creation_moves_to_another_device():

@@ -236,7 +236,8 @@ def test_project_continues_from_production_and_restarts_with_another_width(site,
 def test_failed_initial_model_shows_its_traceback_and_frees_the_id(run):
     """EXP-062, EXP-065."""
     failed = run(f"{write_project('broken', '1 // 0')} --id broken", code=1).err
-    assert "on north produced no model" in failed
+    assert "produced no model" in failed
+    assert "it also failed on north" in failed
     assert "Traceback" in failed
     silent = write_project("broken", script="import roost.train as fl")
     assert "fl.round" in run(f"{silent} --id broken", code=1).err

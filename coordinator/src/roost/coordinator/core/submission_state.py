@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from roost.chassis.pending_changes import Kind
+from roost.protocol.round.notices import DeviceFailure
 from roost.protocol.round.preparation import Preparation, Waiting, WaitReason
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import format_project
@@ -60,6 +61,7 @@ class Submission:
         creation: The running attempt to create the initial model, or None.
         attempts: The number of attempts so far.
         row_count: The start request of the round that counts rows for epsilon, once it is sent.
+        failures: The devices on which the program failed to create the model, oldest first.
         budgets: The devices whose privacy budgets the noise must respect, before that round.
     """
 
@@ -71,6 +73,7 @@ class Submission:
     attempts: int = 0
     row_count: str | None = None
     budgets: Mapping[str, Budget] = field(default_factory=dict)
+    failures: tuple[DeviceFailure, ...] = ()
 
     @classmethod
     def of(cls, preparation: Preparation) -> "Submission":

@@ -14,7 +14,7 @@ from roost.client.projects.requests import TrainingDelivery, plan_training_deliv
 from roost.client.requests.defaults import RequestFields, build_request, resolve_labels
 from roost.client.requests.device_warnings import warn_offline_devices
 from roost.client.requests.differential_privacy import TooFewRowsWarning
-from roost.client.requests.initial_model_creation import check_model_name, find_model_creator
+from roost.client.requests.initial_model_creation import check_model_name, find_model_creators
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.state.queries import experiment_states, model_index
@@ -104,7 +104,7 @@ def draft_submission(
         return None
     if not is_dry_run and wire.retained(INITIAL_MODEL_CREATOR.template) is None:
         return None
-    if not has_project and find_model_creator(wire, resolve_labels(wire, given)) is None:
+    if not has_project and find_model_creators(wire, resolve_labels(wire, given)) is None:
         return None
     delivery = plan_training_delivery(wire, given, tell) if has_project else None
     fields = dict(delivery.fields if delivery else given)

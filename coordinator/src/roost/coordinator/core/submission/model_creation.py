@@ -1,6 +1,7 @@
 """Creation of version 0: a device runs the program, and its output is published (EXP-062)."""
 
 import json
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -22,11 +23,15 @@ from roost.coordinator.core.submission.context import (
 )
 from roost.coordinator.core.submission_state import CREATION_PREFIX, FETCHING, ModelCreation
 from roost.protocol.round.initial_model import (
+    MAX_CREATION_ATTEMPTS,
     build_creation_request,
     explain_missing_model,
+    explain_next_creator,
     explain_policy_refusal,
     find_program,
-    select_creator,
+    may_succeed_elsewhere,
+    rank_creators,
+    with_earlier_creators,
 )
 from roost.protocol.round.notices import MAX_TEXT_CHARS, DeviceFailure, Notice, NoticeCode
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S, WaitReason
@@ -43,7 +48,6 @@ from roost.protocol.task.warnings import warnings_in
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.topic import Topic
 
-MAX_ATTEMPTS: Final = 5
 OFFLINE_S: Final = 60.0
 """How long the device may be offline before another one takes over."""
 
@@ -54,13 +58,43 @@ def start(
     """Ask one of the devices for the model, preferring one whose data policy lets it out.
 
     Raises:
-        PreparationError: If none has been able to run the program for a week.
+        PreparationError: If the program has failed on every device that could try, or none has
+            been able to run it for a week.
     """
+    program, failures = _program(context), context.submission.failures
+    device = _next_creator(context, devices)
+    if failures and (device is None or context.submission.attempts >= MAX_CREATION_ATTEMPTS):
+        raise _fail(context, failures)
+    if device is None:
+        message = (
+            f"waiting for a device that can create the initial model with {program}; "
+            f"unavailable: {abbreviate_names(devices, MAX_NAMES_SHOWN)}"
+        )
+        context.wait(WaitReason.DEVICES, dict.fromkeys(devices, "offline"), message)
+        since = context.submission.quorum_since or context.experiment.timing.started_at
+        if context.fleet.is_complete and context.at > since + MAX_DEADLINE_S:
+            context.update_waiting(timed_out=True)
+            raise PreparationError(f"timed out after a week of {message}")
+        return
+    if failures:
+        context.notify(explain_next_creator(failures[-1].device, failures[-1].text, device))
+    creation = ModelCreation(
+        context.derive_request_id(CREATION_PREFIX), device, name, context.at, replaces
+    )
+    context.update(creation=creation, attempts=context.submission.attempts + 1)
+    message = f"waiting for the initial model from {device}"
+    context.wait(WaitReason.INITIAL_MODEL, {device: "working"}, message, creation.task_id)
+    _send(context, creation, None)
+
+
+def _next_creator(context: SubmissionContext, devices: Iterable[str]) -> str | None:
+    """Return the best available device that can run the program and has not failed, or None."""
     mount, program = dataset_name(context.request), _program(context)
+    failed = {failure.device for failure in context.submission.failures}
     available = {
         device: context.fleet.proplets[device].capabilities
         for device in devices
-        if is_available(context.changes, device)
+        if device not in failed and is_available(context.changes, device)
     }
     capable = [
         device
@@ -72,31 +106,14 @@ def start(
         for device, info in available.items()
         if mount in (*info.min_sum_devices, *info.budgets)
     }
-    if (device := select_creator(capable, guarded)) is None:
-        message = (
-            f"waiting for a device that can create the initial model with {program}; "
-            f"unavailable: {abbreviate_names(devices, MAX_NAMES_SHOWN)}"
-        )
-        context.wait(WaitReason.DEVICES, dict.fromkeys(devices, "offline"), message)
-        since = context.submission.quorum_since or context.experiment.timing.started_at
-        if context.fleet.is_complete and context.at > since + MAX_DEADLINE_S:
-            context.update_waiting(timed_out=True)
-            raise PreparationError(f"timed out after a week of {message}")
-        return
-    creation = ModelCreation(
-        context.derive_request_id(CREATION_PREFIX), device, name, context.at, replaces
-    )
-    context.update(creation=creation, attempts=context.submission.attempts + 1)
-    message = f"waiting for the initial model from {device}"
-    context.wait(WaitReason.INITIAL_MODEL, {device: "working"}, message, creation.task_id)
-    _send(context, creation, None)
+    return next(iter(rank_creators(capable, guarded)), None)
 
 
 def advance(context: SubmissionContext, creation: ModelCreation) -> None:
     """Continue an attempt, and remove it from the submission once it has ended.
 
     Raises:
-        PreparationError: If the program produces no model.
+        PreparationError: If the attempt fails in a way that another device cannot fix.
     """
     task = _task(context, creation)
     if creation.name in context.index.models:
@@ -109,15 +126,22 @@ def advance(context: SubmissionContext, creation: ModelCreation) -> None:
         release(context, creation)
     elif context.changes.get(FETCHING, creation.order_id):
         return
-    elif _is_interrupted(context, creation, task) and context.submission.attempts < MAX_ATTEMPTS:
+    elif (
+        _is_interrupted(context, creation, task)
+        and context.submission.attempts < MAX_CREATION_ATTEMPTS
+    ):
         release(context, creation)
     elif task and task.reason == FailureReason.DATA_REFUSED and creation.replaces is not None:
         _use_version(context, creation.replaces)  # Its shapes cannot be compared.
         release(context, creation)
     elif problem := _find_problem(context, creation, task):
-        program = context.submission.waiting.project or _program(context)
-        _record_failure(context, creation, task, problem)
-        raise PreparationError(f"{program} on {creation.device} produced no model: {problem}")
+        failures = (*context.submission.failures, _describe_failure(creation, task, problem))
+        context.update(failures=failures)
+        is_final = creation.digest is not None or context.submission.waiting.timed_out
+        may_retry = not is_final and task is not None and may_succeed_elsewhere(task)
+        if not may_retry or _next_creator(context, context.fleet.proplets) is None:
+            raise _fail(context, failures)
+        release(context, creation)
     elif context.at >= creation.resend_at:
         _send(context, creation, task)
 
@@ -160,10 +184,10 @@ def send_task_request(context: SubmissionContext, topic: Topic, task_id: str) ->
     )
 
 
-def _record_failure(
-    context: SubmissionContext, creation: ModelCreation, task: TaskState | None, problem: str
-) -> None:
-    failure = DeviceFailure(
+def _describe_failure(
+    creation: ModelCreation, task: TaskState | None, problem: str
+) -> DeviceFailure:
+    return DeviceFailure(
         device=creation.device,
         round_id="",
         task_id=task.task_id if task else None,
@@ -171,8 +195,15 @@ def _record_failure(
         cause=(task.reason if task else None) or "no_model",
         text=problem[:MAX_TEXT_CHARS],
     )
-    diagnostics = replace(context.experiment.diagnostics, device_failures=(failure,))
+
+
+def _fail(context: SubmissionContext, failures: tuple[DeviceFailure, ...]) -> PreparationError:
+    """Record the devices' failures, and return the error that ends the experiment."""
+    diagnostics = replace(context.experiment.diagnostics, device_failures=failures[::-1])
     context.experiment = replace(context.experiment, diagnostics=diagnostics)
+    program, last = context.submission.waiting.project or _program(context), failures[-1]
+    message = f"{program} on {last.device} produced no model: {last.text}"
+    return PreparationError(with_earlier_creators(message, [f.device for f in failures[:-1]]))
 
 
 def _use_version(context: SubmissionContext, topic: str) -> None:

@@ -5,6 +5,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from roost.chassis.received_message import ReceivedMessage
@@ -13,17 +14,21 @@ from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.models import publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
-from roost.client.requests.preparation_notices import report_script_warning
+from roost.client.requests.preparation_notices import report_script_warning, report_to_listener
 from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
 from roost.protocol.round.initial_model import (
+    MAX_CREATION_ATTEMPTS,
     build_creation_request,
     explain_missing_model,
+    explain_next_creator,
     explain_policy_refusal,
     find_program,
-    select_creator,
+    may_succeed_elsewhere,
+    rank_creators,
+    with_earlier_creators,
 )
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.model import Model, parse_model
@@ -44,33 +49,57 @@ _ALLOWED_WITHIN_S = 3.0
 """How long to wait for a newly allowed program; proplets reload their allowlist every second."""
 
 
+class _DeviceFailedError(RoostError):
+    """A failure to create a model that another device may not have."""
+
+    def __init__(self, image: str, device: str | None, problem: str) -> None:
+        super().__init__(f"{image} on {device} produced no model: {problem}")
+        self.problem = problem.partition("\n")[0]
+
+
 def ensure_program_model(
     wire: BrokerConnection, given: Mapping[str, Any], tell: Notify | None = None
 ) -> None:
     """Create the model for a request that names an owner-approved program, unless it exists.
 
     The program runs on the first device that allows it, preferring one without a data policy
-    that requires secure aggregation or noise. `tell` receives the program's warnings.
+    that requires secure aggregation or noise. If it fails there, another device tries. `tell`
+    receives the program's warnings.
 
     Raises:
         UsageError: If no online device can run the program.
         RoostError: If the program produces no model.
     """
-    if (creator := find_model_creator(wire, given)) is not None:
-        program, device = creator
-        create_initial_model(
-            wire,
-            given["model_uri"],
-            program,
-            [device],
-            hyperparams=given.get("hyperparams", {}),
-            timeout_s=float(given.get("timeout_s") or INITIAL_MODEL_TIMEOUT_S),
-            tell=lambda text: report_script_warning(tell, text, device),
-        )
+    if (creators := find_model_creators(wire, given)) is None:
+        return
+    program, devices = creators
+    for index, device in enumerate(devices):
+        try:
+            create_initial_model(
+                wire,
+                given["model_uri"],
+                program,
+                [device],
+                hyperparams=given.get("hyperparams", {}),
+                timeout_s=float(given.get("timeout_s") or INITIAL_MODEL_TIMEOUT_S),
+                tell=partial(report_script_warning, tell, device=device),
+            )
+        except _DeviceFailedError as error:
+            if device == devices[-1]:
+                raise RoostError(with_earlier_creators(str(error), devices[:index])) from error
+            notice = explain_next_creator(device, error.problem, devices[index + 1])
+            report_to_listener(tell, notice, [device])
+        else:
+            return
 
 
-def find_model_creator(wire: BrokerConnection, given: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Return the program and a device that can create a request's model; None if none is needed.
+def find_model_creators(
+    wire: BrokerConnection, given: Mapping[str, Any]
+) -> tuple[str, list[str]] | None:
+    """Return the program that creates a request's model, and the devices to try, in order.
+
+    Returns:
+        None if no model must be created.
 
     Raises:
         UsageError: If no online device can run the program.
@@ -88,13 +117,13 @@ def find_model_creator(wire: BrokerConnection, given: Mapping[str, Any]) -> tupl
     model_exists = index is not None and name in index.models
     if isinstance(name, str) and "/" not in name and not model_exists:
         guarded = _devices_with_policy(wire, given.get("hyperparams", {}))
-        maker = select_creator([proplet for proplet in proplets if proplet in capable], guarded)
-        if maker is None:
+        devices = rank_creators([proplet for proplet in proplets if proplet in capable], guarded)
+        if not devices:
             raise UsageError(
                 f"there is no model {name!r}, and no online participant can run {program} to "
                 f"create it. {_allow_hint(program)}"
             )
-        return program, maker
+        return program, devices[:MAX_CREATION_ATTEMPTS]
     return None
 
 
@@ -180,7 +209,7 @@ def create_initial_model(
         model = _download_model(wire, making.output, f"initial model from {proplets[0]}")
     except RejectedError as error:
         reason = explain_missing_model(making.stderr.get(proplets[0], ""), str(error))
-        raise RoostError(f"{image} on {proplets[0]} produced no model: {reason}") from error
+        raise _DeviceFailedError(image, proplets[0], reason) from error
     finally:
         with contextlib.suppress(RoostError):  # The tasks' deadline has the same effect.
             for task_id in task_ids:
@@ -259,7 +288,8 @@ class _ModelCreation:
             reason = (
                 explain_policy_refusal(self.name) if is_refused else describe_task_failure(state)
             )
-            raise RoostError(f"{self.image} on {state.proplet} produced no model: {reason}")
+            error = _DeviceFailedError(self.image, state.proplet, reason)
+            raise error if may_succeed_elsewhere(state) else RoostError(str(error))
         else:
             self.stderr[state.proplet or ""] = state.stderr_tail or ""
             for text in warnings_in(state.progress):

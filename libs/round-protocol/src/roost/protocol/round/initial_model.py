@@ -5,9 +5,12 @@ from typing import Any
 
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL
+from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
 
+MAX_CREATION_ATTEMPTS = 5
 _TRANSFER_DEADLINE_S = 86_400.0
 """How long the device keeps serving its model if the requester never discards it."""
 _LIBRARY_PREFIX = "roost.train: "
@@ -22,12 +25,33 @@ def find_program(images: str) -> str | None:
     return next((image for image in images.split(" ") if image.startswith(PROGRAM_SCHEME)), None)
 
 
-def select_creator(capable: Sequence[str], guarded: Container[str]) -> str | None:
-    """Return the device that creates a model, or None if no device is `capable`.
+def rank_creators(capable: Sequence[str], guarded: Container[str]) -> list[str]:
+    """Return the `capable` devices in the order in which they try to create a model.
 
     The data policy of a `guarded` device may withhold the model, so the others are preferred.
     """
-    return min(capable, key=guarded.__contains__, default=None)
+    return sorted(capable, key=guarded.__contains__)
+
+
+def may_succeed_elsewhere(task: TaskState) -> bool:
+    """Return whether another device should try after a task has produced no model.
+
+    A time limit or a cancellation is the user's decision, and applies to every device.
+    """
+    has_run = task.state in (TaskStatus.SUCCEEDED, TaskStatus.FAILED)
+    return has_run and task.reason != FailureReason.TIME_LIMIT
+
+
+def explain_next_creator(failed: str, problem: str, device: str) -> str:
+    """Return the notice that another device creates the model."""
+    return f"{device} tries to create the initial model, since {failed} failed: {problem}"
+
+
+def with_earlier_creators(message: str, devices: Sequence[str]) -> str:
+    """Add the devices that failed earlier, if any, to the first line of the last one's error."""
+    first, separator, rest = message.partition("\n")
+    earlier = f" (it also failed on {', '.join(devices)})" if devices else ""
+    return f"{first}{earlier}{separator}{rest}"
 
 
 def build_creation_request(
