@@ -4,13 +4,15 @@ import hashlib
 import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from threading import Barrier
+from threading import Barrier, Event
+from types import SimpleNamespace
 
 import pytest
 from roost.proplet.errors import ImageRefusedError, PropletError, TaskStoppedError
 from roost.proplet.guest import GuestRun, ModuleCache, Stopper, module_cache, run_guest
 from roost.proplet.guest.process import WorkerLimits, WorkerResult, run_worker
 from roost.proplet.guest.wasmtime_discovery import engine_library
+from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests
@@ -240,3 +242,41 @@ def test_cache_key_includes_engine_version_and_cpu() -> None:
     version, _, processor = module_cache.engine_cache_key().rpartition("-")
     assert version.split(".")[0].isdecimal()
     assert len(processor) == 12
+
+
+@pytest.fixture
+def slow_compiler(monkeypatch):
+    """Make each compilation stop its task, and then wait for an event."""
+    compile_image, may_finish, task, cancellers = ModuleCache._compile, Event(), [Stopper()], []
+
+    def compile_slowly(cache, image, key, canceller, **options):
+        cancellers.append(canceller)
+        task[0].stop()
+        assert may_finish.wait(30)
+        return compile_image(cache, image, key, canceller, **options)
+
+    monkeypatch.setattr(ModuleCache, "_compile", compile_slowly)
+    yield task, may_finish, cancellers
+    may_finish.set()
+
+
+def test_compilation_outlives_a_stopped_task_and_its_retries(own, image, slow_compiler):
+    """GUEST-035."""
+    task, may_finish, cancellers = slow_compiler
+    guest = Guest("g", SimpleNamespace(path=image, sha256="ab" * 32), own, None)
+    for _ in range(2):
+        with pytest.raises(TaskStoppedError):
+            guest.compile(task[0], lambda: None)
+    may_finish.set()
+    guest.compile(Stopper(), lambda: None)
+    assert [canceller.stopped for canceller in cancellers] == [False]
+
+
+def test_only_the_latest_abandoned_compilation_continues(own, image, slow_compiler):
+    """GUEST-035."""
+    task, _, cancellers = slow_compiler
+    for digest in ("ab" * 32, "cd" * 32):
+        task[0] = Stopper()
+        with pytest.raises(TaskStoppedError):
+            own.get_or_compile(image, digest, task[0], outlives_stop=True)
+    assert [canceller.stopped for canceller in cancellers] == [True, False]

@@ -24,6 +24,7 @@ from roost.chassis.transfer.blobs import file_sha256
 from roost.images.errors import ImageRejectedError
 from roost.images.wasm_inspection import COMPONENT_HEADER, MODULE_HEADER, read_component
 from roost.proplet.errors import ImageRefusedError, PropletError, TaskStoppedError
+from roost.proplet.guest.background_compilation import BackgroundCompiler
 from roost.proplet.guest.cross_platform_process import CrossPlatformWorkerProcess
 from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.fork_server_client import ForkServerClient
@@ -59,6 +60,9 @@ class ModuleCache:
     max_bytes: int = 512 * 1024**2
     starter: ForkServerClient = field(default_factory=ForkServerClient, compare=False, repr=False)
     _verified: set[Path] = field(default_factory=set, compare=False, repr=False)
+    _background: BackgroundCompiler = field(
+        default_factory=BackgroundCompiler, compare=False, repr=False
+    )
 
     @property
     def modules(self) -> Path:
@@ -87,6 +91,7 @@ class ModuleCache:
         stopper: Stopper | None = None,
         *,
         roomy: bool = True,
+        outlives_stop: bool = False,
         on_miss: Callable[[], None] = lambda: None,
     ) -> Path:
         """Return the path of an image's compiled module, compiling it if necessary.
@@ -96,6 +101,7 @@ class ModuleCache:
             digest: Its SHA-256, if known. The file is then not read on a cache hit.
             stopper: Cancels the compilation.
             roomy: Whether there is enough address space for the fast form (``capi.configure``).
+            outlives_stop: Whether the stopper ends only the wait, and the compilation continues.
             on_miss: Called before compiling, or before waiting for another task that does.
 
         Raises:
@@ -111,8 +117,14 @@ class ModuleCache:
         if cached is not None:
             return cached
         on_miss()
-        with self._compile_lock(digest, stopper):
-            return self._find(key) or self._compile(image, key, stopper, roomy=roomy)
+
+        def compile_once(canceller: Stopper | None) -> Path:
+            with self._compile_lock(digest, canceller):
+                return self._find(key) or self._compile(image, key, canceller, roomy=roomy)
+
+        if outlives_stop and stopper is not None:
+            return self._background.run(key, compile_once, stopper)
+        return compile_once(stopper)
 
     @contextlib.contextmanager
     def _compile_lock(self, digest: str, stopper: Stopper | None) -> Iterator[None]:

@@ -135,7 +135,7 @@ class Guest:
 
         Raises:
             PropletError: If the image is invalid, or this device cannot compile it now.
-            TaskStoppedError: If `stopper` ends the compilation.
+            TaskStoppedError: If `stopper` ends the wait. The compilation continues, for a retry.
         """
 
         def on_miss() -> None:
@@ -148,6 +148,7 @@ class Guest:
                 self.image.sha256,
                 stopper,
                 roomy=has_ample_address_space(),
+                outlives_stop=True,
                 on_miss=on_miss,
             )
         except ImageRefusedError as error:
