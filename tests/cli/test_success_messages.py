@@ -140,6 +140,14 @@ def test_installation_check_flags_python_platform_packages_and_guest(
     assert found == ["problem", "warning", "problem", "problem"]
 
 
+@breaks("MACHINE_FEATURES")
+def test_machine_check_flags_each_missing_feature(tmp_path, monkeypatch) -> None:
+    for limitations, expected in (({}, "ok"), ({"overlays": "none"}, "warning")):
+        machine = SimpleNamespace(selinux=None, limitations=limitations)
+        monkeypatch.setattr(host_checks, "probe_machine", Mock(return_value=machine))
+        assert level(host_checks.check_machine(tmp_path), "machine") == expected
+
+
 @breaks("MOSQUITTO", "MOSQUITTO_PUB")
 def test_mqtt_tools_check_warns_if_mosquitto_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     tools = ("mosquitto", "mosquitto_pub")

@@ -10,7 +10,7 @@ from roost.projects.bundle import check_attachments
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.attachment_store import AttachmentStore
 from roost.proplet.runtimes.program.config import ProjectEntry
-from roost.proplet.runtimes.program.permission_hints import permission_hint
+from roost.proplet.runtimes.program.permission_hints import ProjectSetup, permission_hint
 
 from tests.projects.conftest import pack
 
@@ -73,6 +73,15 @@ def test_undeclared_model_gets_a_hint():
     assert "models = " in permission_hint(
         error, ProjectEntry.model_construct(), sandboxed=True, own_user=False
     )
+
+
+def test_listed_model_that_is_not_found_names_the_argument():
+    error = "OSError: We couldn't connect to the Hub, and couldn't find them in the cached files."
+    setup = ProjectSetup(models=("org/base",))
+    hint = permission_hint(
+        error, ProjectEntry.model_construct(), sandboxed=True, own_user=False, setup=setup
+    )
+    assert "`cache_dir` or `local_dir` argument, since the device has org/base" in hint
 
 
 def test_weights_are_sent_in_one_format():

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -178,3 +179,31 @@ def test_layers_are_bounded_and_a_loss_is_reported(site):
     assert "exceed 1 MiB" in site.run("b:0002", f"{fill}, __import__('signal').pause()")
     with pytest.raises(PropletError, match="earlier tasks of 'a' wrote were deleted"):
         site.run("a:0002")
+
+
+def test_dataset_without_a_view_fails_with_the_cause_and_the_fix(site, monkeypatch):
+    """PROJ-041."""
+    monkeypatch.setattr(
+        "roost.proplet.runtimes.program.overlay_filesystem._probe",
+        lambda folders, _: dict.fromkeys(folders, "unshare: Permission denied"),
+    )
+    error = site.run("a:0001")
+    assert "the dataset 'scans' is read-only on this device" in error
+    assert "may not create mount namespaces (Permission denied)" in error
+    assert "enroll it with sudo" in error
+    assert "its working directory, HOME" in site.run("a:0002", "count('/usr/log')")
+
+
+def test_packages_that_are_links_are_visible_in_the_sandbox(device, roost, tmp_path):
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "env"], check=True)
+    packages = next(tmp_path.glob("env/lib/*/site-packages"))
+    files = {"by_file/__init__.py": "", "by_file-1.dist-info/METADATA": "Name: by_file\n"}
+    for name in files:
+        (packages / name).parent.mkdir()
+        (packages / name).symlink_to(write_files(tmp_path / "cache", files) / name)
+    (packages / "whole").symlink_to(write_files(tmp_path / "store", {"__init__.py": ""}))
+    digest = device.send({"main.py": MAIN.replace("import roost.train as fl", "fl = None")})
+    approved = roost("program", "approve", digest, "--python", tmp_path / "env")
+    assert approved.code == 0, approved
+    code = "[Path(__import__(name).__file__).exists() for name in ('by_file', 'whole')]"
+    assert Site(device, digest).run("a:0001", code) == [True, True]

@@ -79,6 +79,7 @@ class ExecutorHarness:
             LogStreamer(self.session, "p", lambda: NOW),
             OutputLog(folder / "printed", lambda: NOW, 10**6),
             threading.Semaphore(1), StartupDelay(lambda: False, lambda: next(ticks)),
+            check_sums=lambda *_: None, check_partners=lambda *_: None,
         )  # fmt: skip
 
     def _post(self, event: Any) -> None:

@@ -92,6 +92,7 @@ with gc_paused_for_imports():
     from roost.proplet.guest.persistent_storage import PersistentStorage
     from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
+    from roost.proplet.machine_probe import probe_machine
     from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
@@ -143,6 +144,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
         resources=detect_resources(),
         device_model=detect_model(),
         os=detect_os(),
+        machine=probe_machine(settings.state_dir.absolute()),
         runtimes=(
             *(runtimes() if settings.guests else (PROGRAM,)),
             *(
@@ -240,7 +242,7 @@ def build(
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)
     executor = _create_executor(
-        settings, context, transport, folders, mounts, programs, egress_log, derived
+        settings, context, transport, folders, mounts, programs, egress_log, derived, sums
     )
     failed = FailedTasks(settings.state_dir / FAILED_DIR)
     states = ServiceStates(programs.folder, folders.root, context.clock, settings.keep_mb)
@@ -253,8 +255,6 @@ def build(
     executor = replace(
         executor,
         states=states,
-        check_sums=sums.reject_repeat_contribution,
-        check_partners=sums.reject_missing_partners,
         inputs=InputFetcher(meter, lambda: failed.prune(limit=0) | cache.evict()),
         store_failure=failed.add,
     )
@@ -410,6 +410,7 @@ def _create_executor(
     programs: ProgramRuntime,
     egress_log: EgressLog,
     derived: DerivedCache,
+    sums: OutputMasker,
 ) -> Executor:
     """Create the task executor, after clearing its caches of files left by a killed process."""
     images = create_image_store(settings, transport)
@@ -457,6 +458,8 @@ def _create_executor(
             is_paused=partial(is_paused_on_battery, settings),
             rejection=settings.state_dir / "login-rejected",
         ),
+        check_sums=sums.reject_repeat_contribution,
+        check_partners=sums.reject_missing_partners,
         record_egress=egress_log.add,
         slowdown=SimulatedSlowdown(settings.slowdown),
     )

@@ -24,6 +24,7 @@ from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
 from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE
+from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.site.device import allowed_programs, local_proplets, unit_access
 from roost.site.device.project_approvals import find_devices
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
@@ -176,6 +177,7 @@ def allow(
         f"program:{name} is allowed here: {shlex.join(shown.command)} in {entry.folder} "
         f"({', '.join(map(str, files))})",
     )  # fmt: skip
+    _describe_sandbox(call, entry)
     if any(map(has_secret, command)):
         call.out.note(
             "While the program runs, other users can see its secret in the process list. Pass it "
@@ -205,6 +207,27 @@ def allow(
             f"--file DIR/data/{PROGRAMS_FILE_NAME}"
         )
     _grant_unit_write_access(call, entry, files)
+
+
+def _describe_sandbox(call: CommandContext, entry: ProgramEntry) -> None:
+    """Print the files and the network that a program sees, if it is sandboxed."""
+    if sandbox_unavailable_reason() is not None:
+        return
+    readable = dict.fromkeys((entry.folder, *entry.read))
+    writable = ["a private HOME and /tmp", *entry.write, *entry.overlay]
+    datasets = "the datasets that a task names" if entry.mounts is None else ", ".join(entry.mounts)
+    text = (
+        "It runs in a sandbox, with its own process list and "
+        f"{'the' if entry.network else 'no'} network. It can read the system folders (such as /usr "
+        f"and /etc), {', '.join(filter(None, (*readable, datasets)))}, and write to "
+        f"{', '.join(writable)}"
+    )
+    if "/" not in readable:
+        text += (
+            ". Other folders and disks are hidden, even from `df`; add one with --read PATH, or "
+            "all with --read /"
+        )
+    call.out.note(text)
 
 
 def _build_entry(

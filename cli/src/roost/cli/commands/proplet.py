@@ -30,6 +30,7 @@ from roost.client.ids import require_id
 from roost.client.state.device_rows import (
     duplicate_name_warning,
     format_last_outage,
+    format_limitations,
     format_offline_reason,
     format_pause_reason,
     proplet_rows,
@@ -94,6 +95,8 @@ def list_(call: CommandContext, limit: int | None, after: str | None) -> None:
             call.out.note(f"{row['proplet']}: {note}")
         for mount, budget in device_budgets(site.presence(str(row["proplet"]))).items():
             call.out.note(f"{row['proplet']}, {mount}: {budget.problem or budget.describe()}")
+    for limitation in format_limitations(rows):
+        call.out.note(limitation)
     if page.has_more and rows:
         call.out.note(
             f"{len(rows):,} of {page.total:,} proplets; continue with --after {page.names[-1]}"
@@ -233,6 +236,7 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
             "needs a 64-bit system (aarch64 or x86-64), which a Raspberry Pi 3 or newer can run"
         )
     from roost.site import device_enrollment  # noqa: PLC0415 - not for `list`
+    from roost.site.device.machine_report import report_limitations  # noqa: PLC0415
     from roost.site.invitations import InvitationUrl  # noqa: PLC0415
 
     invitation = InvitationUrl.parse(sys.stdin.readline() if line == "-" else line)
@@ -243,6 +247,7 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
             f"another one, or choose another folder with --dir"
         )
     joined, settings = device_enrollment.enroll(device, invitation)
+    report_limitations(call.out, device.state, is_service=not run)
     python, data, file = map(
         shlex.quote, (sys.executable, settings["ROOST_DATA_DIR"], str(device.settings))
     )

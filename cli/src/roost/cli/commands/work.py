@@ -23,6 +23,7 @@ from roost.client.mqtt.connection import broker_settings
 from roost.proplet.runtimes.program.config import GPU, PROGRAMS_FILE_NAME
 from roost.proplet.settings import PropletSettings
 from roost.site.device import allowed_programs
+from roost.site.device.machine_report import report_limitations
 from roost.site.device_enrollment import DeviceFolder, enroll
 from roost.site.invitations import InvitationUrl
 from roost.site.login_check import broker_settings_from_env, find_login_error
@@ -127,6 +128,7 @@ def work(  # noqa: PLR0913 - one for each option
     command_file.unlink(missing_ok=True)
     if name is not None and entry is not None:
         allowed_programs.allow_program(command_file, name, entry)
+    report_limitations(call.out, device.state, runs_programs=not command)
     os.environ.setdefault("ROOST_LOG_LEVEL", "warning")
     os.environ.update(device.read_settings())
     os.environ.update(

@@ -63,6 +63,7 @@ def _check_device(call: SiteContext, device: enrolled_device.EnrolledDevice) -> 
     now = datetime.now(UTC)
     return run_checks(
         host_checks.check_installation(),
+        host_checks.check_machine(device.state),
         host_checks.check_free_memory(),
         enrolled_device.check_disk(device),
         enrolled_device.check_clock(device, now),
@@ -87,6 +88,7 @@ def _check_site(call: SiteContext) -> Iterator[Finding]:
         )
     return run_checks(
         host_checks.check_installation(),
+        host_checks.check_machine(call.state.root),
         host_checks.check_free_memory(),
         host_checks.check_mqtt_tools(),
         host_checks.check_resource_limits(call),

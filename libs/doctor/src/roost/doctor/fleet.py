@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from roost.client.formatting.quantities import format_count
 from roost.client.formatting.timestamps import unix_seconds
-from roost.client.state.device_rows import Row, duplicate_name_warning
+from roost.client.state.device_rows import Row, duplicate_name_warning, format_limitations
 from roost.doctor import success_messages
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passed_finding
 from roost.protocol.task import protocol_versions
@@ -41,6 +41,7 @@ def check_fleet(
     yield from check_offline_devices(unexplained, waiting)
     yield from (
         *check_duplicate_names(proplets),
+        *check_limitations(online),
         *check_protocol_versions(online),
         *check_faulty_devices(online),
     )
@@ -107,6 +108,12 @@ def check_duplicate_names(proplets: Iterable[Row]) -> Iterator[Finding]:
     for row in proplets:
         if (text := duplicate_name_warning(row)) is not None:
             yield Finding(f"proplet {row['proplet']}", PROBLEM, text)
+
+
+def check_limitations(proplets: Iterable[Row]) -> Iterator[Finding]:
+    """Report the features that the devices' machines lack, as their presence describes them."""
+    for text in format_limitations(proplets):
+        yield Finding("devices", WARNING, text)
 
 
 def check_protocol_versions(proplets: Iterable[Row]) -> Iterator[Finding]:

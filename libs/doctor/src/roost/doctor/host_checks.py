@@ -14,6 +14,7 @@ from roost.chassis.version import is_board_package
 from roost.client_wasm import GuestDamagedError, guest_digest
 from roost.doctor import success_messages
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passed_finding
+from roost.proplet.machine_probe import SELINUX_ADVICE, probe_machine
 from roost.site.context import SiteContext
 from roost.site.mosquitto import find_mosquitto, mosquitto_version
 from roost.site.supervision import SUPERVISOR_VARIABLE
@@ -57,6 +58,20 @@ def check_installation() -> Iterator[Finding]:
         yield passed_finding("guest", success_messages.GUEST, digest=guest_digest())
     except GuestDamagedError as error:
         yield Finding("guest", PROBLEM, str(error))
+
+
+def check_machine(state: Path) -> Iterator[Finding]:
+    """Report the sandbox, overlays, file modes and SELinux that this user has in a state folder."""
+    if is_in_compose_container():
+        return
+    machine = probe_machine(state)
+    if not machine.limitations:
+        selinux = machine.selinux or "disabled"
+        yield passed_finding("machine", success_messages.MACHINE_FEATURES, selinux=selinux)
+    for text in machine.limitations.values():
+        yield Finding("machine", WARNING, text)
+    if machine.selinux == "enforcing":
+        yield Finding("SELinux", WARNING, SELINUX_ADVICE)
 
 
 def is_in_compose_container() -> bool:

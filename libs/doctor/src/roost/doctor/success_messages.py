@@ -10,6 +10,7 @@ OK: Final = "ok"
 # `roost doctor` prints "ok", the name of the check, and one of these.
 PYTHON = SuccessMessage("{version} at {program}")
 PLATFORM = SuccessMessage("{system}")
+MACHINE_FEATURES = SuccessMessage("has a sandbox, overlays and private files; SELinux is {selinux}")
 WHEEL = SuccessMessage("{version}")
 GUEST = SuccessMessage("blob:operator/{digest}")
 MOSQUITTO = SuccessMessage("{version} at {program}")

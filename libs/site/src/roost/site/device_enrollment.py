@@ -29,6 +29,7 @@ from roost.chassis.one_time_tokens import digest
 from roost.client.errors import NoBroker, RoostError
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.site import certificates
+from roost.site.device.machine_report import require_usable_folder
 from roost.site.enrollment import (
     CA_PATH,
     JOIN_PATH,
@@ -249,7 +250,9 @@ def enroll(
     Raises:
         NoBroker: If the server is unreachable or the broker rejects the new user.
         RoostError: If the invitation is rejected.
+        UsageError: If every user could change the device's files. The invitation stays valid.
     """
+    require_usable_folder(device.root)
     authority = fetch_ca_certificate(invitation)
     password = device.password_for_invitation(invitation)
     make_private_folder(device.root)

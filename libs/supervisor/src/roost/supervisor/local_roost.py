@@ -30,6 +30,7 @@ from roost.site.acl import MANAGER
 from roost.site.broker import BrokerLaunchPlan, plan_broker
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificate_renewal import certificate_files
+from roost.site.device.machine_report import report_limitations
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.reporting import Reporter
 from roost.site.service_registry import always_started_services, service_names
@@ -177,6 +178,7 @@ class LocalRoost:
         from roost.site.store.location import require_matching_store  # noqa: PLC0415 - a driver
 
         with self.state.locked():
+            report_limitations(out, self.state.root, runs_programs=bool(self.proplets))
             require_matching_store(self.state)
             upstream = UpstreamLink(self.state)
             shared = self._join_shared_site(out, upstream)

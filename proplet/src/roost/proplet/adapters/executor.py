@@ -152,13 +152,13 @@ class Executor:
     output_log: OutputLog
     slots: threading.Semaphore
     startup_delay: StartupDelay
+    check_sums: Callable[[Iterable[TaskOutput], Path], None]
+    check_partners: Callable[[Iterable[TaskOutput], Iterable[str]], None]
     unsynced: UnsyncedOutputs = field(default_factory=UnsyncedOutputs)
     record_egress: Callable[[EgressRecord], None] = ignore_egress_record
     slowdown: SimulatedSlowdown = field(default_factory=SimulatedSlowdown)
     meter: TaskEnergyMeter = field(default_factory=TaskEnergyMeter)
     inputs: InputFetcher = field(default_factory=InputFetcher)
-    check_sums: Callable[[Iterable[TaskOutput], Path], None] = lambda _outputs, _folder: None
-    check_partners: Callable[[Iterable[TaskOutput], Iterable[str]], None] = lambda *_: None
     store_failure: Callable[[RunnableImage, RunRequest, AttemptOutcome], None] = lambda *_: None
     disk: DiskSpace = field(default_factory=DiskSpace)
     states: ServiceStates | None = None

@@ -106,9 +106,9 @@ def try_each() -> None:
                 os.write(write_fd, f"{error.filename}: {error.strerror}".encode())
             os._exit(0)
         os.close(write_fd)
-        os.waitpid(child, 0)
+        was_killed = os.waitpid(child, 0)[1] != 0  # by a system call filter
         with open(read_fd, "rb") as pipe:  # noqa: PTH123 - a pipe
-            os.write(1, pipe.read() + b"\n")
+            os.write(1, (b"unshare: blocked" if was_killed else pipe.read()) + b"\n")
 
 
 def mounted_in(folders: list[str]) -> list[str]:

@@ -1,13 +1,18 @@
 """One table row per device, and descriptions of why a device takes no tasks."""
 
+from collections.abc import Iterable, Mapping
+from typing import cast
+
 from roost.client.formatting.timestamps import format_local_time, unix_seconds
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.task_blockers import Blocker
 from roost.protocol.task.presence import PresenceStatus
+from roost.wire.name_lists import abbreviate_names
 
 Row = dict[str, object]
 
-_NEWER_KEYS = ("device_model", "os", "owner_labels", "operator_labels")
+_NEWER_KEYS = ("device_model", "os", "owner_labels", "operator_labels", "limitations")
+_MAX_NAMES = 5
 _NO_OUTAGE_S = 1.0
 """After a server restart, a device's last will and its presence arrive within this many seconds."""
 _RECENT_S = 86_400.0
@@ -31,6 +36,15 @@ def proplet_rows(site: ReadModel) -> list[Row]:
 
 def _wait_text(waits: Blocker | None) -> str | None:
     return None if waits is None else waits.text
+
+
+def format_limitations(rows: Iterable[Row]) -> list[str]:
+    """Describe each limitation of the devices' machines once, with the devices that have it."""
+    devices = dict[str, list[str]]()
+    for row in rows:
+        for text in cast("Mapping[str, str]", row["limitations"]).values():
+            devices.setdefault(text, []).append(str(row["proplet"]))
+    return [f"{abbreviate_names(names, _MAX_NAMES)}: {text}" for text, names in devices.items()]
 
 
 def format_pause_reason(row: Row) -> str | None:

@@ -58,6 +58,8 @@ class Proplet:
         os: The operating system, with its version if known.
         owner_labels: The labels that its owner set on the device.
         operator_labels: The labels that were set on the server, with `Roost.label_proplet`.
+        limitations: The consequence and fix of each feature that its machine lacks: `sandbox`,
+            `overlays` or `file_modes`. Empty before 0.5.0.
     """
 
     name: str
@@ -94,6 +96,7 @@ class Proplet:
     os: str | None = None
     owner_labels: Mapping[str, str] = field(default_factory=dict)
     operator_labels: Mapping[str, str] = field(default_factory=dict)
+    limitations: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def online(self) -> bool:
@@ -128,6 +131,7 @@ def proplet_fields(
         "release": presence.release,
         "device_model": presence.device_model,
         "os": presence.os,
+        "limitations": {} if presence.machine is None else presence.machine.limitations,
         "tasks": tuple(task.task_id for task in presence.running),
         **{name: getattr(current_state, name, None) for name in _STATE_FIELDS},
         "last_trouble": None if state is None else state.trouble,

@@ -74,6 +74,22 @@ class Resources(MessagePart):
     )
 
 
+class Machine(MessagePart):
+    """The features of a proplet's machine that programs depend on."""
+
+    sandbox: bool = Field(description="whether programs run in a sandbox")
+    overlays: bool = Field(description="whether the proplet can mount overlay file systems")
+    file_modes: bool = Field(description="whether its state folder can hold private files")
+    selinux: ShortText | None = Field(
+        default=None, description="`enforcing` or `permissive`; absent if SELinux is disabled"
+    )
+    limitations: dict[Id, ShortText] = Field(
+        default_factory=dict,
+        max_length=16,
+        description="the consequence and the owner's fix, by the name of the missing feature",
+    )
+
+
 class StartedService(MessagePart):
     """The status of the version of a service that a proplet has started, or tried to start."""
 
@@ -144,6 +160,10 @@ class Presence(Message):
     )
     os: Description | None = Field(
         default=None, description="operating system, with its version if known"
+    )
+    machine: Machine | None = Field(
+        default=None,
+        description="result of its probe at startup; absent on phones and before 0.5.0",
     )
     runtimes: tuple[ShortText, ...] = Field(default=(), max_length=32)
     protocols: dict[ShortText, Count] = Field(default_factory=dict, max_length=32)

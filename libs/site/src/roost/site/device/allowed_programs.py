@@ -31,6 +31,7 @@ from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets
 from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.machine_report import require_usable_folder
 from roost.site.device.private_files import write_private
 from roost.site.device.toml_editing import Table, edit_toml, set_table
 from roost.site.reporting import Reporter
@@ -218,6 +219,7 @@ def allow_program(file: Path, name: str, entry: ProgramEntry, *, is_private: boo
     Raises:
         UsageError: If the file is invalid or cannot be written.
     """
+    require_usable_folder(file)
 
     def change(document: Table) -> None:
         if "program" not in document:

@@ -28,6 +28,7 @@ from roost.proplet.runtimes.program.project_store import MAX_PENDING, ProjectSto
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet, find_local_proplets
+from roost.site.device.machine_report import require_usable_folder
 from roost.site.state_dir import StateDir, lock_holder_pid
 
 _MAX_DECISIONS: Final = 1000
@@ -242,6 +243,7 @@ class DeviceProjects:
         return None
 
     def _change(self, changes: Callable[[Decisions], dict[str, object]]) -> None:
+        require_usable_folder(self.store.decisions_file)
         with lock_for_edit(self.store.decisions_file) as file, _as_usage_error():
             old = self.store.decisions()
             text = old.model_copy(update=changes(old)).model_dump_json(

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.chassis.logs import get_logger
+from roost.proplet.file_modes import explain_unusable_folder
 from roost.proplet.runtimes.program.config import (
     InvalidProgramsFileError,
     ProgramEntry,
@@ -91,7 +92,10 @@ def _read(path: Path) -> Mapping[str, ProgramEntry]:
     if len(content) > MAX_BYTES:
         raise InvalidProgramsFileError(f"{path}: the file is larger than {MAX_BYTES} bytes")
     if mode & stat.S_IWOTH and sys.platform != "win32":  # Windows sets this bit on every file
-        raise InvalidProgramsFileError(f"{path}: the file is world-writable; run `chmod o-w` on it")
+        raise InvalidProgramsFileError(
+            explain_unusable_folder(path)
+            or f"{path}: the file is world-writable; run `chmod o-w` on it"
+        )
     entries = parse_programs_file(str(path), content)
     is_public = mode & stat.S_IROTH and sys.platform != "win32"
     if is_public and any(entry.holds_secret() for entry in entries.values()):

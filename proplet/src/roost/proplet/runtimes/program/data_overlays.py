@@ -16,7 +16,7 @@ from typing import Final
 
 from roost.chassis.files import write_atomic
 from roost.proplet.guest.untrusted_dirs import remove_tree
-from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, can_mount_over
+from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, overlay_problem
 from roost.proplet.runtimes.program.workspace import Workspace
 
 DATASETS_DIR: Final = "datasets"
@@ -30,7 +30,7 @@ def prepare_data_overlays(place: Workspace, mounts: Mapping[str, Path]) -> Overl
     """Prepare the views for a new process. Datasets that cannot have one are left out."""
     overlays = []
     for name, source in mounts.items():
-        if not (_is_readable(place, source) and can_mount_over(source, place.root.parent)):
+        if explain_read_only(place, source) is not None:
             continue
         upper, skeleton = place.files / DATASETS_DIR / name, _skeleton(place, name)
         work = skeleton.with_name("work")
@@ -40,6 +40,13 @@ def prepare_data_overlays(place: Workspace, mounts: Mapping[str, Path]) -> Overl
         overlays.append(tuple(map(str, (place.data / name, upper, work, skeleton, source))))
     follow_owner_changes(place, mounts, place.layer.record.used_at if place.layer else 0.0)
     return OverlayMounts(overlays)
+
+
+def explain_read_only(place: Workspace, dataset: Path) -> str | None:
+    """Return why a dataset cannot have a view, and the owner's fix; None if it can."""
+    if not _is_readable(place, dataset):
+        return "its folder is not readable by all users; its owner can run `chmod o+rx` on it"
+    return overlay_problem(place.root.parent, dataset)
 
 
 def follow_owner_changes(place: Workspace, mounts: Mapping[str, Path], since: float) -> list[Path]:

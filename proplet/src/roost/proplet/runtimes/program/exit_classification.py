@@ -1,7 +1,7 @@
 """Classification of a program's result as a task outcome."""
 
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -13,7 +13,7 @@ from roost.proplet.guest.process import WorkerResult
 from roost.proplet.guest.untrusted_dirs import measure_directory
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.limits import OutputLimit
-from roost.proplet.runtimes.program.permission_hints import permission_hint
+from roost.proplet.runtimes.program.permission_hints import ProjectSetup, permission_hint
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.run_as_user import is_root
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap
@@ -42,6 +42,7 @@ class OutcomeClassifier:
         ended: The result of the process.
         output: The captured output.
         disk_mb: The disk space that was available for outputs when the run started, in MiB.
+        setup: Returns a project's datasets and base models, to explain its failure.
     """
 
     entry: ProgramEntry
@@ -51,6 +52,7 @@ class OutcomeClassifier:
     ended: WorkerResult
     output: OutputCapture
     disk_mb: int = 0
+    setup: Callable[[], ProjectSetup] = ProjectSetup
 
     @property
     def out_limit(self) -> OutputLimit:
@@ -130,7 +132,7 @@ class OutcomeClassifier:
         own_user = is_root() and self.entry.user is None
         sandboxed = not self.entry.unconfined and find_bubblewrap() is not None
         hint = diagnose_shebang(self.entry, error_line) or permission_hint(
-            error_line, self.entry, sandboxed=sandboxed, own_user=own_user
+            error_line, self.entry, sandboxed=sandboxed, own_user=own_user, setup=self.setup()
         )
         return FailureReason.EXIT_CODE, _with_hint(f"{summary}: {error_line[:_LINE_CHARS]}", hint)
 

@@ -9,6 +9,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -25,6 +26,7 @@ _HELPER: Final = (
 )
 _PROBE_S: Final = 20.0
 _MAX_SCANNED_ENTRIES: Final = 2000
+_APPARMOR_RESTRICTION: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,11 +113,52 @@ def unsupported_overlays(folders: Iterable[Path], disk: Path) -> dict[Path, str]
 
 def can_mount_over(folder: Path, disk: Path) -> bool:
     """Return whether an overlay can show all of a folder. See ``unsupported_overlays``."""
-    if sys.platform == "linux":
-        from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
+    return overlay_problem(disk, folder) is None
 
-        return not (mounted_in([str(folder.resolve())]) or _probe((folder,), disk))
-    return False
+
+def overlay_problem(disk: Path, folder: Path | None = None) -> str | None:
+    """Return why an overlay cannot show all of a folder, and the owner's fix; None if it can.
+
+    Args:
+        disk: See ``unsupported_overlays``.
+        folder: The folder, or None for one of Roost's own.
+    """
+    if sys.platform != "linux":
+        return "overlays are supported only on Linux"
+    from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
+
+    lower = folder or Path(__file__).parent
+    if mounted_in([str(lower.resolve())]):
+        return (
+            "an overlay would hide the file system that is mounted inside it; its owner can offer "
+            "that one as a separate dataset with `roost data add`"
+        )
+    try:
+        error = _probe((lower,), disk).get(lower)
+    except OSError as failure:
+        return f"the state folder is not writable ({failure.strerror})"
+    if error is None:
+        return None
+    cause = error.rpartition(": ")[2]
+    if error.startswith(("unshare:", "/proc/self/", "/:")):
+        return f"the proplet's user may not create mount namespaces ({cause}); {_namespace_fix()}"
+    return (
+        f"the kernel refused an overlay ({cause}); the device's owner can put the proplet's state "
+        "on a local ext4, XFS or Btrfs disk, with Linux 5.11 or later"
+    )
+
+
+def _namespace_fix() -> str:
+    with suppress(OSError):
+        if _APPARMOR_RESTRICTION.read_bytes().strip() == b"1":
+            return (
+                "AppArmor forbids that, so the device's owner must enroll it with sudo, or run "
+                "`sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0` and restart it"
+            )
+    return (
+        "the device's owner can enroll it with sudo, or allow unprivileged user namespaces (in "
+        "Docker, with `--security-opt seccomp=unconfined --security-opt apparmor=unconfined`)"
+    )
 
 
 def refresh_overlays(pid: int, folders: Sequence[Path]) -> bool:

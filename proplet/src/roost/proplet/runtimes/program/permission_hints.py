@@ -8,6 +8,8 @@ import errno
 import os
 import re
 import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -23,16 +25,40 @@ _NO_NETWORK: Final = (
     "Failed to connect to",
 )
 """Errors for unreachable local and remote services, including those of DNS, curl and ssh."""
-_HUB_OFFLINE: Final = re.compile(r"find them in the cached files|HF_HUB_OFFLINE|LocalEntryNotFound")
+_HUB_OFFLINE: Final = re.compile(
+    r"find them in the cached files|HF_HUB_OFFLINE|LocalEntryNotFound|OfflineModeIsEnabled"
+)
 _NEW_FILE: Final = ("cannot create", "can't create", "cannot touch")
 """Errors from coreutils, dash and busybox. Directories outside the sandbox appear to be missing."""
+_READ_ONLY_DATABASE: Final = "readonly database"
 _NO_FOLDER: Final = (os.strerror(errno.ENOENT), "nonexistent")
 _NOT_OPENED: Final = re.compile(r'FileNotFoundError: No such file or directory: "?([^"\0]+)')
 """The error of safetensors, whatever kept it from opening a file. Python's own has an errno."""
 
 
+@dataclass(frozen=True, slots=True)
+class ProjectSetup:
+    """The resources that a device gave a project's task.
+
+    Attributes:
+        read_only: For each dataset without a writable view, the cause and the owner's fix.
+        models: The names of the base models that the project lists.
+    """
+
+    read_only: Mapping[str, str] = field(default_factory=dict)
+    models: tuple[str, ...] = ()
+
+
+NO_SETUP: Final = ProjectSetup()
+
+
 def permission_hint(
-    error_line: str, entry: ProgramEntry, *, sandboxed: bool, own_user: bool
+    error_line: str,
+    entry: ProgramEntry,
+    *,
+    sandboxed: bool,
+    own_user: bool,
+    setup: ProjectSetup = NO_SETUP,
 ) -> str | None:
     """Return a hint on the missing permission and how to grant it, or None if none fits.
 
@@ -41,10 +67,13 @@ def permission_hint(
         entry: The approved program.
         sandboxed: Whether it runs in a sandbox.
         own_user: Whether it runs as an automatically assigned user.
+        setup: For a project, its datasets and base models.
     """
     if isinstance(entry, ProjectEntry):
-        return _download_hint(error_line, entry) or _project_hint(
-            error_line, entry, sandboxed=sandboxed
+        return (
+            _download_hint(error_line, entry, setup.models)
+            or _read_only_hint(error_line, setup.read_only)
+            or _project_hint(error_line, entry, sandboxed=sandboxed)
         )
     return _program_hint(error_line, entry, sandboxed=sandboxed, own_user=own_user)
 
@@ -75,11 +104,29 @@ def _program_hint(
     )
 
 
-def _download_hint(error_line: str, entry: ProjectEntry) -> str | None:
+def _download_hint(error_line: str, entry: ProjectEntry, models: tuple[str, ...]) -> str | None:
     if entry.network and "Proxy Authentication Required" in error_line:
         return "the owner can grant the proxy's login with `roost program approve --proxy-password`"
-    if _HUB_OFFLINE.search(error_line):
-        return 'to send a Hugging Face model, list it under [tool.roost]: models = ["ORG/MODEL"]'
+    if not _HUB_OFFLINE.search(error_line):
+        return None
+    if models:
+        return (
+            "remove any `cache_dir` or `local_dir` argument, since the device has "
+            f"{', '.join(models)} only in the default cache; list any other model or revision "
+            "under `models` in [tool.roost]"
+        )
+    return 'to send a Hugging Face model, list it under [tool.roost]: models = ["ORG/MODEL"]'
+
+
+def _read_only_hint(error_line: str, read_only: Mapping[str, str]) -> str | None:
+    """Return a hint if a write failed in a read-only dataset, or at a path that is not shown."""
+    if _is_write_error(error_line) or _READ_ONLY_DATABASE in error_line:
+        for name, cause in read_only.items():
+            if "/" not in error_line or re.search(rf"/data/{re.escape(name)}(?![\w-])", error_line):
+                return (
+                    f"the dataset '{name}' is read-only on this device: {cause}. Otherwise, write "
+                    "to the working directory instead"
+                )
     return None
 
 

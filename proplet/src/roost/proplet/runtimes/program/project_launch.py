@@ -28,12 +28,14 @@ class ProjectLaunch:
         view: The folder with the project's attachments, or None.
         has_proxy_password: Whether the owner granted the proxy's password.
         has_public_seeds: Whether the owner allowed public seeds for this project.
+        models: The names of the base models in `view`.
     """
 
     args: tuple[str, ...]
     view: Path | None
     has_proxy_password: bool
     has_public_seeds: bool = False
+    models: tuple[str, ...] = ()
 
     def stage_network(self, entry: ProjectEntry, folder: Path) -> dict[str, str]:
         """Return the variables for the project's network access, with their files in `folder`."""
@@ -65,7 +67,10 @@ def plan_launch(
         except ProjectError as error:
             raise ImageRefusedError(f"project {entry.project}: {error}") from None
     approval = approval or Approval()
-    return ProjectLaunch(args, view, approval.proxy_password, approval.public_seeds)
+    models = (
+        tuple(r.name for r in manifest.attachments.repositories) if manifest.attachments else ()
+    )
+    return ProjectLaunch(args, view, approval.proxy_password, approval.public_seeds, models)
 
 
 @lru_cache(maxsize=4)

@@ -12,6 +12,7 @@ from typing import Final, TypeVar, cast
 from pydantic import BaseModel, ValidationError
 from roost.chassis.files import write_atomic
 from roost.projects.errors import ProjectError
+from roost.proplet.file_modes import explain_unusable_folder
 from roost.proplet.runtimes.program.attachment_store import AttachmentStore
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.project_records import (
@@ -123,7 +124,9 @@ def _find_excess(records: dict[str, ProjectRecord], decisions: Decisions) -> lis
 def _read(file: Path, kind: type[_Model]) -> _Model:
     try:
         if file.stat().st_mode & stat.S_IWOTH and sys.platform != "win32":
-            raise ProjectError(f"{file} is world-writable; run `chmod o-w` on it")
+            raise ProjectError(
+                explain_unusable_folder(file) or f"{file} is world-writable; run `chmod o-w` on it"
+            )
         return cast("_Model", _parse(kind, file.read_bytes()))
     except FileNotFoundError:
         return kind()

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -27,7 +28,7 @@ from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry, ProjectEntry
-from roost.proplet.runtimes.program.data_overlays import prepare_data_overlays
+from roost.proplet.runtimes.program.data_overlays import explain_read_only, prepare_data_overlays
 from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE, derive_secrets
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.gpu import find_driver_problem, gpu_environment
@@ -43,6 +44,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
     has_shared_writes,
     prepare_overlays,
 )
+from roost.proplet.runtimes.program.permission_hints import NO_SETUP, ProjectSetup
 from roost.proplet.runtimes.program.process import DONE, Command, start_program
 from roost.proplet.runtimes.program.project_launch import ProjectLaunch, plan_launch
 from roost.proplet.runtimes.program.project_staging import has_launcher, stage_project
@@ -346,9 +348,18 @@ class Program:
         self._require_approval()
         if ended.killed == "state":
             return GuestOutcome(FailureReason.OUTPUT_LIMIT, state_limit.describe_excess())
+        setup = partial(self._describe_setup, worker.workspace, run)
         return OutcomeClassifier(
-            self.entry, run.limits, limit_s, run.out, ended, output, disk_mb
+            self.entry, run.limits, limit_s, run.out, ended, output, disk_mb, setup
         ).outcome()
+
+    def _describe_setup(self, place: Workspace, run: RunRequest) -> ProjectSetup:
+        if not isinstance(self.entry, ProjectEntry):
+            return NO_SETUP
+        mounts = run.mounts if find_bubblewrap() else {}
+        causes = {name: explain_read_only(place, at) for name, at in mounts.items() if at.exists()}
+        read_only = {name: cause for name, cause in causes.items() if cause}
+        return ProjectSetup(read_only, self._plan_launch(self.entry, run).models)
 
     def _require_approval(self) -> None:
         if self.is_withdrawn:

@@ -25,6 +25,7 @@ from roost.proplet.runtimes.program.package_plans import PackagePlan, PlannedPac
 from roost.proplet.runtimes.program.project_records import Approval
 from roost.proplet.runtimes.project.interpreter import (
     Interpreter,
+    find_linked_packages,
     find_unmet,
     list_packages,
     run_python,
@@ -170,7 +171,8 @@ class EnvironmentCache:
                 self._prune(in_use)
                 raise
         write_atomic(folder / _COMPLETE, b"")  # This also marks the folder as recently used.
-        return folder, [*python.prefixes, *(python.search_path if approval.python else ())]
+        packages = [*python.search_path, *find_linked_packages(python.search_path)]
+        return folder, [*python.prefixes, *(packages if approval.python else ())]
 
     def _build(
         self, folder: Path, plan: PackagePlan, approval: Approval, python: Interpreter

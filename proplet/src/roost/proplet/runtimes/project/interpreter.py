@@ -88,6 +88,22 @@ def list_packages(folders: Iterable[str]) -> dict[str, Distribution]:
     return packages
 
 
+def find_linked_packages(folders: Iterable[str]) -> list[str]:
+    """Return the paths that the packages in some folders link to.
+
+    Spack links whole packages. With `--link-mode symlink`, uv links each file to its cache.
+    """
+    targets = set[Path]()
+    for folder in map(Path, folders):
+        for path in folder.glob("*"):
+            metadata = path / "METADATA"
+            if path.is_symlink():
+                targets.add(path.resolve())
+            elif metadata.is_symlink() and metadata.resolve().parent.name == path.name:
+                targets.add(metadata.resolve().parents[1])
+    return sorted(map(str, targets))
+
+
 def find_unmet(
     dependencies: Dependencies, existing: Mapping[str, Distribution], markers: Mapping[str, str]
 ) -> dict[str, str]:
