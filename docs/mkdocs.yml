@@ -102,6 +102,7 @@ nav:
           - guides/training/tracking.md
           - guides/training/flower.md
       - guides/statistics/analyses.md
+      - guides/statistics/regression.md
       - guides/statistics/data-dictionary.md
       - guides/statistics/visits.md
       - guides/statistics/prediction-models.md

@@ -20,11 +20,10 @@ from roost.stats.api import Stats
 from roost.stats.classification import Classifier
 from roost.stats.options import Options
 from roost.stats.policies import Policies, refusal
-from roost.stats.regression_model import METADATA_KEY
 from roost.stats.study import Study
 from roost.stats.transport import choose_guest, guest_file
 from roost.sums.thresholds import BelowThresholdError, apply_thresholds
-from roost.tables import import_table, schema_from_json
+from roost.tables import import_table
 
 from scripts.stats_driver import run_query
 
@@ -129,9 +128,7 @@ class LocalFleet(Stats):
         return f"fl/models/{name}_v0"
 
     def _classifier(self, name, _which):
-        metadata = self.model.metadata
-        schema = schema_from_json(metadata["schema"])
-        return Classifier(f"fl/models/{name}_v1", schema, is_regression=METADATA_KEY in metadata)
+        return Classifier.from_metadata(f"fl/models/{name}_v0", self.model.metadata, 0)
 
 
 def patients(rows: int, seed: int, wards=("east", "north", "west")):

@@ -340,9 +340,14 @@ def cox(stats: Stats, **options: Any) -> Result:
     "--version", default="latest", help="Model version: a number, latest, best or production."
 )
 @click.option(
-    "--positive", metavar="CLASS", show_default="the model's last", help="Class that is positive."
+    "--positive", metavar="CLASS", show_default="the model's", help="Class that is positive."
 )
-@click.option("--threshold", type=float, default=0.5, help="Score that counts as positive.")
+@click.option(
+    "--threshold",
+    type=float,
+    show_default="the model's, or 0.5",
+    help="Score that counts as positive.",
+)
 @click.option("--bins", type=int, default=1000, help="Number of bins for the scores.")
 @click.option("--all-rows", is_flag=True, help="Use all rows, not only the held-out ones.")
 @click.option("--holdout", type=float, help="The training's holdout fraction, if it was changed.")

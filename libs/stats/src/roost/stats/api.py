@@ -18,12 +18,10 @@ from roost.stats.classification import Classifier
 from roost.stats.cox import cox
 from roost.stats.errors import require_packages
 from roost.stats.options import OptionArguments, Options, check_range
-from roost.stats.regression_model import METADATA_KEY
 from roost.stats.results import Result
 from roost.stats.study import Study
 from roost.stats.survival import km
 from roost.stats.transport import open_study
-from roost.tables import schema_from_json
 
 
 class Stats:
@@ -252,7 +250,7 @@ class Stats:
         *,
         version: str | int = "latest",
         positive: str | None = None,
-        threshold: float = 0.5,
+        threshold: float | None = None,
         bins: int = 1000,
         all_rows: bool = False,
         holdout: float | None = None,
@@ -264,8 +262,9 @@ class Stats:
             data: The mount.
             model: The name of a model for tables; None means the mount's name.
             version: `latest`, `best` or a version number.
-            positive: The class whose probability is the score; None means the model's last.
-            threshold: The score from which the confusion matrix counts a row as positive.
+            positive: The class whose probability is the score; None means the model's.
+            threshold: The score from which the confusion matrix counts a row as positive; None
+                means the model's stored threshold, or else 0.5.
             bins: The number of bins into which scores are rounded.
             all_rows: Whether to use all labeled rows, rather than those that training holds out.
                 A published `glm` holds out none, so it always uses all.
@@ -305,13 +304,10 @@ class Stats:
         with self._connect() as wire:
             version = find_version(wire, name, which)
             metadata = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata
-        if (schema := metadata.get("schema")) is None:
+        if "schema" not in metadata:
             raise UsageError(f"{name} is not a model for tables (`roost model init --dataset`)")
-        return Classifier(
-            version.topic,
-            schema_from_json(schema),
-            is_private=version.privacy is not None,
-            is_regression=METADATA_KEY in metadata and version.version == 0,
+        return Classifier.from_metadata(
+            version.topic, metadata, version.version, is_private=version.privacy is not None
         )
 
 

@@ -1,8 +1,8 @@
 """The `roc` analysis: a classifier's ROC curve, calibration and confusion matrix."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import numpy as np
 from roost.client.errors import RoostError, UsageError
@@ -10,13 +10,15 @@ from roost.client_wasm.stats_vectors import REAL_DIGITS
 from roost.protocol.task.sum_thresholds import CellRule
 from roost.stats.inference import Array
 from roost.stats.options import check_integer, check_range
+from roost.stats.regression_model import METADATA_KEY
 from roost.stats.results import Result, Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals, single_cell
-from roost.tables import Schema
-from roost.tables.parsing.categories import CategoryLookup
+from roost.tables import Schema, TableError, schema_from_json
+from roost.tables.decision_rule import DecisionRule
 
 _MAX_BINS: Final = 9_000
+_DEFAULT_THRESHOLD: Final = 0.5
 _COUNTS: Final = 4
 """A bin's people, rows, positive rows and negative rows."""
 _CALIBRATION_GROUPS: Final = 10
@@ -31,12 +33,23 @@ class Classifier:
         schema: Its columns.
         is_private: Whether it was trained with DP-SGD, which holds out other rows.
         is_regression: Whether it is a published `glm`, which holds out no rows.
+        rule: Its stored positive class and threshold; None means the last class and 0.5.
     """
 
     topic: str
     schema: Schema
     is_private: bool = False
     is_regression: bool = False
+    rule: DecisionRule | None = None
+
+    @classmethod
+    def from_metadata(
+        cls, topic: str, metadata: Mapping[str, Any], version: int, *, is_private: bool = False
+    ) -> Self:
+        """Describe a version. Those after version 0 of a published `glm` were trained."""
+        schema = schema_from_json(metadata["schema"])
+        rule = DecisionRule.of(schema.output.classes, metadata)
+        return cls(topic, schema, is_private, METADATA_KEY in metadata and version == 0, rule)
 
 
 @dataclass(frozen=True)
@@ -55,20 +68,17 @@ def roc(
     model: Classifier,
     *,
     positive: str | None,
-    threshold: float,
+    threshold: float | None,
     bins: int,
     all_rows: bool,
     holdout: float | None,
 ) -> Result:
     """Evaluate a classifier on the devices' rows, from the binned probability of one class."""
     check_integer("bins", bins, 2, _MAX_BINS)
-    check_range("threshold", threshold, 0, 1)
     output = model.schema.output
     if not output.classes:
         raise UsageError(f"{model.topic} predicts a number, but a ROC curve needs a classifier")
-    index = -1 if positive is None else CategoryLookup(output.classes).index_of(str(positive))
-    if index is None:
-        raise UsageError(f"positive must be one of {', '.join(output.classes)}, got {positive!r}")
+    index, threshold = _choose_rule(model, positive, threshold)
     all_rows |= model.is_regression
     required = _required_inputs(study, model)
     query: dict[str, Any] = {"op": "scores", "bins": bins, "positive": output.classes[index]}
@@ -129,6 +139,21 @@ def roc(
         "evaluated": sum(row["n"] for row in tables["summary"]),
     }
     return study.result(title, tables, used, **details)
+
+
+def _choose_rule(
+    model: Classifier, positive: str | None, threshold: float | None
+) -> tuple[int, float]:
+    """Return the positive class's index and the threshold. None stands for the model's own."""
+    classes = model.schema.output.classes
+    try:
+        rule = (model.rule or DecisionRule(classes, classes[-1])).overridden(positive, None)
+    except TableError as error:
+        raise UsageError(str(error)) from None
+    if threshold is None:
+        return rule.index, rule.threshold or _DEFAULT_THRESHOLD
+    check_range("threshold", threshold, 0, 1)
+    return rule.index, threshold
 
 
 def _required_inputs(study: Study, model: Classifier) -> list[str]:

@@ -14,6 +14,7 @@ from roost.stats.design import Term
 from roost.stats.moments import Moments
 from roost.stats.study import Study
 from roost.tables import InputColumn, OutputColumn, Schema
+from roost.tables.decision_rule import POSITIVE_CLASS_KEY
 from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.parsing.categories import CategoryLookup
 
@@ -101,7 +102,7 @@ class TableModel:
         }
         metadata = {"architecture": "mlp", "schema": schema.to_json()}
         metadata |= {METADATA_KEY: json.dumps(description, ensure_ascii=False)}
-        metadata |= {"positive_class": output.classes[-1]} if output.classes else {}
+        metadata |= {POSITIVE_CLASS_KEY: output.classes[-1]} if output.classes else {}
         metadata |= dictionary_metadata(self.study.labels.dictionary, schema)
         return Model(ModelFormat.SAFETENSORS, tensors, metadata)
 

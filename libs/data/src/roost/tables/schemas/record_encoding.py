@@ -1,8 +1,10 @@
 """Encoding single rows that arrive as JSON objects, using the schema's types without inference."""
 
 import math
+import re
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import Final
 
 from roost.tables.diagnostics import TableError
 from roost.tables.parsing.categories import CategoryLookup, normalize_nfc
@@ -10,6 +12,10 @@ from roost.tables.parsing.columns import YES_NO
 from roost.tables.parsing.dates import parse_date_as_epoch_days, parse_time_as_hours
 from roost.tables.parsing.numbers import is_missing, parse_number, split_unit
 from roost.tables.schemas.schema import InputColumn, Schema
+from roost.wire.name_lists import abbreviate_names
+
+_CATEGORIES_SHOWN: Final = 8
+_INTEGER: Final = re.compile(r"(-?\d+)[.,]0{1,2}")
 
 
 def encode_record(
@@ -24,7 +30,7 @@ def encode_record(
         unknown: Receives the row's categories that the model does not know, by column.
 
     Raises:
-        TableError: If a column is absent or has an invalid value.
+        TableError: If a column is absent, has an invalid value, or is required and has none.
     """
     lacking = [column.name for column in schema.inputs if column.name not in record]
     if lacking:
@@ -36,15 +42,34 @@ def encode_record(
             code = (
                 None
                 if value is None
-                else CategoryLookup(feature.words).index_of(normalize_nfc(str(value).strip()))
+                else find_category(feature, CategoryLookup(feature.words), str(value))
             )
+            if code is None and feature.required:
+                raise TableError(
+                    f"{feature.name} must be one of the model's categories: "
+                    + abbreviate_names(list(feature.words), _CATEGORIES_SHOWN)
+                )
             if code is None and unknown is not None and not is_missing(str(value)):
                 unknown[feature.name] = str(value)
             inputs += [float(code == index) for index in range(len(feature.words))]
         else:
             parsed = _number(feature, value)
+            if feature.required and math.isnan(parsed):
+                raise TableError(f"{feature.name} is missing, but the model needs a value")
             inputs.append(0.0 if math.isnan(parsed) else (parsed - feature.mean) / feature.scale)
     return inputs
+
+
+def find_category(column: InputColumn, known: CategoryLookup, cell: str) -> int | None:
+    """Return a cell's index among a column's categories, which `known` holds; None if unknown.
+
+    A required input may be a factor of a numeric column, so there `2.0` also matches `2`.
+    """
+    text = normalize_nfc(cell.strip())
+    index = known.index_of(text)
+    if index is None and column.required and (integer := _INTEGER.fullmatch(text)):
+        return known.index_of(integer[1])
+    return index
 
 
 def _number(wanted: InputColumn, value: object) -> float:

@@ -1,0 +1,175 @@
+"""Published regressions, compared with the predictions of statsmodels (STAT-081)."""
+
+import io
+from dataclasses import replace
+
+import numpy as np
+import pandas as pd
+import pytest
+import statsmodels.api as sm
+import statsmodels.formula.api as smf
+from roost.client.errors import UsageError
+from roost.client.modeling.inference import predict, predict_one, predict_record, predict_rows
+from roost.stats.errors import AnalysisRefusedError
+from roost.tables import ReadOptions, TableError
+from roost.tables.dictionary.table_schema import parse_table_schema
+from sklearn.metrics import log_loss, roc_auc_score
+
+from tests.client_wasm.test_serving import serve
+from tests.stats.fleet import DATA, LocalFleet, clinics
+
+pytestmark = [pytest.mark.extra, pytest.mark.filterwarnings("ignore:::statsmodels")]
+
+RISK = "died ~ age + weight + ward"
+ROW = {"age": 50, "weight": 80.5, "ward": "west"}
+INCOMPLETE = [ROW | {"weight": None}, ROW | {"ward": None}, ROW | {"ward": "south"}]
+
+
+@pytest.fixture(scope="module")
+def table():
+    frames = [pd.DataFrame(site).assign(clinic=n) for n, site in enumerate(clinics())]
+    frame, random = pd.concat(frames, ignore_index=True), np.random.default_rng(5)
+    day = random.integers(18_000, 18_700, len(frame))
+    return frame.assign(
+        stage=random.integers(1, 4, len(frame)),
+        day=day,
+        enrolled=day.astype("datetime64[D]").astype(str),
+        status=np.where(frame.died, "dead", "well"),
+        fatal=np.where(frame.died, "yes", "no"),
+    )
+
+
+@pytest.fixture(scope="module")
+def imported(tmp_path_factory, table):
+    sites = [dict(rows.items()) for _, rows in table.groupby("clinic")]
+    return LocalFleet(tmp_path_factory.mktemp("published"), sites)
+
+
+def publish(fleet, formula, family="binomial", **options):
+    result = fleet.glm(DATA, formula, family=family, publish="risk", **options)
+    assert result.details["model"] == "fl/models/risk_v0"
+    return fleet.model
+
+
+def reference(table, formula, family="binomial", **options):
+    family = getattr(sm.families, family.title())()
+    return smf.glm(formula, table, family=family, **options).fit(tol=1e-12)
+
+
+@pytest.mark.parametrize(
+    ("formula", "same"),
+    [
+        (RISK, RISK),
+        (
+            "fatal ~ relevel(ward, ref='west') + smoker + I((age - 50) / 10) + seen + enrolled",
+            "died ~ ward + smoker + age + I(seen - 1.7e9) + I(day - 18000)",
+        ),
+        (
+            "I(status == 'dead') ~ factor(stage) + factor(smoker) + ward %in% c('east', 'West')",
+            "died ~ C(stage) + smoker + I(ward != 'north')",
+        ),
+        (
+            "I(died == 0) ~ 0 + sex + I(smoker == 'no') + I(ward != 'east') + age",
+            "I(1 - died) ~ sex + smoker + I(ward != 'east') + age",
+        ),
+    ],
+)
+def test_risks_and_auc_equal_those_of_statsmodels(fleet, table, tmp_path, formula, same):
+    """STAT-038, STAT-081."""
+    model, fit = publish(fleet, formula), reference(table, same)
+    expected = fit.fittedvalues
+    table.loc[expected.index].to_csv(tmp_path / "new.csv", index=False)
+    predictions = predict(model, tmp_path / "new.csv", ReadOptions())
+    np.testing.assert_allclose([p.probability for p in predictions], expected, atol=1e-6)
+    (summary,) = fleet.roc(DATA, "risk").rows()
+    assert summary["n"] == len(expected)
+    assert summary["log_loss"] == pytest.approx(log_loss(fit.model.endog, expected))
+    assert abs(summary["auc"] - roc_auc_score(fit.model.endog, expected)) <= summary["auc_error"]
+
+
+def test_a_weighted_linear_fit_with_an_offset(fleet, table, tmp_path):
+    model = publish(fleet, "days ~ sex + age + offset(10 * visits)", "gaussian", weights="years")
+    options = {"offset": 10 * table.visits, "var_weights": table.years}
+    expected = reference(table, "days ~ sex + age", "gaussian", **options).fittedvalues
+    table.to_csv(tmp_path / "new.csv", index=False)
+    predictions = predict(model, tmp_path / "new.csv", ReadOptions())
+    np.testing.assert_allclose([p.value for p in predictions], expected, atol=1e-3)
+
+
+def test_incomplete_rows_get_no_prediction(fleet, table, tmp_path):
+    model, out, notes = publish(fleet, RISK), io.BytesIO(), []
+    (risk,) = reference(table, RISK).predict(pd.DataFrame([ROW]))
+    pd.DataFrame([*INCOMPLETE, ROW]).to_csv(tmp_path / "new.csv", index=False)
+    predict_rows(model, tmp_path / "new.csv", ReadOptions(), out, notes=notes)
+    added = pd.read_csv(io.BytesIO(out.getvalue())).iloc[:, len(ROW) :]
+    assert added[:3].isna().all(axis=None)
+    assert added.iloc[3, -1] == pytest.approx(risk, rel=1e-3)
+    assert all(name in " ".join(notes) for name in ("'weight'", "'ward'"))
+    *failures, answer = serve(model, [*INCOMPLETE, ROW])
+    assert answer["probability of died = 1"] == pytest.approx(risk, rel=1e-3)
+    for row, failure, name in zip(INCOMPLETE, failures, ("weight", "ward", "ward"), strict=True):
+        assert name in failure["error"]
+        for function in (predict_record, predict_one):
+            with pytest.raises(TableError, match=name):
+                function(model, row)
+
+
+def test_roc_leaves_out_a_category_that_the_fit_did_not_see(fleet, table):
+    publish(fleet, "died ~ ward + age", where="ward != west")
+    result = fleet.roc(DATA, "risk")
+    assert result.rows()[0]["n"] == (table.ward != "west").sum()
+    assert "class or category that the model lacks" in " ".join(result.notes)
+    earlier = fleet.with_released_guest("0.4.0")
+    with pytest.raises(AnalysisRefusedError, match="needs this release's statistics guest"):
+        earlier.roc(DATA, "risk")
+
+
+def test_roc_uses_the_stored_class_and_threshold(fleet):
+    model = publish(fleet, "I(status == 'dead') ~ age")
+    fleet.model = replace(model, metadata={**model.metadata, "threshold": "0.4"})
+    for options, expected in (({}, ("dead", 0.4)), ({"positive": "well"}, ("well", 0.5))):
+        result = fleet.roc(DATA, "risk", min_count=1, **options)
+        assert (result.details["positive"], result.rows("confusion")[0]["threshold"]) == expected
+
+
+def test_the_model_reads_the_codes_of_the_dictionary(fleet, table, tmp_path, monkeypatch):
+    sexes = [{"value": 1, "label": "m"}, {"value": 2, "label": "f"}]
+    fields = [{"name": "sex", "categories": sexes}, {"name": "stage", "type": "integer"}]
+    dictionary = parse_table_schema({"fields": fields, "missingValues": ["", "-9"]})
+    monkeypatch.setattr(fleet, "dictionary", dictionary)
+    model = publish(fleet, "died ~ sex + factor(stage)")
+    (tmp_path / "new.csv").write_text("sex,stage\n2,3\n1,-9\n")
+    known, missing = predict(model, tmp_path / "new.csv", ReadOptions())
+    fit = reference(table, "died ~ sex + C(stage)")
+    assert known.probability == pytest.approx(fit.predict({"sex": ["f"], "stage": [3]})[0])
+    assert missing.probability is None
+
+
+@pytest.mark.parametrize(
+    ("formula", "options", "message"),
+    [
+        ("died ~ log(age)", {}, r"log\(age\) is computed.*import its values"),
+        ("died ~ I(age^2)", {}, "is computed"),
+        ("died ~ I(age > 50)", {}, "is computed"),
+        ("died ~ I(days / age)", {}, "is computed"),
+        ("died ~ cut(age, c(0, 50, 99))", {}, r"cut\(age\) is computed"),
+        ("died ~ ns(age, knots=50, Boundary.knots=c(35, 85))", {}, "is computed"),
+        ("died ~ age + offset(log(years))", {}, r"offset\(log\(years\)\) is computed"),
+        ("died ~ age * sex", {}, "age:sex is an interaction"),
+        ("died ~ I(stage == 2)", {}, r"write factor\(stage\)"),
+        ("died ~ stage + factor(stage)", {}, "both as a number and as categories"),
+        ("died ~ 1", {}, "no column to predict from"),
+        ("I(ward == 'east') ~ age", {}, "the response"),
+        ("I(days > 100) ~ age", {}, "the response"),
+        ("log(days) ~ age", {"family": "gaussian"}, "the response"),
+        ("I(days / 7) ~ age", {"family": "gaussian"}, "the response"),
+        ("cbind(visits, days) ~ age", {}, "one row per trial"),
+        ("visits ~ age", {"family": "poisson"}, "no log link"),
+        ("died ~ age", {"by": "sex"}, "several fits"),
+        ("died ~ age", {"adjust_for_site": True}, "never leaves its device"),
+    ],
+)
+def test_other_fits_are_refused_before_they_start(fleet, formula, options, message):
+    with pytest.raises(UsageError, match=f"cannot publish the fit as a model: .*{message}"):
+        publish(fleet, formula, **options)
+    assert "glm" not in [query["op"] for query in fleet.queries]
