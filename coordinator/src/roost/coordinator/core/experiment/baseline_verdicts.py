@@ -10,12 +10,11 @@ from math import sqrt
 from statistics import NormalDist
 from typing import Final
 
-from roost.protocol.round.objective import metric_of, sign_of
+from roost.protocol.round.objective import metric_of
 from roost.protocol.round.result_table import SiteComparison, Verdict
 from roost.protocol.round.significance import standardized_gain
 
 SIGNIFICANCE_LEVEL: Final = 0.05
-_PERCENT: Final = 100.0
 
 
 def add_verdicts(
@@ -67,13 +66,5 @@ def _pooled_gain(
         count**2 / min(count, effective_samples[site.device] or count)
         for site, count in zip(sites, counts, strict=True)
     )
-    is_percentage = (
-        sign_of(objective) > 0
-        and min(alone, federated) >= 0
-        and 1 < max(alone, federated) <= _PERCENT
-    )
-    before, after = (
-        {name: value / _PERCENT if is_percentage else value, "num_samples": samples}
-        for value in (alone, federated)
-    )
+    before, after = ({name: value, "num_samples": samples} for value in (alone, federated))
     return standardized_gain(before, after, objective)

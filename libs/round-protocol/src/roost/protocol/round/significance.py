@@ -1,8 +1,8 @@
 """The size of a difference between two scores, relative to their sampling error.
 
 An accuracy `p` on `n` samples has a standard error of `sqrt(p (1 - p) / n)`: 2.3 points for 92% on
-142 samples. Other metrics have no known standard error, so maximized fractions are treated like an
-accuracy, and the rest like a loss.
+142 samples. Other metrics have no known standard error, so maximized fractions and percentages are
+treated like an accuracy, and the rest like a loss.
 """
 
 from collections.abc import Mapping
@@ -13,6 +13,7 @@ from roost.protocol.round.objective import metric_of, sign_of
 
 _DEFAULT_SAMPLES: Final = 100
 """The sample count to assume if none is reported."""
+_PERCENT: Final = 100.0
 _MIN_ACCURACY_ERROR, _MIN_LOSS_ERROR = 0.002, 0.01
 """Floors on the standard error, since training is itself noisy: absolute, and relative for loss."""
 
@@ -29,6 +30,8 @@ def standardized_gain(
     )
     name, sign = metric_of(measure), sign_of(measure)
     was, now = before[name], after[name]
+    if sign > 0 and min(was, now) >= 0 and 1 < max(was, now) <= _PERCENT:
+        was, now = was / _PERCENT, now / _PERCENT
     if sign < 0 or not (name == "accuracy" or 0 <= min(was, now) <= max(was, now) <= 1):
         # The mean of n squared errors has a relative error of sqrt(2 / n).
         mean_loss = (abs(was) + abs(now)) / 2
