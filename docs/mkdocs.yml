@@ -85,6 +85,7 @@ nav:
           - guides/training/ray.md
           - guides/training/tabular-data.md
           - guides/training/evaluation.md
+          - guides/training/risk.md
           - guides/training/promotion.md
           - guides/training/reports.md
           - guides/training/notices.md

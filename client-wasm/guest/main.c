@@ -90,6 +90,10 @@ static dataset load_model_data(model *m, const hyperparams *h) {
     else require_table(h->dataset);
     dataset data = load_samples(m, h, prepared.labels);
     apply_preparation(&prepared, &data);
+    if (h->reports_auc && data.classes != 2) {
+        fail(EXIT_BAD_INPUT, "AUC needs a model with two classes; choose another objective, and "
+                             "leave out \"auc\"");
+    }
     if (data.people == NULL) data.people = read_people(h->dataset, data.count);
     /* The cache would record which samples DP-SGD drew, and that must stay secret. */
     if (!h->is_private) m->cache = open_feature_cache(m, &data);
@@ -144,7 +148,7 @@ static void run_training(void) {
     header.trained = h.is_private ? train_with_dp(m, &data, &h) : train(m, &data, &h, seed);
     close_feature_cache(m->cache);
     if (topk_fraction > 0 && m->format == SAFETENSORS) encode_topk(m, topk_fraction);
-    if (uses_secure_sum()) write_sum_input(m, header.trained);
+    if (uses_secure_sum()) write_sum_input(m, header.trained, &h);
     else write_update(&header, m);
 }
 
@@ -180,7 +184,7 @@ static void run_evaluation(const char *subset) {
                      : held_out             ? evaluate_held_out(m, &data, &h)
                                             : evaluate(m, &data, &h);
     close_feature_cache(m->cache);
-    if (uses_secure_sum()) write_evaluation_sum_input(result, h.is_private);
+    if (uses_secure_sum()) write_evaluation_sum_input(result, &h);
     else write_evaluation(result, h.is_private);
 }
 

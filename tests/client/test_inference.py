@@ -39,7 +39,7 @@ def test_table_predictions_match_the_shared_vectors(
     assert predict_rows(model, file, ReadOptions(), out, unknown) == len(rows)
     assert unknown == {"colour": "blue"}
     _, *said = csv.reader(io.StringIO(out.getvalue().decode()), delimiter=separator)
-    answers = [row[len(CASES["columns"]) :] for row in said]
+    answers = [row[len(CASES["columns"]) :][:2] for row in said]
     assert answers == [[cell.replace(".", decimal) for cell in row] for row in case["answers"]]
 
 
@@ -68,6 +68,9 @@ def test_single_record_predictions_match_the_shared_vectors(case: dict[str, Any]
         found = said.pop(f"predicted {require_schema(model).output.name}")
         assert found == (value if certainty else pytest.approx(float(value), rel=1e-5))
         assert said.pop("certainty", None) == (float(certainty[0]) if certainty else None)
+        if certainty:
+            output = require_schema(model).output
+            assert 0 <= said.pop(f"probability of {output.name} = {output.classes[-1]}") <= 1
         assert said == record
 
 

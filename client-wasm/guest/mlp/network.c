@@ -81,13 +81,26 @@ static double squared_row(float z, float target, float weight, float *gradient, 
     return (double)distance * (double)distance;
 }
 
+/* Replaces a row's gradient with that of the weighted loss, and overwrites its scores. */
+static void apply_class_weights(const class_weight *weights, float *z, size_t count, uint32_t label,
+                                float weight, float *gradient) {
+    bool unused;
+    weight *= weights[label].factor;
+    if (count == 1) {
+        logistic_row(*z + weights[1].offset - weights[0].offset, label, weight, gradient, &unused);
+        return;
+    }
+    for (size_t k = 0; k < count; k++) z[k] += weights[k].offset;
+    softmax_row(z, count, label, weight, gradient, &unused);
+}
+
 /* Adds up the batch's loss. When training, also stores `weight` times d loss / d scores. */
 static void compute_loss(const network *net, workspace *w, size_t rows, bool is_regression,
                          float weight, score_totals *total) {
     const layer *last = &net->layers[net->depth - 1];
     for (size_t r = 0; r < rows; r++) {
         size_t row = r * last->padded_outputs;
-        const float *z = w->activations[net->depth] + row;
+        float *z = w->activations[net->depth] + row;
         float *gradient = w->gradients[net->depth] == NULL ? NULL : w->gradients[net->depth] + row;
         bool correct = false;
         double error = 0;
@@ -100,6 +113,9 @@ static void compute_loss(const network *net, workspace *w, size_t rows, bool is_
             total->loss += logistic_row(*z, w->labels[r], weight, gradient, &correct);
         } else {
             total->loss += softmax_row(z, last->outputs, w->labels[r], weight, gradient, &correct);
+        }
+        if (w->class_weights != NULL) {
+            apply_class_weights(w->class_weights, z, last->outputs, w->labels[r], weight, gradient);
         }
         total->correct += correct;
         total->error += error;

@@ -22,12 +22,19 @@ typedef struct {
     layer layers[MAX_LAYERS];
 } network;
 
+/* A class's part in a weighted loss; see class_weights.h. */
+typedef struct {
+    float factor; /* multiplies the gradient of the class's samples */
+    float offset; /* is added to the class's score */
+} class_weight;
+
 /* Buffers for one batch: activations[0] is the input, activations[i + 1] the output of layer i. */
 typedef struct {
     float *activations[MAX_LAYERS + 1];
     float *gradients[MAX_LAYERS + 1]; /* d loss / d activations; NULL when evaluating */
     uint32_t *labels;
     float *targets;
+    const class_weight *class_weights; /* one per class; NULL unless training with them */
 } workspace;
 
 typedef struct {

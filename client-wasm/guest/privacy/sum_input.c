@@ -159,8 +159,27 @@ static bool flag_tensor(metric_table *table, enum entry_kind kind, const tensor_
     return false;
 }
 
+static void add_all_metrics(metric_table *table, const training_result *trained, size_t weight) {
+    if (!trained->is_private) add_metrics(table, METRIC, trained->last, weight);
+    if (trained->steps > 0) add_entry(table, METRIC, "steps", weight, (double)trained->steps);
+    add_metrics(table, BASE_METRIC, trained->base, trained->base.num_samples);
+}
+
+static void append_pooled_values(FILE *out, const training_result *trained, size_t weight,
+                                 size_t size) {
+    metric_table *table = new_appendix_table();
+    const double *histogram = size < AUC_VALUES ? NULL : trained->base.auc_histogram;
+    if (histogram != NULL) {
+        char descriptor[NAME_SIZE];
+        snprintf(descriptor, sizeof descriptor, "0 auc 2,%d,%d, auc", AUC_MOMENTS, AUC_BINS);
+        add_entry(table, POOLED, descriptor, 1, (double)trained->base.num_samples);
+    }
+    add_all_metrics(table, trained, weight);
+    write_appendix(out, table, histogram, histogram == NULL ? 0 : AUC_VALUES, size);
+}
+
 static void write_extension(FILE *out, const tensor_deltas *deltas, const training_result *trained,
-                            size_t devices) {
+                            size_t devices, const hyperparams *h) {
     devices = devices < MIN_DEVICES ? MIN_DEVICES : devices < MAX_DEVICES ? devices : MAX_DEVICES;
     int bits = 31;
     for (; devices > 0; devices /= 2) bits--;
@@ -172,9 +191,12 @@ static void write_extension(FILE *out, const tensor_deltas *deltas, const traini
 
     metric_table *table = new_table();
     add_entry(table, SUPPORTS_WIDE, "", 1, 0);
-    if (!trained->is_private) add_metrics(table, METRIC, trained->last, weight);
-    if (trained->steps > 0) add_entry(table, METRIC, "steps", weight, (double)trained->steps);
-    add_metrics(table, BASE_METRIC, trained->base, trained->base.num_samples);
+    if (h->reports_auc) {
+        char count[NAME_SIZE];
+        snprintf(count, sizeof count, "%d", AUC_VALUES);
+        add_entry(table, SUPPORTS_APPENDIX, count, 1, 0);
+    }
+    add_all_metrics(table, trained, weight);
     double smallest = top / power_of_two(width - PRECISION_BITS);
     sum_trailer trailer = {.bits = bits,
                            .is_capped = samples > weight,
@@ -183,9 +205,11 @@ static void write_extension(FILE *out, const tensor_deltas *deltas, const traini
     trailer.has_overflow = flag_tensor(table, TOO_LARGE, deltas, weight, top, INFINITY);
     trailer.has_underflow = flag_tensor(table, TOO_SMALL, deltas, weight, 0, smallest);
     write_table(out, table, trailer);
+    if (h->sum_values > 0) append_pooled_values(out, trained, weight, h->sum_values);
 }
 
-static void write_file(const tensor_deltas *deltas, const training_result *trained) {
+static void write_file(const tensor_deltas *deltas, const training_result *trained,
+                       const hyperparams *h) {
     size_t devices = env_count("SUM_DEVICES");
     FILE *out = open_output(path);
     enable_block_buffering(out);
@@ -193,7 +217,7 @@ static void write_file(const tensor_deltas *deltas, const training_result *train
     else write_compact(out, deltas, trained, devices > 0);
     /* A DP input is one value longer, so that it cannot be summed with inputs that lack DP. */
     if (trained->is_private) fwrite(&(float){0}, sizeof(float), 1, out);
-    if (devices > 0) write_extension(out, deltas, trained, devices);
+    if (devices > 0) write_extension(out, deltas, trained, devices, h);
     close_output(out, path);
 }
 
@@ -201,14 +225,15 @@ static int by_name(const void *a, const void *b) {
     return strcmp(((const tensor_delta *)a)->source->name, ((const tensor_delta *)b)->source->name);
 }
 
-void write_sum_input(const model *m, training_result trained) {
+void write_sum_input(const model *m, training_result trained, const hyperparams *h) {
     tensor_deltas deltas = {0, allocate(m->tensor_count, sizeof(tensor_delta), "the update"),
                             m->lists_frozen && is_wide()};
     FOR_EACH_TENSOR(t, m) deltas.tensors[deltas.count++] = (tensor_delta){t, max_abs_delta(t)};
     qsort(deltas.tensors, deltas.count, sizeof *deltas.tensors, by_name);
-    write_file(&deltas, &trained);
+    write_file(&deltas, &trained, h);
 }
 
-void write_evaluation_sum_input(metrics result, bool is_private) {
-    write_file(&(tensor_deltas){0}, &(training_result){.base = result, .is_private = is_private});
+void write_evaluation_sum_input(metrics result, const hyperparams *h) {
+    training_result evaluated = {.base = result, .is_private = h->is_private};
+    write_file(&(tensor_deltas){0}, &evaluated, h);
 }

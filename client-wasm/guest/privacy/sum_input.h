@@ -5,9 +5,9 @@
 #include "../training/training.h"
 
 /* Writes the training metrics and each parameter's delta since save_base_parameters(). */
-void write_sum_input(const model *m, training_result trained);
+void write_sum_input(const model *m, training_result trained, const hyperparams *h);
 
 /* Writes evaluation metrics, without parameters. */
-void write_evaluation_sum_input(metrics result, bool is_private);
+void write_evaluation_sum_input(metrics result, const hyperparams *h);
 
 #endif

@@ -10,9 +10,11 @@ enum { COUNT_DIGITS = 3, VALUE_DIGITS = 12, KEY_DIGITS = 44, FRACTION_BITS = 66,
 enum { ENTRIES, EXCLUDED, WEIGHT, VALUE = WEIGHT + COUNT_DIGITS, KEY = VALUE + VALUE_DIGITS };
 enum { CELL_DIGITS = KEY + KEY_DIGITS, BANKS = 4, CELLS_PER_BANK = 24 };
 enum { KEY_BYTES = 65, CHECKSUM_BYTES = 4, FLAGS = 9 };
+enum { APPENDIX_CELLS_PER_BANK = 251, POOLED_DIGITS = 10, POOLED_FRACTION_BITS = 60 };
 
 struct metric_table {
-    int32_t cells[BANKS * CELLS_PER_BANK][CELL_DIGITS];
+    uint32_t cells_per_bank;
+    int32_t cells[][CELL_DIGITS];
 };
 
 double power_of_two(int exponent) {
@@ -21,7 +23,16 @@ double power_of_two(int exponent) {
     return power;
 }
 
-metric_table *new_table(void) { return allocate(1, sizeof(metric_table), "the table of metrics"); }
+static metric_table *allocate_table(uint32_t cells_per_bank) {
+    size_t size = sizeof(metric_table) + BANKS * cells_per_bank * sizeof(int32_t[CELL_DIGITS]);
+    metric_table *table = allocate(1, size, "the table of metrics");
+    table->cells_per_bank = cells_per_bank;
+    return table;
+}
+
+metric_table *new_table(void) { return allocate_table(CELLS_PER_BANK); }
+
+metric_table *new_appendix_table(void) { return allocate_table(APPENDIX_CELLS_PER_BANK); }
 
 static uint32_t crc32_of(const uint8_t *bytes, size_t size) {
     uint32_t crc = UINT32_MAX;
@@ -59,8 +70,8 @@ void add_entry(metric_table *table, enum entry_kind kind, const char *name, size
     for (size_t bit = 0; bit < 8 * sizeof key; bit++) {
         entry[KEY + bit / DIGIT_BITS] |= (key[bit / 8] >> bit % 8 & 1) << bit % DIGIT_BITS;
     }
-    for (uint32_t bank = 0; bank < BANKS; bank++, checksum /= CELLS_PER_BANK) {
-        int32_t *cell = table->cells[bank * CELLS_PER_BANK + checksum % CELLS_PER_BANK], carry = 0;
+    for (uint32_t bank = 0, size = table->cells_per_bank; bank < BANKS; bank++, checksum /= size) {
+        int32_t *cell = table->cells[bank * size + checksum % size], carry = 0;
         /* Each field has spare bits, so no carry reaches the next one. */
         for (int i = 0; i < CELL_DIGITS; i++) {
             int32_t digit = cell[i] + entry[i] + carry;
@@ -76,9 +87,28 @@ static void write_digits(FILE *out, const int32_t *digits, size_t count) {
     fwrite(words, sizeof *words, count, out);
 }
 
-void write_table(FILE *out, const metric_table *table, sum_trailer trailer) {
-    for (size_t i = 0; i < BANKS * CELLS_PER_BANK; i++)
+static void write_cells(FILE *out, const metric_table *table) {
+    for (size_t i = 0; i < BANKS * table->cells_per_bank; i++)
         write_digits(out, table->cells[i], CELL_DIGITS);
+}
+
+void write_appendix(FILE *out, const metric_table *table, const double *values, size_t count,
+                    size_t size) {
+    write_cells(out, table);
+    for (size_t i = 0; i < size; i++) {
+        int32_t digits[POOLED_DIGITS] = {0};
+        if (i < count && values[i] != 0) {
+            put_digits(digits, POOLED_DIGITS, values[i] * power_of_two(POOLED_FRACTION_BITS));
+        }
+        write_digits(out, digits, POOLED_DIGITS);
+    }
+    /* The magic number, one device, no omitted metric, and the size in two digits. */
+    int32_t trailer[] = {6151, 3079, 769, 1, false, (int32_t)(size % BASE), (int32_t)(size / BASE)};
+    write_digits(out, trailer, sizeof trailer / sizeof *trailer);
+}
+
+void write_table(FILE *out, const metric_table *table, sum_trailer trailer) {
+    write_cells(out, table);
     /* The magic number, one device, and the flags; the guest never omits a metric. */
     int32_t digits[FLAGS + 2 * COUNT_DIGITS] = {
         7919,

@@ -1,5 +1,8 @@
 #include "answer.h"
 
+#include <stdlib.h>
+#include <string.h>
+
 #include "../base/portable_math.h"
 #include "../data/model_data.h"
 #include "../formats/text.h"
@@ -19,6 +22,16 @@ static double softmax_total(const float *z, size_t count, size_t best) {
     return total;
 }
 
+static void print_positive_probability(const signature *s, double probability) {
+    const char *name = s->output.words.items[s->positive];
+    char *key = allocate(strlen(s->output.name) + strlen(name) + 32, 1, "an answer");
+    sprintf(key, "probability of %s = %s", s->output.name, name);
+    fputc(',', stdout);
+    put_json_string(stdout, key);
+    printf(":%.4g", probability);
+    free(key);
+}
+
 static void print_label(const signature *s, const float *z) {
     char key[REASON_CAPACITY];
     snprintf(key, sizeof key, "predicted %s", s->output.name);
@@ -32,8 +45,14 @@ static void print_label(const signature *s, const float *z) {
         return;
     }
     size_t best = next_best(z, count, count);
-    print_class(s, best);
-    printf(",\"certainty\":%.4f", 1 / softmax_total(z, count, best));
+    double total = softmax_total(z, count, best);
+    double probability = (double)portable_exp(z[s->positive] - z[best]) / total;
+    size_t chosen = best;
+    if (s->threshold > 0 && probability >= s->threshold) chosen = s->positive;
+    else if (s->threshold > 0 && best == s->positive) chosen = next_best(z, count, best);
+    print_class(s, chosen);
+    printf(",\"certainty\":%.4f", (double)portable_exp(z[chosen] - z[best]) / total);
+    print_positive_probability(s, probability);
 }
 
 static void print_probabilities(const signature *s, const float *z) {

@@ -97,6 +97,19 @@ static void add_input(signature *s, column c, bool is_scaled) {
     add_string(&s->names, c.name);
 }
 
+/* Reads a classifier's positive class and threshold (MODEL-120). */
+static void read_decision_rule(signature *s, json metadata) {
+    const string_list *classes = &s->output.words;
+    json positive = find_member(metadata, "positive_class");
+    json threshold = open_metadata(metadata, "threshold");
+    s->positive = has_value(positive) ? find_text(classes, json_text(&positive)) : classes->count - 1;
+    s->threshold = has_value(threshold) ? json_number(&threshold) : 0;
+    bool is_threshold_valid = !has_value(threshold) || (s->threshold > 0 && s->threshold < 1);
+    if (s->positive < classes->count && is_threshold_valid) return;
+    fail(EXIT_BAD_INPUT, "the model's positive class or threshold is invalid; set both with `roost "
+                         "model configure`");
+}
+
 static void read_table_signature(signature *s, const char *text, json metadata) {
     table_schema schema = parse_schema(text, strlen(text), "the model's schema");
     size_t width = 0;
@@ -109,6 +122,7 @@ static void read_table_signature(signature *s, const char *text, json metadata) 
     s->info.classes = schema.output.words.count;
     require_consistent(width == s->info.input_size &&
                        s->info.output_size == (s->info.classes > 0 ? s->info.classes : 1));
+    if (s->info.classes > 0) read_decision_rule(s, metadata);
     json sample = open_metadata(metadata, "columns");
     json dictionary = open_metadata(metadata, "input_dictionary");
     apply_to_inputs(s, find_member(sample, "features"), apply_sample_range);

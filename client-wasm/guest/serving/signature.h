@@ -23,6 +23,8 @@ typedef struct {
     input_column *inputs;
     size_t count; /* of `inputs`; 0 if the model takes an unnamed vector */
     column output; /* for a graph, only its classes */
+    size_t positive; /* a table classifier's class whose probability is reported */
+    double threshold; /* the probability from which that class is predicted; 0: none */
     window_layout window, forecast;
     string_list names, targets; /* of the inputs, and of those that the model forecasts */
 } signature;

@@ -23,13 +23,16 @@ enum key {
     OPTIMIZER,
     MAX_GRAD_NORM,
     LOCAL,
+    CLASS_WEIGHT,
+    AUC,
+    SUM_VALUES,
     KEYS
 };
 
 static const char *const names[KEYS] = {
     "epochs", "lr", "batch_size", "momentum", "weight_decay", "proximal_mu", "scaffold", "seed",
     "dataset", "scale", "holdout", "dp_sgd", "checkpoint_s", "optimizer", "max_grad_norm",
-    LOCAL_BASELINE};
+    LOCAL_BASELINE, "class_weight", "auc", "roost.sum_values"};
 
 static enum key find_key(const json *j, const char *name) {
     for (int key = 0; key < KEYS; key++) {
@@ -38,7 +41,7 @@ static enum key find_key(const json *j, const char *name) {
     json_fail(j,
               "unknown key \"%s\"; known are epochs, lr, batch_size, momentum, weight_decay, "
               "proximal_mu, scaffold, seed, dataset, scale, holdout, dp_sgd, checkpoint_s, "
-              "optimizer, max_grad_norm",
+              "optimizer, max_grad_norm, class_weight, auc",
               name);
 }
 
@@ -80,6 +83,7 @@ static const bounds deviation = {0.01, 1e6, true, true, "from 0.01 to 1e6"};
 static const bounds probability = {0, 1, false, true, "above 0 and at most 1"};
 static const bounds update_scale_range = {0, 10, false, true, "above 0 and at most 10"};
 static const bounds duration = {0, 1e9, true, true, "from 0 to 1e9"};
+static const bounds weight_range = {1e-6, 1e6, true, true, "from 1e-6 to 1e6"};
 static const bounds norm = {1e-6, 1000, true, true, "from 1e-6 to 1000"};
 
 static double read_double(json *j, const char *name, const bounds *b) {
@@ -169,6 +173,31 @@ static bool is_adamw(json *j) {
     return strcmp(name, "adamw") == 0;
 }
 
+static void read_class_weight(json *j, hyperparams *h) {
+    char name[1024] = "";
+    if (json_peek(j) != '{') {
+        if (json_peek(j) == '"') json_string(j, name, sizeof name);
+        h->balances_classes = strcmp(name, "balanced") == 0;
+        if (h->balances_classes) return;
+        json_fail(j, "\"class_weight\" must be \"balanced\" or an object such as {\"yes\": 10}");
+    }
+    json_expect(j, '{');
+    for (bool first = true; json_member(j, &first, name, sizeof name);) {
+        named_weight entry = {strcpy(allocate(strlen(name) + 1, 1, "the class weights"), name),
+                              read_double(j, "class_weight", &weight_range)};
+        h->named_weights = reallocate(h->named_weights, h->named_weight_count + 1, sizeof entry,
+                                      "the class weights");
+        h->named_weights[h->named_weight_count++] = entry;
+    }
+}
+
+static bool read_boolean(json *j, const char *name) {
+    char c = json_peek(j);
+    if (c != 't' && c != 'f') json_fail(j, "\"%s\" must be true or false", name);
+    json_skip(j);
+    return c == 't';
+}
+
 static void read_value(json *j, enum key key, hyperparams *h) {
     const char *name = names[key];
     switch (key) {
@@ -200,6 +229,9 @@ static void read_value(json *j, enum key key, hyperparams *h) {
     case OPTIMIZER: h->uses_adamw = is_adamw(j); break;
     case MAX_GRAD_NORM: h->max_grad_norm = read_float(j, name, &penalty); break;
     case LOCAL: h->local = read_local_step(j); break;
+    case CLASS_WEIGHT: read_class_weight(j, h); break;
+    case AUC: h->reports_auc = read_boolean(j, name); break;
+    case SUM_VALUES: h->sum_values = (size_t)read_integer(j, name, 0, 65536); break;
     case KEYS: break;
     }
 }
@@ -236,6 +268,10 @@ hyperparams parse_hyperparams(const char *text) {
     }
     if (h.is_private && h.local.is_requested) {
         json_fail(&j, "a local baseline adds no noise, so it cannot have \"dp_sgd\"");
+    }
+    if (h.is_private && (seen[CLASS_WEIGHT] || h.reports_auc)) {
+        json_fail(&j, "\"%s\" cannot be combined with \"dp_sgd\"; remove one of them",
+                  names[h.reports_auc ? AUC : CLASS_WEIGHT]);
     }
     if (h.is_private && h.scaffold > 0) {
         json_fail(&j,

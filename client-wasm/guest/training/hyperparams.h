@@ -26,6 +26,11 @@ typedef struct {
 } local_step;
 
 typedef struct {
+    char *name; /* a class's name or number */
+    double weight;
+} named_weight;
+
+typedef struct {
     size_t epochs; /* passes over the data, 1 .. 100,000 */
     float lr; /* learning rate, above 0, at most 1,000 */
     size_t batch_size; /* samples per step, 1 .. 1,048,576 */
@@ -48,6 +53,11 @@ typedef struct {
     size_t steps; /* from STEPS; replaces epochs unless it is 0 */
     float update_scale; /* from UPDATE_SCALE; multiplies the update */
     local_step local;
+    bool balances_classes; /* weight each class by the inverse of its share on this device */
+    named_weight *named_weights; /* other classes have the weight 1 */
+    size_t named_weight_count;
+    bool reports_auc;
+    size_t sum_values; /* pooled values in the appendix of a secure sum input; 0: no appendix */
 } hyperparams;
 
 /* Parses and validates the JSON object. NULL or blank `text` yields the defaults. */

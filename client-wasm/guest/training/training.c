@@ -3,7 +3,9 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "auc_histogram.h"
 #include "checkpoint.h"
+#include "class_weights.h"
 #include "../data/holdout.h"
 #include "../data/people.h"
 #include "../base/random.h"
@@ -160,6 +162,10 @@ static metrics evaluate_samples(model *m, const dataset *data, const sample_set 
     if (data->classes == 2 && isfinite(total.probability)) {
         add_extra(&result, "mean_probability", total.probability / (double)total.count);
     }
+    if (h->reports_auc && isfinite(result.loss)) {
+        result.auc_histogram = compute_auc_histogram(m, data, s, h);
+        result.encoded_histogram = encode_auc_histogram(result.auc_histogram);
+    }
     return result;
 }
 
@@ -228,6 +234,7 @@ training_result train(model *m, const dataset *data, const hyperparams *h, uint6
     optimizer o = prepare_optimizer(m, h);
     runner r = open_runner(m, data, batch_size, GRAPH_TRAINING);
     r.seed = seed;
+    r.workspace.class_weights = resolve_class_weights(m, data, &train_set, h);
     size_t per_epoch = samples_per_epoch(m, train_set.count, batch_size);
     size_t batches = (per_epoch + batch_size - 1) / batch_size;
     size_t epochs = h->steps ? (h->steps + batches - 1) / batches : h->epochs;

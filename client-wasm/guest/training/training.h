@@ -5,6 +5,10 @@
 #include "hyperparams.h"
 #include "../model/model.h"
 
+/* The AUC's histogram has, for each of the two classes, the count, sum and sum of squares of the
+ * positions in each bin. */
+enum { AUC_BINS = 8192, AUC_MOMENTS = 3, AUC_VALUES = 2 * AUC_MOMENTS * AUC_BINS };
+
 typedef struct {
     char name[24];
     double value;
@@ -17,6 +21,8 @@ typedef struct {
     size_t num_samples;
     named_value *extras; /* classifiers: label shares and mean predicted probability */
     size_t extra_count;
+    double *auc_histogram; /* NULL unless the hyperparameter auc requests it */
+    char *encoded_histogram; /* the same, as an update carries it */
 } metrics;
 
 void add_extra(metrics *result, const char *name, double value);

@@ -27,7 +27,8 @@ static void put_big_endian(FILE *out, int marker, uint64_t value, int bytes) {
 static void put_text(FILE *out, const char *text) {
     size_t length = strlen(text);
     if (length < 32) fputc(0xA0 | (int)length, out);
-    else put_big_endian(out, 0xDA, length, 2);
+    else if (length <= UINT16_MAX) put_big_endian(out, 0xDA, length, 2);
+    else put_big_endian(out, 0xDB, length, 4);
     fwrite(text, 1, length, out);
 }
 
@@ -51,6 +52,29 @@ static void put_scores(FILE *out, metrics result) {
 static void put_map(FILE *out, size_t entries) {
     if (entries < 16) fputc(0x80 | (int)entries, out);
     else put_big_endian(out, 0xDE, entries, 2);
+}
+
+static void put_msgpack_totals(FILE *out, metrics result) {
+    put_text(out, "roost.totals");
+    put_map(out, 1);
+    put_text(out, "auc");
+    put_map(out, 3);
+    put_text(out, "kind");
+    put_text(out, "auc");
+    put_text(out, "shape");
+    fputc(0x93, out); /* an array of three */
+    fputc(2, out);
+    fputc(AUC_MOMENTS, out);
+    put_big_endian(out, 0xCD, AUC_BINS, 2);
+    put_text(out, "data");
+    put_text(out, result.encoded_histogram);
+}
+
+/* Writes any pooled metrics as a further member of a JSON object. */
+static void put_json_totals(FILE *out, metrics result) {
+    if (result.encoded_histogram == NULL) return;
+    fprintf(out, ",\"roost.totals\":{\"auc\":{\"kind\":\"auc\",\"shape\":[2,%d,%d],\"data\":\"%s\"}}",
+            AUC_MOMENTS, AUC_BINS, result.encoded_histogram);
 }
 
 static void write_msgpack(FILE *out, const update_header *u, const model *m) {
@@ -85,8 +109,9 @@ static void write_msgpack(FILE *out, const update_header *u, const model *m) {
     }
     if (base.num_samples > 0) {
         put_text(out, "base");
-        put_map(out, 3 + base.extra_count);
+        put_map(out, 3 + base.extra_count + (base.encoded_histogram != NULL));
         put_scores(out, base);
+        if (base.encoded_histogram != NULL) put_msgpack_totals(out, base);
         put_text(out, "num_samples");
         put_big_endian(out, 0xCE, base.num_samples, 4);
     }
@@ -114,6 +139,7 @@ static void write_json(FILE *out, const update_header *u, const model *m) {
     if (base.num_samples > 0) {
         fputs(is_private ? "\"base\":{" : ",\"base\":{", out);
         put_metrics(out, base);
+        put_json_totals(out, base);
         fprintf(out, ",\"num_samples\":%zu}", base.num_samples);
     }
     fputs("},\"update\":", out);
@@ -158,6 +184,7 @@ static void put_evaluation(FILE *out, metrics result, bool is_private) {
     if (is_private) fputs("\"dp_sgd\":true,", out);
     if (result.score_name != NULL) {
         put_metrics(out, result);
+        put_json_totals(out, result);
         fputc(',', out);
     }
     fprintf(out, "\"num_samples\":%zu}\n", result.num_samples);
@@ -167,5 +194,6 @@ void write_evaluation(metrics result, bool is_private) {
     FILE *file = open_output(metrics_path);
     put_evaluation(file, result, is_private);
     close_output(file, metrics_path);
+    result.encoded_histogram = NULL; /* A task's output is not meant for counts. */
     put_evaluation(stdout, result, is_private);
 }

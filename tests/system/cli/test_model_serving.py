@@ -107,7 +107,8 @@ def test_readings_are_collected_and_a_model_serves_them(site):
     assert site.ask({"temperature": f"{SECRET} K"})["error"] == "temperature must be a number"
     assert "warnings" in site.ask({"temperature": 500})
     answer = site.ask({"temperature": SECRET, "id": 7})
-    assert answer.keys() == {"predicted state", "certainty", "id", "topic", "model"}
+    risk = "probability of state = worn"
+    assert answer.keys() == {"predicted state", "certainty", risk, "id", "topic", "model"}
     assert (answer["id"], answer["model"]) == (7, "fl/models/pumps_v0")
     counts = site.await_state(b'"printed":3')["progress"]
     assert (counts["error_lines"], counts["warning_lines"]) == (1, 1)

@@ -52,7 +52,11 @@ def test_tables_with_different_column_order_and_delimiter_train_and_predict(
         said = roost("model", "predict", f"fruit-{number}.csv", "--name", "fruit", *running.at)
         header, *rows = said.out.splitlines()
         separator = ",;"[number - 1]
-        assert header.split(separator)[3:] == ["predicted kind", "certainty"]
+        assert header.split(separator)[3:] == [
+            "predicted kind",
+            "certainty",
+            "probability of kind = pear",
+        ]
         assert [row.split(separator)[3] for row in rows] == [
             line.split(separator)[2] for line in text.splitlines()[1:]
         ]

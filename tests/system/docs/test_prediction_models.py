@@ -83,11 +83,11 @@ def test_sites_append_reproduce_r_and_predict_from_their_own_format(learner):
         new = trial.drop(columns="good").head(50)
         new.to_csv(home / "new.csv", index=False)
         learner.run(GUIDE["predict"])
-        expected = pd.read_csv(home / "predictions.csv").iloc[:, -2:]
+        expected = pd.read_csv(home / "predictions.csv").iloc[:, -3:]
         assert expected.certainty.nunique() > 5
         for site in ANSWERS:
             assert "warning" not in at(site, GUIDE["predict"], new=new)
             actual = pd.read_csv(home / site / "predictions.csv", sep=None, engine="python")
-            pd.testing.assert_frame_equal(actual.iloc[:, -2:], expected)
+            pd.testing.assert_frame_equal(actual.iloc[:, -3:], expected)
         raw = learner.run(GUIDE["predict"].replace("new.csv", "west/new.csv"))
         assert "warning: 'age' is 552 years in row 1" in raw

@@ -138,7 +138,8 @@ def secure_aggregation():
 def predict():
     write("new.csv", "age,arm,days", ["50,a,3", "80,b,20"])
     roost("model predict --name fedavg -o predicted.csv new.csv")
-    return Path("predicted.csv").read_text().splitlines()
+    lines = Path("predicted.csv").read_text().splitlines()
+    return [",".join(line.split(",")[:5]) for line in lines]  # Later releases append columns.
 
 
 @case

@@ -366,6 +366,9 @@ export interface ModelSignature {
 export interface Prediction {
   value: string | number;
   certainty: number | null;
+  positive_class: string | null;
+  threshold: number | null;
+  probability: number | null;
   probabilities: Record<string, number>;
   outputs: Record<string, number[]>;
   unit: string;

@@ -139,15 +139,19 @@ const visible = (token) => (token === " " ? "(space)" : token === "\n" ? "(new l
 /** Format a probability without ever rounding to 0% or 100%. @param {number} probability */
 const formatProbability = (probability) => (probability > 0.995 ? "over 99%" : probability < 0.005 ? "under 1%" : `${Math.round(probability * 100)}%`);
 
+/** Format a probability with three significant digits, since a risk can be far below 1%. @param {number} probability */
+const formatRisk = (probability) => (probability < 1e-5 ? "under 0.001%" : probability > 0.999 ? "over 99.9%" : `${Number((probability * 100).toPrecision(3))}%`);
+
 /** @param {{ prediction: Prediction, label: string | null }} props */
-function PredictionResult({ prediction: { value, certainty, probabilities, outputs, unit, notes }, label }) {
+function PredictionResult({ prediction: { value, certainty, probabilities, outputs, unit, notes, positive_class, threshold, probability }, label }) {
   const others = Object.entries(probabilities ?? {}).sort((a, b) => b[1] - a[1]).slice(0, MAX_CLASSES_SHOWN);
   const text = typeof value === "number" ? formatValue(value) : visible(value);
   return (
     <>
       <p class="quiet">{label ? `Predicted ${label}` : "Prediction"}</p>
-      <p><b class="said">{`${text} ${unit ?? ""}`}</b>{certainty !== null && ` ${formatProbability(certainty)} confidence`}</p>
+      <p><b class="said">{`${text} ${unit ?? ""}`}</b>{certainty !== null && threshold === null && ` ${formatProbability(certainty)} confidence`}</p>
       <ul class="at-work">{others.map(([name, probability]) => <li key={name}>{visible(name)}<small>{formatProbability(probability)}</small><ProgressBar value={probability} max={1} label={`Probability of ${name}`} /></li>)}</ul>
+      {probability !== null && <p>{`Probability of ${label} = ${positive_class}: ${formatRisk(probability)}${threshold === null ? "" : ` (predicted from ${formatRisk(threshold)})`}`}</p>}
       {Object.entries(outputs).map(([name, values]) => <p key={name}>{`${name}: ${values.slice(0, MAX_OUTPUTS_SHOWN).map(formatValue).join("; ")}${values.length > MAX_OUTPUTS_SHOWN ? "; …" : ""}`}</p>)}
       {notes.map((note) => <p key={note} class="quiet">{capitalize(note)}</p>)}
     </>

@@ -10,7 +10,6 @@ const MANY_WORDS = 20;
 const MAX_EXAMPLES = 3;
 const [FEW_WORDS, MAX_NAME_PARTS, MAX_CONTACT_CHARS] = [2, 4, 320];
 const CONTACT = /^(?:[^@\s]+@[^@\s]+\.\w+|\+\d[\d ()./-]{7,}\d|\(?\d{3}\)?[ .-]\d{2,3}[ .-]\d{4})$/;
-const PSEUDONYM = /^(?:\p{L}+[ _/#-]?\d{3,}|[A-Z]\. ?[A-Z]\p{L}{2,})$/u;
 const ID_HEADER = /^(?:#|nr|index|level_\d|row(_?(nr|number|names?))?|(.*[^a-z])?(id|uuid|guid)|.*[a-z](ID|Id))$/;
 // These are matched against a header in lower case, without spaces and punctuation.
 const PERSON =
@@ -21,9 +20,10 @@ const NUMBER = "(?:id|no|nr|num|number|nummer|code|key|identifier)";
 const PERSONAL_HEADER = new RegExp(
   `^(?:${PERSON}(?:names?|initials|${NUMBER})|(?:name|nom|nombre)(?:of|de[lrs]?|du)?${PERSON}` +
     `|${PERSON}?(?:[fl]name|name(?:full|first|last|middle|given|family)|(?:full|first|last|middle|given|family|maiden|nick|sur|fore|vor|nach|familien)name` +
-    "|prénom|prenom|apellidos?|cognome|e?mail(?:address)?|(?:home|street|postal)?add?resse?" +
+    "|prénom|prenom|apellidos?|cognome|e?mail(?:address)?" +
     `|(?:(?:tele|cell|mobile)?phone|telefon|ssn|mrn|iban|passport)${NUMBER}?|(?:socialsecurity|nhs|insurance|medicalrecord|national|account|mobile)${NUMBER}))$`,
 );
+const ADDRESS_HEADER = new RegExp(`^${PERSON}?(?:home|street|postal)?add?resse?$`);
 const SUBJECT_HEADER = new RegExp(
   `^(?:${PERSON}|(?:record|case|study|household|family)${NUMBER}|record|pseudonym|[ps]id|u?subjid|names?|nom|nombre|nome|naam|initials|姓名|氏名|имя|фио)$`,
 );
@@ -51,7 +51,7 @@ const listed = (/** @type {string[]} */ words) => words.map((word) => `‘${word
  */
 export function askAboutIdentifiers({ column: { name, words = [] }, values }) {
   const areDistinct = words.length > Math.max(MANY_WORDS, values.filter((value) => !Number.isNaN(value)).length / 2);
-  const areNames = isPersonalHeader(name) || CONSENT_HEADER.test(compact(name)) || (SUBJECT_HEADER.test(compact(name)) && mostMatch(words, isFullName));
+  const areNames = isPersonalHeader(name) || ADDRESS_HEADER.test(compact(name)) || CONSENT_HEADER.test(compact(name)) || (SUBJECT_HEADER.test(compact(name)) && mostMatch(words, isFullName));
   if (!areDistinct && !mostMatch(words, isContact) && !(words.length > FEW_WORDS && areNames)) return;
   throw new AmbiguousTableError(`Column ‘${name}’ may contain personal identifiers: ${listed(words.slice(0, MAX_EXAMPLES))}. These values would leave this device and become part of the model.`, [
     ["Exclude the column", { leaveOut: [name] }],
@@ -62,9 +62,8 @@ export function askAboutIdentifiers({ column: { name, words = [] }, values }) {
 /** Return a warning if a column's categories may identify people. @param {{ column: Column, values: number[] }} parsed */
 export function privacyNotes({ column: { name, words = [] }, values }) {
   if (words.length === 0) return [];
-  const areCodes = 2 * words.length > values.filter((value) => !Number.isNaN(value)).length || mostMatch(words, (word) => PSEUDONYM.test(word));
-  const areNames = words.length > FEW_WORDS && mostMatch(words, isFullName);
-  const mayIdentify = isSubjectHeader(name) || words.length > MANY_WORDS || words.some(isContact) || (words.length > MAX_NAME_PARTS && areCodes) || areNames;
+  const areDistinct = words.length > Math.max(MANY_WORDS, values.filter((value) => !Number.isNaN(value)).length / 2);
+  const mayIdentify = areDistinct || isSubjectHeader(name) || words.some(isContact) || (words.length > FEW_WORDS && ADDRESS_HEADER.test(compact(name)));
   return mayIdentify ? [`Column ‘${name}’ may identify people: its values, such as ‘${words[0]}’, can leave the device and become part of the model.`] : [];
 }
 

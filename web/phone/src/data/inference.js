@@ -15,7 +15,8 @@ const SIZES = { F16: 2, F32: 4, F64: 8 };
  * @typedef {{ limits?: number[], codes?: Map<string, string>, missing?: string[] }} Definition an input's known range, and its codes in the model's dictionary
  * @typedef {Definition & { name: string, kind: string, unit?: string, words?: string[], mean?: number, scale?: number }} Input
  * @typedef {{ name: string, unit?: string, classes?: string[], mean?: number, scale?: number }} Target
- * @typedef {{ v: number, inputs: Input[], output: Target, source?: string }} Schema `source` is set if the schema was declared, not surveyed
+ * @typedef {{ positive: string, threshold: number }} DecisionRule a class, and the probability from which it is predicted
+ * @typedef {{ v: number, inputs: Input[], output: Target, source?: string, rule?: DecisionRule }} Schema `source` is set if the schema was declared, not surveyed
  * @typedef {{ weight: Float64Array, bias: Float64Array }} Layer
  * @typedef {{ schema: Schema | null, layers: Layer[] }} Network
  * @typedef {{ text: string, confidence: number | null, notes?: string[] }} Prediction a prediction, its confidence from 0 to 1, and warnings about its input
@@ -140,6 +141,18 @@ function rankClasses(scores, classes) {
 }
 
 /**
+ * Move the class that a stored threshold selects to the front (MODEL-121).
+ * @param {Prediction[]} ranked most likely first
+ * @param {DecisionRule} [rule]
+ */
+function applyThreshold(ranked, rule) {
+  if (rule === undefined) return ranked;
+  const isPositive = ranked.some(({ text, confidence }) => text === rule.positive && (confidence ?? 0) >= rule.threshold);
+  const chosen = ranked.find(({ text }) => (text === rule.positive) === isPositive) ?? ranked[0];
+  return [chosen, ...ranked.filter((prediction) => prediction !== chosen)];
+}
+
+/**
  * Parse a number typed by the user. A value whose separator could mark either thousands or decimals is rejected, unless
  * it is the locale's decimal separator.
  * @param {string} text
@@ -172,17 +185,17 @@ function encodeInput(input, text, localeSeparator, notes) {
 }
 
 /**
- * Return the predictions for one row, most likely first. Regression returns a single prediction.
+ * Return the predictions for one row: the predicted class, then the most likely others. Regression returns a single prediction.
  * @param {Network & { schema: Schema }} network
  * @param {string[]} row the text entered for each column; empty means missing
  * @param {DecimalSeparator} localeSeparator the locale's decimal separator
  * @returns {Prediction[]}
  */
-export function predict({ schema: { inputs, output }, layers }, row, localeSeparator) {
+export function predict({ schema: { inputs, output, rule }, layers }, row, localeSeparator) {
   /** @type {string[]} */
   const notes = [];
   const scores = forward(layers, inputs.flatMap((input, n) => encodeInput(input, row[n].trim(), localeSeparator, notes)));
-  if (output.classes) return rankClasses(scores, output.classes).map((prediction) => ({ ...prediction, notes }));
+  if (output.classes) return applyThreshold(rankClasses(scores, output.classes), rule).map((prediction) => ({ ...prediction, notes }));
   const value = scores[0] * (output.scale ?? 1) + (output.mean ?? 0);
   // Round to a thousandth of the target's scale.
   const digits = Math.min(20, Math.max(0, 3 - Math.floor(Math.log10(output.scale ?? 1))));

@@ -65,3 +65,12 @@ test("an update applies only to a model of the same shape", () => {
   assert.equal(applyUpdate(base, price), null);
   assert.equal(applyUpdate(base, new Uint8Array(3)), null);
 });
+
+test("a stored threshold selects the class", () => {
+  const network = readModel(kind);
+  const [first, second] = predict(network, rows[0], ".");
+  const chosen = (positive, threshold) => predict({ ...network, schema: { ...network.schema, rule: { positive, threshold } } }, rows[0], ".")[0].text;
+  assert.equal(chosen(second.text, second.confidence), second.text);
+  assert.equal(chosen(second.text, second.confidence * 1.01), first.text);
+  assert.equal(chosen(first.text, (1 + first.confidence) / 2), second.text);
+});

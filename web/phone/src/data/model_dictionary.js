@@ -38,7 +38,8 @@ export function readSchema(metadata) {
     const limits = findLimits(input, field?.constraints, sample.get(input.name)?.bounds ?? []);
     return { ...input, limits, ...(field && { codes: readCodes(field), missing: field.missingValues ?? [] }) };
   });
-  return { ...schema, inputs };
+  const rule = metadata.threshold === undefined ? {} : { rule: { positive: metadata.positive_class ?? schema.output.classes?.at(-1), threshold: Number(metadata.threshold) } };
+  return { ...schema, inputs, ...rule };
 }
 
 /** Check whether a cell is one of an input's missing-value codes. @param {Input} input @param {string} cell @param {DecimalSeparator} decimal */

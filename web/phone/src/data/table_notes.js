@@ -67,7 +67,7 @@ export function featureNotes({ column: { name, kind }, values }) {
   const areIntegers = rows > 0 && numbers.every(Number.isInteger);
   const notes = [];
   if (areIntegers && rows >= MIN_COUNTED_ROWS && [0, 1].includes(low) && high - low + 1 === rows && new Set(numbers).size === rows) notes.push(`Column ‘${name}’ only counts the rows.`);
-  else if (isIdHeader(name) || isPersonalHeader(name)) notes.push(`Column ‘${name}’ looks like an identifier, which is useless as a feature.`);
+  else if (isIdHeader(name) || isPersonalHeader(name)) notes.push(`Column ‘${name}’ looks like an identifier, but is kept as a feature.`);
   else if (areIntegers && /^column \d/.test(name)) notes.push(`‘${name}’ has no name in the file, and may be a row index.`);
   if (low < high && numbers.every((value) => COMPACT_DATE.test(String(value)))) notes.push(`Dates such as ${low} in column ‘${name}’ are read as plain numbers.`);
   if (rows > 0 && DATE_HEADER.test(name) && low >= FIRST_SERIAL_DAY && high <= LAST_SERIAL_DAY) {

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 from roost.cli.commands import (
+    model_decision_rule,
     model_dictionary,
     model_graph_predict,
     model_promotion,
@@ -34,6 +35,7 @@ from roost.cli.tabular.parsing_options import (
 )
 from roost.client.checkpoints.attachments import has_archive, has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
+from roost.client.decision_rules import advise_on_version
 from roost.client.errors import UsageError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_api import push_model
@@ -41,7 +43,7 @@ from roost.client.model_download import resumable_download, save_model, temporar
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.graph_onnx.export import export_graph_onnx
-from roost.client.modeling.inference import predict_rows, require_schema
+from roost.client.modeling.inference import predict_rows, require_schema, with_decision_rule
 from roost.client.modeling.onnx_export import export_onnx
 from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import (
@@ -80,12 +82,13 @@ _COLUMNS = ("model", "version", "latest", "best", "form", "size", "parent", "fro
 @click.group(
     name="model",
     cls=SectionedGroup,
-    sections={"Production and inference": "promote promotions serve predict answer"},
+    sections={"Production and inference": "configure promote promotions serve predict answer"},
 )
 def group() -> None:
     """Create, publish, export and roll back model versions."""
 
 
+group.add_command(model_decision_rule.configure)
 group.add_command(model_promotion.promote)
 group.add_command(model_promotion.promotions)
 group.add_command(model_serve.serve)
@@ -392,7 +395,12 @@ def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: 
     cls=SectionedCommand,
     example="new.csv --name fruit -o predictions.csv",
     common="--model --prompt",
-    sections={**model_graph_predict.SECTIONS, **site_mapping.SECTION, **TABLE_FORMAT_SECTIONS},
+    sections={
+        **model_decision_rule.SECTION,
+        **model_graph_predict.SECTIONS,
+        **site_mapping.SECTION,
+        **TABLE_FORMAT_SECTIONS,
+    },
 )
 @click.argument("paths", nargs=-1, metavar="PATH...", type=click.Path(path_type=Path))
 @click.option(
@@ -403,6 +411,7 @@ def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: 
 )
 @output_option()
 @_name_option
+@model_decision_rule.options
 @model_graph_predict.options
 @site_mapping.options
 @table_format_options
@@ -418,9 +427,11 @@ def predict(
 ) -> None:
     """Run batch inference on a table, images, text or a time series.
 
-    A tabular model writes each row of a table with its prediction. A model from `roost model init
-    --torch` writes CSV with classes, next tokens, forecasts or anomaly scores.
+    A tabular model writes each row of a table with its prediction, and a classifier adds the
+    probability of its positive class. A model from `roost model init --torch` writes CSV with
+    classes, next tokens, forecasts or anomaly scores.
     """
+    positive, threshold = reading.pop("positive"), reading.pop("threshold")
     given = model_graph_predict.pop_options(reading)
     if bool(paths) == ("prompt" in given):
         raise UsageError("specify either the files to run inference on, or --prompt TEXT")
@@ -430,8 +441,10 @@ def predict(
     site = site_mapping.SiteSelection.pop(call, reading)
     options, mapping, notes = build_parse_options(reading), None, list[str]()
     with site.connect(call) as connection, convert_table_errors(*paths):
-        version = select_version(site.read_index(call, connection), name, which)
+        version = select_version(index := site.read_index(call, connection), name, which)
         model = open_for_inference(connection, version, call.timeout_s)
+        model = with_decision_rule(model, positive, threshold)
+        notes += advise_on_version(index, version, model)
         is_table = paths and ("schema" in model.metadata or site.dataset)
         if is_table and (
             dataset := site.find(paths[0], require_schema(model), options, name, notes)

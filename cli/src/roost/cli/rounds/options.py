@@ -240,8 +240,8 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
     "objective": OptionSpec(
         "--objective max:METRIC",
         "The metric that decides the best version, early stopping and --on-worse, such as "
-        "max:val/dice or min:mse.",
-        "the script's, or else accuracy or loss",
+        "max:auc, max:val/dice or min:mse.",
+        "the script's, or else accuracy; loss for a rare outcome or a number",
     ),
     "until": click.option(
         "--until",

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.protocol.round.majority_baseline import tie_breaker
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.objective import MAX_SAMPLE_RATIO, Split, metric_of, sign_of
 from roost.protocol.round.result_table import ScoreRecord
@@ -168,4 +169,5 @@ def improvement(old: Score | None, new: Score) -> float | None:
     if changes and old.devices.keys() != new.devices.keys():
         total = sum(samples for _, samples in changes)
         return sign_of(new.objective) * sum(change * n for change, n in changes) / total
-    return sign_of(new.objective) * (new.value - old.value)
+    gain = sign_of(new.objective) * (new.value - old.value)
+    return gain or tie_breaker(new.metrics) - tie_breaker(old.metrics)

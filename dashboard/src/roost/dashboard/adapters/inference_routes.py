@@ -78,7 +78,7 @@ def _predict(
     watch: LiveModelDep, name: str, version: VersionSelector, body: PredictionInput
 ) -> Prediction:
     """Predict on one sample. This changes nothing, so viewers may use it too."""
-    from roost.client.modeling.inference import predict_one  # noqa: PLC0415 - loads NumPy
+    from roost.client.modeling.inference import predict_one, read_decision_rule  # noqa: PLC0415 - loads NumPy
 
     if sum(value is not None for _, value in body) != 1:
         detail = "specify exactly one of `row`, `numbers`, `image`, `text` and `readings`"
@@ -101,12 +101,16 @@ def _predict(
             prediction = predict_one(model, inputs, notes)
         except TableError as error:
             raise UsageError(f"invalid row: {error}") from error
+        rule = read_decision_rule(model) if "schema" in model.metadata else None
     return Prediction(
         version=number,
         value=prediction.value,
         certainty=prediction.probabilities.get(str(prediction.value)),
         probabilities=prediction.probabilities,
         unit=prediction.unit,
+        positive_class=rule.positive if rule else None,
+        threshold=rule.threshold if rule else None,
+        probability=prediction.probabilities[rule.positive] if rule else None,
         notes=notes
         + [
             f"unknown category {word!r} in column {column!r}: it matches none of the model's "

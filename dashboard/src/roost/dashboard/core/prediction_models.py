@@ -85,3 +85,10 @@ class Prediction(BaseModel):
     )
     unit: str
     notes: list[str]
+    positive_class: str | None = Field(
+        default=None, description="a table classifier's positive class"
+    )
+    threshold: float | None = Field(
+        default=None, description="probability from which that class is predicted, if one is stored"
+    )
+    probability: float | None = Field(default=None, description="probability of that class")

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "53a08cc825d68846e09fe968dde902f536cb0f68cebce3fc0fabb966dd7c73bd";
+    return "9b242cfa231b4d9815ef6c6af3dcab58467904c4a14f9a5d2a387536113444b7";
 }

@@ -41,6 +41,7 @@
 #define close_output roost_training_close_output
 #define close_runner roost_training_close_runner
 #define column_names roost_training_column_names
+#define compute_auc_histogram roost_training_compute_auc_histogram
 #define compute_features roost_training_compute_features
 #define compute_outputs roost_training_compute_outputs
 #define copy_stored_values roost_training_copy_stored_values
@@ -52,6 +53,7 @@
 #define derived_seed roost_training_derived_seed
 #define describe_model roost_training_describe_model
 #define enable_block_buffering roost_training_enable_block_buffering
+#define encode_auc_histogram roost_training_encode_auc_histogram
 #define encode_topk roost_training_encode_topk
 #define evaluate roost_training_evaluate
 #define evaluate_held_out roost_training_evaluate_held_out
@@ -146,6 +148,7 @@
 #define load_table roost_training_load_table
 #define make_workspace roost_training_make_workspace
 #define memoize_features roost_training_memoize_features
+#define new_appendix_table roost_training_new_appendix_table
 #define new_sample_set roost_training_new_sample_set
 #define new_table roost_training_new_table
 #define new_tensor roost_training_new_tensor
@@ -197,6 +200,7 @@
 #define request_memory roost_training_request_memory
 #define require_label roost_training_require_label
 #define require_table roost_training_require_table
+#define resolve_class_weights roost_training_resolve_class_weights
 #define resume_checkpoint roost_training_resume_checkpoint
 #define row_start roost_training_row_start
 #define run_batch roost_training_run_batch
@@ -234,6 +238,7 @@
 #define verify_base roost_training_verify_base
 #define weight_index roost_training_weight_index
 #define with_noise roost_training_with_noise
+#define write_appendix roost_training_write_appendix
 #define write_evaluation roost_training_write_evaluation
 #define write_evaluation_sum_input roost_training_write_evaluation_sum_input
 #define write_json_parameters roost_training_write_json_parameters

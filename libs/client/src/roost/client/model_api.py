@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from roost.client.checkpoints.reading import read_checkpoint
+from roost.client.decision_rules import advise_on_version, store_decision_rule
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
@@ -19,7 +20,7 @@ from roost.client.model_serving import check_deployment, serving_request
 from roost.client.model_storage import delete_model, promote_version, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.example_input import InputOptions
-from roost.client.modeling.inference import Prediction, predict
+from roost.client.modeling.inference import Prediction, predict, with_decision_rule
 from roost.client.modeling.pretrained.conversion import model_from_pretrained
 from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import (
@@ -435,6 +436,38 @@ class Models:
             promote_version(connection, version, reason, RESPONSE_TIMEOUT_S)
         return version
 
+    def configure(
+        self,
+        which: str | int = "latest",
+        name: str = DEFAULT_MODEL_NAME,
+        *,
+        threshold: float | None = None,
+        positive: str | None = None,
+    ) -> ModelVersion:
+        """Publish a table classifier's version again with a decision threshold or positive class.
+
+        Args:
+            which: The version, as for `pull`.
+            name: The model's name.
+            threshold: The probability from which the positive class is predicted; None keeps the
+                model's, unless the class changes.
+            positive: The class whose probability is reported; None keeps the model's.
+
+        Raises:
+            UsageError: If the model is not a table classifier, or a value is missing or invalid.
+            RoostError: If an experiment is training the model.
+        """
+        with self._connect() as connection:
+            return store_decision_rule(
+                connection,
+                name,
+                str(which),
+                positive=positive,
+                threshold=threshold,
+                note=log_notice,
+                timeout_s=RESPONSE_TIMEOUT_S,
+            )
+
     def promotions(self, name: str = DEFAULT_MODEL_NAME) -> tuple[Promotion, ...]:
         """Return a model's last 20 promotions with their evidence, oldest first."""
         with self._connect() as connection:
@@ -523,10 +556,13 @@ class Models:
         answers: ReadOptions | None = None,
         *,
         dataset: str | Path | None = None,
+        threshold: float | None = None,
+        positive: str | None = None,
     ) -> list[Prediction]:
         """Run inference with a tabular model and return a prediction for each row.
 
-        Unknown categories and outliers cause a warning, as do hidden, joined or skipped rows.
+        Unknown categories and outliers cause a warning, as do hidden, joined or skipped rows. The
+        `roost.client` logger mentions a better version.
 
         Args:
             table: A pandas DataFrame or a file: CSV, or Excel or Parquet if a reader is installed.
@@ -535,16 +571,21 @@ class Models:
             answers: Options for reading the file, where they cannot be detected.
             dataset: The folder of an imported dataset, such as `/var/lib/roost/data/trial`, whose
                 headings, codes and units the table has. None means the model's own.
+            threshold: Overrides the model's threshold; see `configure`.
+            positive: Overrides the model's positive class.
 
         Raises:
             UsageError: If the model is not a tabular model.
             TableError: If the file is not a table, or lacks one of the model's input columns.
         """
-        model = self.pull(which, name).model
+        pulled = self.pull(which, name)
+        model = with_decision_rule(pulled.model, positive, threshold)
         notes: list[str] = []
         mapping = None
-        if dataset is not None:
-            with self._connect() as wire:
+        with self._connect() as wire:
+            for advice in advise_on_version(model_index(wire), pulled.version, model):
+                log_notice(advice)
+            if dataset is not None:
                 mapping = load_site_mapping(wire, Path(dataset).expanduser(), RESPONSE_TIMEOUT_S)
         with _as_file(table, answers) as (file, reading):
             predictions = predict(model, file, reading, notes, mapping)

@@ -161,7 +161,13 @@ def require_unused_name(wire: BrokerConnection, name: str) -> None:
 
 
 def publish_next_version(
-    wire: BrokerConnection, name: str, model: Model, publish_id: str, timeout_s: float
+    wire: BrokerConnection,
+    name: str,
+    model: Model,
+    publish_id: str,
+    timeout_s: float,
+    *,
+    inherited: ModelLabel | None = None,
 ) -> ModelVersion:
     """Publish an externally created model as the next version of `name`, and return that version.
 
@@ -173,6 +179,8 @@ def publish_next_version(
         model: The tensors and metadata to publish.
         publish_id: A unique ID for this version.
         timeout_s: The timeout for each response from the model server.
+        inherited: For a copy of a version, a label with its number as the parent, its metrics,
+            privacy spend and provenance. None makes the latest version the parent.
 
     Raises:
         RoostError: If the model server rejects the model.
@@ -194,6 +202,10 @@ def publish_next_version(
             publish_id=publish_id,
             digest=model_digest,
         )
+        if inherited is not None:
+            label = inherited.model_copy(
+                update=label.model_dump(exclude_unset=True, exclude={"parent"})
+            )
         result = submit_model(wire, label, model, published, timeout_s)
         if isinstance(result, ModelVersion):
             return result

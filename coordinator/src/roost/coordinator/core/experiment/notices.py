@@ -8,13 +8,17 @@ from typing import Final
 from roost.coordinator.core.experiment_state import Ended, Experiment, FailedRounds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import device_faults
+from roost.coordinator.core.scores import Score
+from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, is_at_baseline
 from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundStatus
 from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
 from roost.protocol.round.refusals import LATE
+from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskStatus
 from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN: Final = 5
+_MIN_THRESHOLD: Final = 0.001
 _NOT_FAILURES: Final = (TaskStatus.EXPIRED, TaskStatus.CANCELLED, LATE.name)
 """The causes of a missing update that only mean that other devices were faster."""
 _NO_METRICS: Final = (
@@ -95,3 +99,23 @@ def list_notices(experiment: Experiment) -> Iterator[Notice]:
         yield Notice.of(NoticeCode.NO_CONTRIBUTION, text, absent)
     if isinstance(experiment.phase, Ended) and not experiment.diagnostics.has_metrics:
         yield Notice.of(NoticeCode.NO_METRICS, _NO_METRICS, level=INFO)
+    best = experiment.results.best
+    if isinstance(experiment.phase, Ended) and best and is_at_baseline(best.metrics):
+        yield _majority_class_notice(best)
+
+
+def _majority_class_notice(best: Score) -> Notice:
+    """Explain what to do about a model that predicts only the majority class (NOTICE-007)."""
+    advice = "Check the inputs, and train longer or with another learning rate"
+    if MEAN_PROBABILITY in best.metrics:
+        advice = (
+            "That is usual for a rare outcome, and its probabilities can still rank the samples: "
+            "judge it with --objective max:auc or `roost stats roc`. A table model flags rows once "
+            f"it has a threshold: `roost model configure best --name {model_name(best.topic)} "
+            f"--threshold {max(1 - best.metrics[BASELINE], _MIN_THRESHOLD):.2g}`"
+        )
+    text = (
+        f"{best.topic} is about as accurate as predicting only the majority class "
+        f"({best.metrics[BASELINE]:.4g}). {advice}"
+    )
+    return Notice.of(NoticeCode.MAJORITY_CLASS, text)

@@ -20,6 +20,7 @@ from roost.protocol.round.objective import (
     applicable_objective,
     metric_of,
     objective_hint,
+    rare_outcome_objective,
 )
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import model_name
@@ -51,14 +52,16 @@ def record_round(
     round_, results = context.round, experiment.results
     if round_.status is not RoundStatus.COMPLETED:
         return experiment
-    if (objective := results.objective or round_.objective) != results.objective:
+    evaluation = base_evaluation(context)
+    objective = results.objective or round_.objective or default_objective(experiment, evaluation)
+    if objective != results.objective:
         results = replace(results, objective=objective, best=None)
         experiment = _forget_best(experiment)
     results = replace(results, latest=_score(experiment, context, objective, measured))
     is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     if is_test and not round_.needs_rollback:
         results = replace(results, last_tested=round_.model_uri)
-    evaluation, number = base_evaluation(context), producing_round(experiment, context)
+    number = producing_round(experiment, context)
     if evaluation and (number is not None or is_test):
         assert round_.base is not None
         version, first = round_.base.version, results.first_version
@@ -74,6 +77,13 @@ def record_round(
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
+
+
+def default_objective(experiment: Experiment, evaluation: Mapping[str, float]) -> str | None:
+    """Return the objective that replaces accuracy for a rare outcome, or None (EXP-028)."""
+    until = experiment.request.until
+    has_target = until is not None and until.target is not None  # It is meant as an accuracy.
+    return None if has_target else rare_outcome_objective(evaluation)
 
 
 def _forget_best(experiment: Experiment) -> Experiment:

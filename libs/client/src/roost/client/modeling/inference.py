@@ -2,11 +2,13 @@
 
 import io
 import math
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final, NamedTuple
+from typing import Any, BinaryIO, Final, NamedTuple, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -23,6 +25,7 @@ from roost.tables import (
     encode_record,
     schema_from_json,
 )
+from roost.tables.decision_rule import DecisionRule
 from roost.tables.inference.reader import TableFormat
 from roost.tables.inference.table_source import TableInput
 from roost.tables.input_ranges import RangeCheck
@@ -31,20 +34,41 @@ from roost.tables.model_dictionary import decode_record, read_model_dictionary
 from roost.tables.prediction_input import open_prediction_input
 
 _PLACES: Final = 3
+_MIN_ROWS_FOR_ADVICE: Final = 50
+"""Fewer rows may well have a single class."""
 
 Floats = NDArray[np.floating[Any]]
 
 
-class Prediction(NamedTuple):
-    """A model's prediction for one row.
+class _ValueAndCertainty(NamedTuple):
+    value: str | float
+    certainty: float | None = None
+
+
+class Prediction(_ValueAndCertainty):
+    """A model's prediction for one row. It unpacks as `value, certainty`.
 
     Attributes:
         value: The predicted class, or the predicted number for regression.
         certainty: The probability of that class, from 0 to 1; None for regression.
+        probability: The probability of the positive class (the risk); None for regression.
+        positive_class: The name of the positive class; None for regression.
     """
 
-    value: str | float
-    certainty: float | None = None
+    probability: float | None = None
+    positive_class: str | None = None
+
+    def with_probability(self, probability: float, positive_class: str) -> Self:
+        """Return a copy with the probability of the positive class."""
+        copy = self._replace()
+        copy.probability, copy.positive_class = probability, positive_class
+        return copy
+
+    def __repr__(self) -> str:
+        if self.probability is None:
+            return super().__repr__()
+        risk = f"probability={self.probability!r}, positive_class={self.positive_class!r}"
+        return f"{super().__repr__()[:-1]}, {risk})"
 
 
 class DetailedPrediction(NamedTuple):
@@ -76,6 +100,35 @@ def require_schema(model: Model) -> Schema:
             "(`roost model init --dataset`)"
         )
     return schema_from_json(text)
+
+
+def read_decision_rule(model: Model) -> DecisionRule | None:
+    """Return a tabular model's positive class and threshold; None for regression.
+
+    Raises:
+        UsageError: If the model has no schema, or the stored values are invalid.
+    """
+    try:
+        return DecisionRule.of(require_schema(model).output.classes, model.metadata)
+    except TableError as error:
+        raise UsageError(f"invalid model metadata: {error}") from None
+
+
+def with_decision_rule(model: Model, positive: str | None, threshold: float | None) -> Model:
+    """Return a model with another positive class or threshold. None keeps the model's own.
+
+    Raises:
+        UsageError: If a value is invalid, or is given for a model that is not a table classifier.
+    """
+    if positive is None and threshold is None:
+        return model
+    if "schema" not in model.metadata or (rule := read_decision_rule(model)) is None:
+        raise UsageError("a threshold or positive class needs a table model that predicts classes")
+    try:
+        rule = rule.overridden(positive, threshold)
+    except TableError as error:
+        raise UsageError(str(error)) from None
+    return replace(model, metadata=rule.store_in(model.metadata))
 
 
 def predict(
@@ -119,7 +172,7 @@ def predict_rows(
     """
     schema = require_schema(model)
     with _predict_table(model, file, answers, unknown, notes, mapping) as (form, predictions):
-        return _write_predictions(schema, form, predictions, out)
+        return _write_predictions(schema, read_decision_rule(model), form, predictions, out)
 
 
 def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, object]:
@@ -132,15 +185,17 @@ def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, obje
     notes: list[str] = []
     inputs = [[value] for value in _encode_record(model, record, schema, {}, notes)]
     record = {**record, "model notes": notes} if notes else record
-    (prediction,) = _predict_block(model, inputs, schema.output)
+    rule = read_decision_rule(model)
+    (prediction,) = _predict_block(model, inputs, schema.output, rule)
     name = f"predicted {schema.output.name}"
-    if isinstance(prediction.value, str):
+    if rule is not None:
         return {
             **record,
             name: prediction.value,
             "certainty": round(prediction.certainty or 0.0, 4),
+            rule.column(schema.output.name): float(f"{prediction.probability:.4g}"),
         }
-    return {**record, name: round(prediction.value, _decimal_places(schema.output))}
+    return {**record, name: round(float(prediction.value), _decimal_places(schema.output))}
 
 
 def default_class_names(outputs: int) -> tuple[str, ...]:
@@ -182,7 +237,17 @@ def predict_one(
     if scores.shape[1] < len(output.classes):
         scores = np.hstack([np.zeros_like(scores), scores])
     probabilities = dict(zip(output.classes, map(float, _softmax(scores)[0]), strict=True))
-    return DetailedPrediction(output.classes[scores.argmax()], probabilities, "", unknown)
+    (index,) = _choose_classes(scores, DecisionRule.of(output.classes, model.metadata))
+    return DetailedPrediction(output.classes[index], probabilities, "", unknown)
+
+
+def _choose_classes(scores: Floats, rule: DecisionRule | None) -> NDArray[np.intp]:
+    """Return the index of the predicted class for each row of scores (MODEL-121)."""
+    if rule is None or rule.threshold is None:
+        return np.asarray(scores.argmax(axis=1))
+    others = np.where(np.arange(scores.shape[1]) == rule.index, -np.inf, scores)
+    is_positive = _softmax(scores)[:, rule.index].astype(np.float64) >= rule.threshold
+    return np.where(is_positive, rule.index, others.argmax(axis=1))
 
 
 def _softmax(scores: Floats) -> Floats:
@@ -218,23 +283,47 @@ def _predict_table(
 ) -> Iterator[tuple[TableFormat, Iterator[Prediction]]]:
     """Yield a table's format and predictions, and add to `notes` once the block has read them."""
     schema, unknown = require_schema(model), {} if unknown is None else unknown
+    rule, counts = read_decision_rule(model), Counter[str | float]()
+
+    def count_classes(block: list[Prediction]) -> list[Prediction]:
+        counts.update(prediction.value for prediction in block if rule)
+        return block
+
     with open_prediction_input(
         file, schema, model.metadata, answers, mapping or TableMapping(), unknown
     ) as table:
-        blocks = (_predict_block(model, inputs, schema.output) for inputs in table.blocks)
-        yield table.form, chain.from_iterable(blocks)
+        blocks = (_predict_block(model, inputs, schema.output, rule) for inputs in table.blocks)
+        yield table.form, chain.from_iterable(map(count_classes, blocks))
         if notes is not None:
-            notes += table.notes
+            notes += [*table.notes, *_single_class_notes(rule, counts)]
+
+
+def _single_class_notes(rule: DecisionRule | None, counts: Counter[str | float]) -> list[str]:
+    """Explain what to do if a model without a threshold gave many rows the same class."""
+    if rule is None or rule.threshold is not None:
+        return []
+    if len(counts) != 1 or counts.total() < _MIN_ROWS_FOR_ADVICE:
+        return []
+    note = (
+        f"all {counts.total():,} rows are predicted as {next(iter(counts))!r}, as is usual for a "
+        f"rare outcome; sort by the probability of {rule.positive!r}, or flag rows from a chosen "
+        "probability with --threshold, which `roost model configure` stores"
+    )
+    return [note]
 
 
 def _write_predictions(
-    schema: Schema, form: TableFormat, predictions: Iterator[Prediction], out: BinaryIO
+    schema: Schema,
+    rule: DecisionRule | None,
+    form: TableFormat,
+    predictions: Iterator[Prediction],
+    out: BinaryIO,
 ) -> int:
     encoding = "utf-8" if form.source.encoding == "utf-8" else "utf-8-sig"
     text = io.TextIOWrapper(out, encoding=encoding, newline="", write_through=True)
     separator = form.layout.separator
     name = f"predicted {schema.output.name}"
-    added_names = [name, "certainty"] if schema.output.classes else [name]
+    added_names = [name, "certainty", rule.column(schema.output.name)] if rule else [name]
     write_rows(text, [[*form.layout.names, *added_names]], separator=separator)
     rows = 0
     for block in form.source.iter_row_blocks(form.layout):
@@ -252,25 +341,27 @@ def _write_predictions(
 
 
 def _predict_block(
-    model: Model, inputs: list[list[float]], output: OutputColumn
+    model: Model, inputs: list[list[float]], output: OutputColumn, rule: DecisionRule | None
 ) -> list[Prediction]:
     """Predict a class and probability, or a regression value, per row of column-major `inputs`."""
     scores = compute_scores(model.tensors, np.array(inputs, np.float32).T)
-    if not output.classes:
+    if rule is None:
         return [
             Prediction(float(value))
             for value in scores[:, 0].astype(np.float64) * output.scale + output.mean
         ]
+    positive = rule.index
     return [
-        Prediction(output.classes[index], float(row[index]))
-        for index, row in zip(scores.argmax(axis=1), _softmax(scores), strict=True)
+        Prediction(output.classes[index], row[index]).with_probability(row[positive], rule.positive)
+        for index, row in zip(_choose_classes(scores, rule), _softmax(scores).tolist(), strict=True)
     ]
 
 
 def _cells(prediction: Prediction, output: OutputColumn, decimal: str) -> list[str]:
     """Format a prediction as the extra CSV cells that are appended to the input row."""
     if isinstance(prediction.value, str):
-        return [prediction.value, _localize_decimal(f"{prediction.certainty:.4g}", decimal)]
+        shares = prediction.certainty, prediction.probability
+        return [prediction.value, *(_localize_decimal(f"{p:.4g}", decimal) for p in shares)]
     return [
         _localize_decimal(f"{prediction.value:.{_decimal_places(output)}f}", decimal)
     ]  # never as 2.453e+05

@@ -2,11 +2,13 @@
 
 from collections.abc import Sequence
 
-from roost.client.modeling.inference import require_schema
+import numpy as np
+from roost.client.modeling.inference import read_decision_rule, require_schema
 from roost.client.modeling.onnx_writer import ElementType, Graph
 from roost.client.modeling.trainable_models import Layer, dense_layers
 from roost.protocol.round.model import Model
 from roost.tables import InputColumn, OutputColumn
+from roost.tables.decision_rule import DecisionRule
 from roost.tables.parsing.categories import CategoryLookup
 
 
@@ -14,8 +16,8 @@ def export_onnx(model: Model, name: str) -> bytes:
     """Convert a model that the built-in guest can train to an ONNX file.
 
     A tabular model takes each raw column as a named input and outputs `predicted COLUMN`, plus
-    `probabilities` for a classifier. Other models take `inputs` and output `scores` and
-    `probabilities`.
+    `probabilities` for a classifier, whose stored threshold it obeys. Other models take `inputs`
+    and output `scores` and `probabilities`.
 
     Raises:
         RoostError: If the model belongs to a script, which alone defines its architecture.
@@ -42,12 +44,15 @@ def export_onnx(model: Model, name: str) -> bytes:
         for column in schema.inputs
     ]
     encoded = [_encode_column(graph, *pair) for pair in zip(columns, schema.inputs, strict=True)]
+    rule = read_decision_rule(model)
     _add_outputs(
         graph,
         _add_layers(graph, graph.add_operator("Concat", *encoded, axis=1), layers),
         schema.output,
+        rule,
     )
-    return graph.serialize(name, {"schema": schema.to_json()})
+    metadata = {"schema": schema.to_json()}
+    return graph.serialize(name, rule.store_in(metadata) if rule else metadata)
 
 
 def _encode_column(graph: Graph, column: str, wanted: InputColumn) -> str:
@@ -84,16 +89,33 @@ def _add_layers(graph: Graph, values: str, layers: Sequence[Layer]) -> str:
     return values
 
 
-def _add_outputs(graph: Graph, scores: str, output: OutputColumn) -> None:
+def _apply_threshold(graph: Graph, scores: str, probabilities: str, rule: DecisionRule) -> str:
+    """Make the positive class's score the highest from the threshold on, and else the lowest."""
+    if rule.threshold is None:
+        return scores
+    wide = graph.add_operator("Cast", probabilities, to=ElementType.DOUBLE)
+    is_below = graph.add_operator("Less", wide, graph.constant(rule.threshold, ElementType.DOUBLE))
+    is_positive = np.arange(len(rule.classes)) == rule.index
+    shifts = (
+        graph.constant(np.where(is_positive, shift, 0.0), ElementType.FLOAT)
+        for shift in (-np.inf, np.inf)
+    )
+    return graph.add_operator("Add", scores, graph.add_operator("Where", is_below, *shifts))
+
+
+def _add_outputs(
+    graph: Graph, scores: str, output: OutputColumn, rule: DecisionRule | None
+) -> None:
     name = f"predicted {output.name}"
-    if output.classes:
-        class_index = graph.add_operator("ArgMax", scores, axis=1, keepdims=0)
+    if rule is not None:
+        probabilities = graph.add_operator("Softmax", scores, axis=1)
+        ranked = _apply_threshold(graph, scores, probabilities, rule)
+        class_index = graph.add_operator("ArgMax", ranked, axis=1, keepdims=0)
         graph.output(
             name,
             graph.add_operator("Gather", graph.string_constant(output.classes), class_index),
             ElementType.STRING,
         )
-        probabilities = graph.add_operator("Softmax", scores, axis=1)
         graph.output("probabilities", probabilities, ElementType.FLOAT, len(output.classes))
         return
     flat = graph.add_operator("Squeeze", scores, graph.constant([1], ElementType.INT64))

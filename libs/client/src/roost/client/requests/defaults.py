@@ -13,7 +13,7 @@ from roost.client.modeling.graph_models import GRAPH, check_graph_allows_dp
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.requests.differential_privacy import calibrate_hyperparams, check_epsilon
-from roost.client.requests.guest_checks import check_guest_request
+from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
 from roost.client.requests.guest_compatibility import add_fallback_guest_images, is_training_guest
 from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.client.requests.model_defaults import apply_model_defaults
@@ -107,7 +107,7 @@ def apply_defaults(
     chosen = resolve_labels(wire, given)
     if not is_deferred:
         ensure_program_model(wire, chosen, tell)
-    filled = fill_round_defaults(wire, chosen)
+    filled = request_objective_metric(fill_round_defaults(wire, chosen))
     base = find_base_version(wire, str(filled["model_uri"]))
     is_graph = base is not None and base.architecture == GRAPH
     if "task_wasm_image" not in given:

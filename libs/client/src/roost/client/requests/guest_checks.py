@@ -1,7 +1,7 @@
 """Rejects requests that the built-in training guest cannot fulfill (ROUND-064)."""
 
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
@@ -14,14 +14,27 @@ from roost.client.requests.validation import TrainingRequest
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
 from roost.protocol.round.messages import ExperimentStart, ModelVersion
+from roost.protocol.round.objective import metric_of
+from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.privacy import DP_SGD
+from roost.tables.parsing.categories import CategoryLookup
 
 _FETCH_TIMEOUT_S: Final = 120.0
 _REGRESSION_LOSSES: Final = ("mse", "l1")
+_CLASS_WEIGHT: Final = "class_weight"
 
 
 class InvalidHyperparamsError(UsageError):
     """The training guest rejects a request's hyperparameters."""
+
+
+def request_objective_metric(request: dict[str, Any]) -> dict[str, Any]:
+    """Ask the built-in guest for an AUC if that is the objective; it sends none unasked."""
+    hyperparams = request.get("hyperparams", {})
+    is_wanted = metric_of(str(request.get("objective"))) == AUC and isinstance(hyperparams, dict)
+    if not (is_wanted and is_training_guest(str(request["task_wasm_image"]))):
+        return request
+    return {**request, "hyperparams": {**hyperparams, AUC: True}}
 
 
 def check_guest_request(
@@ -39,12 +52,49 @@ def check_guest_request(
     given = {name: value for name, value in request.hyperparams.items() if name not in omitted}
     if given and (problem := find_hyperparams_error(given)):
         raise InvalidHyperparamsError(f"invalid hyperparameters: {problem}")
+    _check_class_settings(wire, request, base)
     until = request.until if isinstance(request, ExperimentStart) else None
     if base and until and until.accuracy is not None and _is_regression(wire, base):
         raise UsageError(
             f"{base.topic} is a regression model, so it has no accuracy to reach "
             f"{until.accuracy:g}: use --until loss=VALUE or --until patience=ROUNDS"
         )
+
+
+def _check_class_settings(
+    wire: BrokerConnection, request: TrainingRequest, base: ModelVersion | None
+) -> None:
+    """Reject an AUC or class weights that the request's privacy or its model rules out."""
+    has_auc, weights = request.hyperparams.get(AUC), request.hyperparams.get(_CLASS_WEIGHT)
+    if not has_auc and weights is None:
+        return
+    if request.epsilon or DP_SGD in request.hyperparams:
+        raise UsageError(
+            "AUC cannot be computed with differential privacy; use --objective min:loss"
+            if has_auc
+            else "class_weight cannot be combined with differential privacy; store a threshold "
+            "with `roost model configure` instead"
+        )
+    if base is None:
+        return
+    schema = model_schema(wire, base.topic)
+    classes = schema.output.classes if schema else None
+    if has_auc and classes is not None and len(classes) != 2:  # noqa: PLR2004 - binary
+        raise UsageError(
+            f"AUC needs two classes, but {base.topic} has {len(classes) or 'none'}; use "
+            "--objective min:loss"
+        )
+    if weights is not None and (base.architecture == GRAPH or classes == ()):
+        raise UsageError(
+            f"class_weight needs a linear, MLP or table model that predicts classes, which "
+            f"{base.topic} is not; leave it out"
+        )
+    for name in weights if classes and isinstance(weights, dict) else ():
+        if CategoryLookup(classes or ()).index_of(name) is None:
+            raise UsageError(
+                f"class_weight names {name!r}, but the classes of {base.topic} are "
+                f"{', '.join(classes or ())}"
+            )
 
 
 def read_model_input(wire: BrokerConnection, version: ModelVersion) -> ModelInput | None:

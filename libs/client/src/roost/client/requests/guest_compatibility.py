@@ -67,6 +67,7 @@ _FOURTH: Final = _THIRD.extended(
     (GuestFeature.GRAPHS, GuestFeature.PRIVATE_QUERIES), ("max_grad_norm", "optimizer")
 )
 GUEST_CAPABILITIES: Final = {
+    "53a08cc825d6": _FOURTH,
     "c2e725bee793": _FOURTH,
     "194a8a96c5a1": _FOURTH,
     "701c8990fe10": _THIRD,

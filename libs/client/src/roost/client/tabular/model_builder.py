@@ -41,6 +41,7 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import PublicColumns, Schema, schema_from_json
+from roost.tables.decision_rule import positive_class_metadata
 from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
 from roost.tables.schemas.column_statistics import schema_for_devices
@@ -328,4 +329,5 @@ def model_from_schema(
     tensors = init_mlp([inputs, *hidden, outputs], seed)
     metadata = {"architecture": "mlp", "schema": schema.to_json()}
     metadata |= dictionary_metadata(dictionary, schema)
+    metadata |= positive_class_metadata(schema.output.classes)
     return Model(ModelFormat.SAFETENSORS, tensors, metadata)

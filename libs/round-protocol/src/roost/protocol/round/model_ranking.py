@@ -3,12 +3,14 @@
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from roost.protocol.round.majority_baseline import tie_breaker
 from roost.protocol.round.objective import (
     MAX_SAMPLE_RATIO,
     Split,
     VersionRank,
     applicable_objective,
     metric_of,
+    rare_outcome_objective,
     sign_of,
 )
 
@@ -57,11 +59,17 @@ def select_best(
             if not (v.rank and v.rank.is_best is False and v.rank.objective == objective)
         ] or peers
     candidates = _with_enough_samples(candidates)
+    if objective is None and candidates:
+        objective = rare_outcome_objective(candidates[-1].metrics)
     chosen = applicable_objective(objective, {name for v in candidates for name in v.metrics})
     if chosen is None:
         return None, None
     name, sign = metric_of(chosen), sign_of(chosen)
-    _, best = max((sign * v.metrics[name], v.version) for v in candidates if name in v.metrics)
+    *_, best = max(
+        (sign * v.metrics[name], tie_breaker(v.metrics), v.version)
+        for v in candidates
+        if name in v.metrics
+    )
     return best, chosen
 
 

@@ -36,6 +36,7 @@ class NoticeCode(StrEnum):
     NO_CONTRIBUTION = "no_contribution"
     NO_METRICS = "no_metrics"
     METRICS = "metrics"
+    MAJORITY_CLASS = "majority_class"
     PROMOTION = "promotion"
     RETRY = "retry"
     RESUMED = "resumed"

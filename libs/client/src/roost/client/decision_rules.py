@@ -1,0 +1,94 @@
+"""Storing a table classifier's positive class and threshold, and advice on its predictions."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from roost.client.errors import RoostError, UsageError
+from roost.client.ids import generate_id
+from roost.client.modeling.inference import read_decision_rule, with_decision_rule
+from roost.client.modeling.trainable_models import open_for_inference
+from roost.client.models import find_version, publish_next_version
+from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.requests.guest_compatibility import earlier_guest_images
+from roost.client.state.queries import experiment_states
+from roost.client.state.service_faults import Notify
+from roost.client.state.serving_status import follows_model
+from roost.protocol.round.majority_baseline import POSITIVE_SHARE
+from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.model import Model
+from roost.protocol.round.model_label import read_label
+from roost.protocol.round.objective import metric_of, rare_outcome_objective, sign_of
+from roost.protocol.round.topics import model_name
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.topics import STATE
+
+_HALF: Final = 0.5
+
+
+def store_decision_rule(
+    connection: BrokerConnection,
+    name: str,
+    which: str,
+    *,
+    positive: str | None,
+    threshold: float | None,
+    note: Notify,
+    timeout_s: float,
+) -> ModelVersion:
+    """Publish a version again with another positive class or threshold, as the latest version.
+
+    Raises:
+        UsageError: If the model is not a table classifier, or a value is missing or invalid.
+        RoostError: If an experiment is training the model.
+    """
+    if positive is None and threshold is None:
+        raise UsageError("specify a threshold, a positive class or both")
+    source = find_version(connection, name, which)
+    name = model_name(source.topic)
+    model = open_for_inference(connection, source, timeout_s)
+    model = with_decision_rule(model, positive, threshold)
+    for state in experiment_states(connection):
+        if not state.state.final and model_name(state.model_topic or "") == name:
+            raise RoostError(
+                f"cannot configure {name}: the next version of experiment {state.experiment_id} "
+                "would undo that; wait for it, or run "
+                f"`roost experiment stop {state.experiment_id}`"
+            )
+    label = read_label(model.form, model.metadata).model_copy(
+        update={"parent": source.version, "metrics": source.metrics, "parent_evaluation": {}}
+    )
+    version = publish_next_version(
+        connection, name, model, generate_id("configure"), timeout_s, inherited=label
+    )
+    if any(
+        follows_model(task, name) and not task.state.final and task.image in earlier_guest_images()
+        for task in list_retained(connection, STATE, TaskState)
+    ):
+        note(
+            f"warning: {name} is served by the guest of an earlier release, which ignores the "
+            "threshold and reports no probability; repeat your `roost model serve` command"
+        )
+    return version
+
+
+def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model) -> Iterator[str]:
+    """Yield notes on a version that predicts: a better version, or an unlikely positive class."""
+    name, metrics = model_name(used.topic), used.test or used.evaluation
+    line = index.models.get(name) if index else None
+    if line and (best := line.best) and line.objective and best.digest != used.digest:
+        metric = metric_of(line.objective)
+        own = (used.test if best.test else used.evaluation).get(metric)
+        other = (best.test or best.evaluation)[metric]
+        if own is not None and sign_of(line.objective) * (other - own) > 0:
+            yield (
+                f"{best.topic} has a better {metric} than {used.topic} ({other:.4g} against "
+                f"{own:.4g}); to use it, select the version `best` (--model best)"
+            )
+    rule = read_decision_rule(model) if "schema" in model.metadata else None
+    if rule and rule.threshold is None and rare_outcome_objective(metrics):
+        rare = rule.classes[metrics[POSITIVE_SHARE] < _HALF]
+        if rare != rule.positive:
+            yield (
+                f"the probability is that of the common class {rule.positive!r}; for the rare one, "
+                f"run `roost model configure --name {name} --positive {rare!r}`"
+            )

@@ -1,0 +1,49 @@
+"""The best version and the notice of a classifier that predicts only the majority class."""
+
+import pytest
+
+from tests.coordinator.core.test_pooling import run_experiment
+
+LOSSES = [0.7, 0.10, 0.08, 0.09]
+
+
+def finish(share, accuracies=None, extra=None, **fields):
+    def reply(version, _):
+        accuracy = accuracies[version] if accuracies else max(share, 1 - share)
+        means = {"accuracy": accuracy, "loss": LOSSES[version], "positive_label_share": share}
+        return means | (extra or {}), {}
+
+    return run_experiment(reply, rounds=3, **fields).experiment("e")
+
+
+def advice(state):
+    return [notice.text for notice in state.notices if notice.code == "majority_class"]
+
+
+@pytest.mark.parametrize("share", [0.02, 0.98])
+def test_a_rare_outcome_is_ranked_by_loss(share):
+    """EXP-028. One lucky row does not decide."""
+    result = finish(share, [0.5, 0.99, 0.98, 0.98]).result
+    assert (result.objective, result.best.round) == ("min:loss", 2)
+
+
+@pytest.mark.parametrize("fields", [{"objective": "max:accuracy"}, {"until": {"target": 0.999}}])
+def test_a_requested_accuracy_stays_the_objective(fields):
+    result = finish(0.02, [0.5, 0.99, 0.98, 0.98], **fields).result
+    assert (result.objective, result.best.round) == ("max:accuracy", 1)
+
+
+def test_the_loss_breaks_ties_at_the_majority_share():
+    result = finish(0.25).result
+    assert (result.objective, result.best.round) == ("max:accuracy", 2)
+    assert finish(0.25, [0.9] * 4).result.best.round == 3
+
+
+def test_a_model_that_predicts_only_the_majority_class_gets_advice():
+    """NOTICE-007."""
+    (text,) = advice(finish(0.02, extra={"mean_probability": 0.02}))
+    assert "only the majority class (0.98)" in text
+    assert "--threshold 0.02`" in text
+    (text,) = advice(finish(0.02))
+    assert "configure" not in text
+    assert not advice(finish(0.02, [0.99] * 4))
