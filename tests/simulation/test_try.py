@@ -297,26 +297,6 @@ def test_devices_share_library_caches_but_not_the_project_folder(tmp_path: Path)
     assert sorted(each.name for each in found) == [".cache", "hf", "nltk_data"]
 
 
-def test_shared_output_files_are_reported_if_overlays_are_unsupported(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """A device may have loaded another device's checkpoint."""
-    monkeypatch.chdir(tmp_path)
-    (tmp_path / "train.py").touch()
-    os.utime(tmp_path / "train.py", (1, 1))
-    (tmp_path / "best.pt").touch()
-    for shared in ({}, {tmp_path: "no rights"}):
-        monkeypatch.setattr(
-            script_output_files, "unsupported_overlays", lambda *_, shared=shared: shared
-        )
-        script_output_files.report_written_files(
-            CommandOutput(), StateDir.at(tmp_path / ".roost"), ["a", "b"], 100
-        )
-        said = capsys.readouterr().err
-        assert ("best.pt" in said and "(no rights)" in said) == bool(shared)
-        assert "train.py" not in said
-
-
 def test_bytecode_of_a_package_is_not_reported_as_written(tmp_path, capsys):
     site = StateDir.at(tmp_path / ".roost")
     changes = overlay_upper_directory(
@@ -325,5 +305,5 @@ def test_bytecode_of_a_package_is_not_reported_as_written(tmp_path, capsys):
     for name in ("common/layers/__pycache__/a.pyc", "plots/loss.png"):
         (changes / name).parent.mkdir(parents=True)
         (changes / name).touch()
-    script_output_files.report_written_files(CommandOutput(), site, ["a"], 0, tmp_path)
+    script_output_files.report_written_files(CommandOutput(), site, ["a"], tmp_path)
     assert capsys.readouterr().out.endswith("per device: plots\n")

@@ -45,7 +45,9 @@ from roost.train.simulated.loaded_fork import (
     fork_after_loading,
     record_load_time,
 )
+from roost.train.simulated.private_copy import COPY_VARIABLE, enter_copy
 from roost.train.simulated.site_permissions import watch_site_permissions
+from roost.train.simulated.write_guard import guard_writes
 from roost.train.task_seeds import TaskSeeds
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
@@ -81,6 +83,7 @@ def main() -> None:
     project = ScriptProject(script.resolve().parent)
     if os.environ.get(_FORK_SERVER_VARIABLE):
         _serve_simulation(script, source, project)
+    script, project = _isolate_files(script, project)
     tasks = TaskSource(os.environ)
     if os.environ.pop(_FORK_SERVER_VARIABLE, None) is not None:
         _check_joins(script, source, project)
@@ -143,6 +146,7 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
         gc.enable()
         descriptor = int(os.environ.pop(_FORK_SERVER_VARIABLE))
         imports = ForkServer(descriptor, project, is_preloaded=is_preloaded).serve()
+        script, project = _isolate_files(script, project)
         if not may_join:
             _check_joins(script, source, project)
         _run_simulated(script, source, project, shards=shards)
@@ -150,11 +154,22 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
     sys.exit(f"Windows has no fork server: unset {_FORK_SERVER_VARIABLE}")
 
 
+def _isolate_files(script: Path, project: ScriptProject) -> tuple[Path, ScriptProject]:
+    """Give a simulated device its arguments and files, and return its script and project."""
+    if arguments := os.environ.pop(_ARGUMENTS_VARIABLE, None):
+        sys.argv[1:] = json.loads(arguments)
+    if COPY_VARIABLE in os.environ:
+        script = enter_copy(script)
+        project = ScriptProject(script.resolve().parent)
+        if copy := os.environ.get(SOURCES_VARIABLE):
+            PROJECT_SOURCES.use_copy(script.resolve().parent, Path(copy))
+    guard_writes()
+    return script, project
+
+
 def _run_simulated(script: Path, source: bytes, project: ScriptProject, *, shards: bool) -> None:
     """Run the script as a reused worker, as a server of loaded forks, or for one device."""
     watch_site_permissions()
-    if arguments := os.environ.pop(_ARGUMENTS_VARIABLE, None):
-        sys.argv[1:] = json.loads(arguments)
     if REUSE_VARIABLE in os.environ:
         serve_devices(lambda: _run_as_main(script, source, shards=shards), _trainer, project)
     if TEMPLATE_VARIABLE in os.environ:

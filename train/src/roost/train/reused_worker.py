@@ -21,6 +21,7 @@ from roost.train.process.leftovers import close_logs, files_open_for_writing, st
 from roost.train.project.project_imports import ScriptProject
 from roost.train.simulated.caching import ACTIVE_CACHES, LoaderCache
 from roost.train.simulated.layer_mounts import mount_layer
+from roost.train.simulated.private_copy import COPY_VARIABLE
 from roost.train.tasks import NextTaskSocket
 from roost.train.trainer import Trainer
 
@@ -84,7 +85,11 @@ def _find_leftover(mounts: dict[str, Any] | None, inherited: set[Path]) -> str |
     """Stop the task's processes, and describe one that remains, or an open file in its layer."""
     if not stop_child_processes():
         return "it leaves a child process running"
-    if mounts:
+    if copy := os.environ.get(COPY_VARIABLE):
+        for file in files_open_for_writing() - inherited:
+            if file.is_relative_to(copy):
+                return f"it leaves {str(file).removeprefix(copy)} open"
+    elif mounts:
         for file in files_open_for_writing() - inherited:
             if not any(map(file.is_relative_to, ("/dev", *mounts["passthrough"]))):
                 return f"it leaves {file} open"

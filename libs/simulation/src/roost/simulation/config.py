@@ -147,7 +147,7 @@ class SimulationConfig:
             "--stay": self.stay,
             "`models` or `large_files`": self.sources.attachments,
             "--debug": self.is_debugging,
-            "secure aggregation": self.update_type == "sum",
+            "secure aggregation": self.is_summed,
         }
         for feature, is_used in local_features.items():
             if self.cluster and is_used:
@@ -169,6 +169,11 @@ class SimulationConfig:
         """Yield notes on the arguments that need a review, and on ignored hyperparameters."""
         yield from describe_arguments(self.arguments)
         yield from warn_unread_hyperparams(self.sources.files, self.arguments, self.hyperparams)
+
+    @property
+    def is_summed(self) -> bool:
+        """Whether the run uses secure aggregation."""
+        return self.update_type == "sum"
 
     @property
     def is_reusable(self) -> bool:

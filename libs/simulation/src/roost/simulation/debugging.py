@@ -12,7 +12,6 @@ from typing import Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.state.participant_failures import abbreviate_names
 from roost.coordinator.core.planning.client_sampling import sample_uniformly, sampling_id, seed_of
-from roost.proplet.errors import PropletError
 from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.cross_platform_process import environ_without_roost
 from roost.proplet.guest.untrusted_dirs import remove_tree
@@ -21,10 +20,9 @@ from roost.proplet.runtimes.program.foreground import run_in_foreground, write_e
 from roost.proplet.runtimes.program.process import Command
 from roost.protocol.task.report import FailureReason
 from roost.simulation.config import SimulationConfig
-from roost.simulation.device_pool import TaskObserver
-from roost.simulation.device_tasks import DeviceTask
 from roost.simulation.file_sets import write_files
 from roost.simulation.script_output_files import device_changes_folder, layer_name
+from roost.simulation.simulated_site import TaskObserver
 from roost.simulation.workers.interface import ClientResult, ClientTask, TaskControl, Workers
 from roost.simulation.workers.script_workers import stage_task
 from roost.simulation.workers.staging import run_request
@@ -64,7 +62,7 @@ class DebugSession(TaskObserver):
         """Return workers that report the driver's tasks to this session."""
         return _ObservedWorkers(workers, self)
 
-    def intercept(self, task: DeviceTask | ClientTask, fetch: Callable[[], RunRequest]) -> bool:
+    def intercept(self, task: ClientTask, fetch: Callable[[], RunRequest]) -> bool:
         """Fail all tasks of the chosen round, after saving the chosen device's."""
         if task.task_id != derive_id(self._round_id, task.device):
             return False
@@ -73,13 +71,13 @@ class DebugSession(TaskObserver):
             self._saved = None
             try:
                 self._save(task.device, fetch())
-            except (PropletError, OSError):
+            except OSError:
                 pass  # `has_task` is False, so the round's failure is reported.
             finally:
                 self._captured.set()
         return True
 
-    def on_failure(self, task: DeviceTask | ClientTask, run: RunRequest) -> None:
+    def on_failure(self, task: ClientTask, run: RunRequest) -> None:
         """Save a failed task, in case the simulation does not reach the chosen round."""
         if not self._is_reached:
             self._save(task.device, run)
@@ -112,17 +110,17 @@ class DebugSession(TaskObserver):
             f"To repeat it in an IDE, run the module `{shlex.join(entry.command[2:])}` with the "
             f"variables in {os.path.relpath(env_file)}"
         )
-        overlays, work = workers.create_overlays(layer_name(device, run.env))
-        command = Command(
-            entry.command, {**environ_without_roost(), **env}, entry.folder, 0, overlays=overlays
-        )
+        view = workers.open_view(layer_name(device, run.env))
+        env = {**environ_without_roost(), **env, **workers.isolation.env, **view.env}
         try:
-            code = run_in_foreground(command)
+            code = run_in_foreground(
+                Command(entry.command, env, entry.folder, 0, overlays=view.overlays)
+            )
         finally:
-            remove_tree(work)
-        if overlays.mounts:
-            changes = os.path.relpath(device_changes_folder(self._site, device))
-            out.note(f"the script exited with code {code}; the device's files are in {changes}")
+            view.close(save=True)
+            workers.isolation.close()
+        changes = os.path.relpath(device_changes_folder(self._site, device))
+        out.note(f"the script exited with code {code}; the device's files are in {changes}")
         return code
 
     def _save(self, device: str, run: RunRequest) -> None:

@@ -121,7 +121,7 @@ class DependencyCheck:
         if not (hidden := packages.find_undeclared(self._declared.requirements)):
             return
         if self._recorder is None:
-            yield "to check for undeclared packages, simulate without secure aggregation or Ray"
+            yield "to check for undeclared packages, simulate without Ray"
             return
         for task, expected in self._recorder.tasks.values():
             repeat = partial(self._repeat, packages, task)

@@ -4,7 +4,7 @@ import os
 import shutil
 import tempfile
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
@@ -57,7 +57,7 @@ def _scan(pending: deque[Path]) -> Iterator[Path]:
 
 
 class FrozenConfiguration:
-    """A run's copy of the configuration, which overlays show instead of the originals.
+    """A run's copy of the configuration, which devices see instead of the originals.
 
     Args:
         run: The run's folder. A resumed run already has the copy.
@@ -66,6 +66,7 @@ class FrozenConfiguration:
 
     def __init__(self, run: Path, files: Iterable[Path]) -> None:
         self._copy, self._lower = run / CONFIGURATION_FOLDER, dict[str, Path]()
+        self._is_protected: Callable[[Path], bool] = lambda _file: False
         if not self._copy.exists():
             partial = Path(tempfile.mkdtemp(dir=run / "work"))
             for file in files:
@@ -74,6 +75,15 @@ class FrozenConfiguration:
                     target.parent.mkdir(parents=True, exist_ok=True)
                     shutil.copy2(file, target)
             partial.rename(self._copy)
+
+    def files(self) -> dict[Path, Path]:
+        """Return the stored copy of each original."""
+        stored = filter(Path.is_file, self._copy.rglob("*"))
+        return {Path("/", file.relative_to(self._copy)): file for file in stored}
+
+    def protect(self, is_protected: Callable[[Path], bool]) -> None:
+        """Record which files the devices get from `files`, without overlays."""
+        self._is_protected = is_protected
 
     def prepare(self, overlays: OverlayMounts) -> None:
         """Copy the files out of each overlaid folder, since Linux rejects nested layers."""
@@ -100,13 +110,12 @@ class FrozenConfiguration:
         return replace(overlays, mounts=mounts)
 
     def find_unprotected_edits(self) -> list[str]:
-        """Return the names of the files that have changed and that no overlay has frozen."""
+        """Return the names of the files that have changed, and whose changes devices can see."""
         frozen, names = [folder for folder, lower in self._lower.items() if lower.exists()], []
-        for stored in filter(Path.is_file, self._copy.rglob("*")):
-            file = Path("/", stored.relative_to(self._copy))
+        for file, stored in self.files().items():
             with suppress(OSError):
                 if (
-                    not any(map(file.is_relative_to, frozen))
+                    not (self._is_protected(file) or any(map(file.is_relative_to, frozen)))
                     and file.read_bytes() != stored.read_bytes()
                 ):
                     names.append(file.name)

@@ -36,10 +36,9 @@ from roost.protocol.round.objective import DEFAULT_OBJECTIVES, ExperimentResult,
 from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
 from roost.simulation.custom_strategies import addresses_clients, fewest_updates
-from roost.simulation.device_pool import TaskObserver
 from roost.simulation.disk_usage import MAX_HISTORY_BYTES, disk_space_warning, remove_model_copies
 from roost.simulation.runs.record import RESULTS_FILE, RunJournal, merge_metrics
-from roost.simulation.simulated_site import Connect, simulated_site
+from roost.simulation.simulated_site import Connect, TaskObserver, simulated_site
 from roost.site.output_file import is_stream, open_output_file
 from roost.site.reporting import Reporter, TransferDisplay
 from roost.site.state_dir import StateDir
@@ -248,7 +247,7 @@ def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool)
     }
     if (fewest := fewest_updates(simulation)) > 1:
         fields["min_updates"] = min(fewest, simulation.devices_per_round)
-    if simulation.round_s is None and simulation.update_type != "sum":
+    if simulation.round_s is None and not simulation.is_summed:
         fields["deadline_s"] = _DEADLINE_S
     if simulation.devices_per_round < simulation.devices:
         fields["participants_per_round"] = simulation.devices_per_round

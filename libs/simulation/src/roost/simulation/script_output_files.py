@@ -1,15 +1,12 @@
-"""Locating the files that a script wrote on simulated devices, and detecting shared ones."""
+"""Locating the files that a script wrote on simulated devices, and those that they share."""
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from roost.client.state.participant_failures import abbreviate_names
 from roost.proplet.runtimes.program.layers import BRANCH_VARIABLE
-from roost.proplet.runtimes.program.overlay_filesystem import (
-    overlay_upper_directory,
-    unsupported_overlays,
-)
+from roost.proplet.runtimes.program.overlay_filesystem import overlay_upper_directory
 from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
@@ -30,7 +27,6 @@ _SYSTEM = {
     "var",
 }
 _DATA = ("scikit_learn_data", "nltk_data", "tensorflow_datasets")
-_MAX_FILES_SCANNED = 10_000
 
 
 def shared_cache_folders(home: Path, environ: Mapping[str, str], folder: Path) -> list[Path]:
@@ -71,18 +67,17 @@ def device_changes_folder(site: StateDir, layer: str) -> Path:
 
 
 def report_written_files(
-    out: Reporter, site: StateDir, proplets: Sequence[str], since: float, folder: Path | None = None
+    out: Reporter, site: StateDir, proplets: Sequence[str], folder: Path
 ) -> None:
-    """Report where to find the files that a script wrote, or warn if the devices shared them.
+    """Report where to find the files that a script wrote.
 
     Args:
         out: The receiver of progress and results.
         site: The devices' state folder. Its `written` subfolder gets a link per device.
         proplets: The devices' ids.
-        since: The start of the simulation as a Unix timestamp.
-        folder: The script's working directory, or None for the current one.
+        folder: The script's working directory.
     """
-    folder, links = folder or Path.cwd(), site.root / "written"
+    folder, links = folder.resolve(), site.root / "written"
     names = set[str]()
     for proplet in proplets:
         data = device_changes_folder(site, proplet)
@@ -106,15 +101,6 @@ def report_written_files(
             f"Files that the script wrote are in {os.path.relpath(links)}, one folder per device: "
             f"{abbreviate_names(shown, _MAX_NAMES_SHOWN)}",
         )
-    elif len(proplets) > 1 and (causes := unsupported_overlays([folder], site.root)):
-        mixed = list(_modified_since(folder, since))
-        if mixed:
-            out.note(
-                f"warning: all devices wrote the same files in {folder}, and may have read each "
-                f"other's: {abbreviate_names(mixed, _MAX_NAMES_SHOWN)}. Separate folders per "
-                f"device need kernel support ({causes[folder]}). Have the script save to a folder "
-                "created by `tempfile.mkdtemp()`"
-            )
 
 
 def _files(folder: Path) -> list[str]:
@@ -141,17 +127,3 @@ def _files_elsewhere(data: Path, changes: Path) -> list[str]:
         ]
         paths += [f"/{Path(parent, name).relative_to(data)}" for name in files]
     return paths
-
-
-def _modified_since(folder: Path, since: float) -> Iterator[str]:
-    """Yield the files modified after `since`, stopping early in a very large folder."""
-    budget = _MAX_FILES_SCANNED
-    for parent, folders, files in os.walk(folder):
-        folders[:] = [sub for sub in folders if not sub.startswith((".", "__pycache__"))]
-        for name in files:
-            path = Path(parent, name)
-            if path.lstat().st_mtime > since:
-                yield str(path.relative_to(folder))
-        budget -= len(files)
-        if budget < 0:
-            return

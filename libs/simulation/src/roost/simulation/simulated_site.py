@@ -1,34 +1,41 @@
-"""A temporary site for one simulation: the driver, or the real services where they are needed."""
+"""A temporary site for one simulation, with its workers."""
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
-from functools import partial
 from importlib.util import find_spec
 from typing import TypeAlias
 
-from roost.chassis.transfer.blobs import BlobFolder
 from roost.client.errors import UsageError
 from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.connection import BrokerConnection
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import SimulationConfig, code_folder
-from roost.simulation.custom_strategies import STRATEGIES_FOLDER
-from roost.simulation.device_pool import DevicePool, TaskObserver
-from roost.simulation.device_tasks import TaskExecutor
-from roost.simulation.disk_usage import SERVICE_SETTINGS
 from roost.simulation.driver.local_site import local_site
 from roost.simulation.runs.record import RunJournal
 from roost.simulation.script_output_files import report_written_files
 from roost.simulation.workers.interface import Workers
 from roost.simulation.workers.local_workers import LocalWorkers
 from roost.simulation.workers.script_workers import ScriptWorkers
-from roost.site.ports import free_port
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
-from roost.supervisor.background import local_storage_environment, running_roost
 
 Connect: TypeAlias = Callable[[], AbstractContextManager[BrokerConnection]]
+
+
+class TaskObserver:
+    """A hook into the tasks of simulated devices. This base class changes nothing.
+
+    Attributes:
+        workers: The script's processes, once the site has started.
+        device: The device whose tasks should start first, or None.
+    """
+
+    workers: ScriptWorkers
+    device: str | None = None
+
+    def wrap(self, workers: Workers) -> Workers:
+        """Return the workers that the driver uses."""
+        return workers
 
 
 @contextmanager
@@ -58,23 +65,21 @@ def simulated_site(
         if not simulation.is_debugging:
             stack.callback(remove_tree, code_folder(site.root))
         folder = simulation.working_folder(site.root)
-        stack.callback(report_written_files, out, site, simulation.proplets, time.time(), folder)
-        # In both cases, the script's libraries load while the services start.
+        stack.callback(report_written_files, out, site, simulation.proplets, folder)
         observer = observer or TaskObserver()
-        if simulation.is_debugging or simulation.update_type == "sum":
+        if simulation.is_debugging or simulation.is_summed:
             journal.update(restart_reason="secure aggregation and debugging have no checkpoints")
-        if simulation.update_type == "sum":
-            scripts = stack.enter_context(closing(ScriptWorkers(site, simulation, journal)))
+        # The script's libraries load while the services start.
+        workers = stack.enter_context(closing(create_workers(out, site, simulation, journal)))
+        scripts = workers.scripts if isinstance(workers, LocalWorkers) else None
+        if scripts:
+            observer.workers = scripts
             stack.callback(_warn_of_edits, out, scripts)
-            yield _start_services(stack, site, simulation, scripts, observer)
-        else:
-            workers = stack.enter_context(closing(create_workers(out, site, simulation, journal)))
-            if isinstance(workers, LocalWorkers):
-                observer.workers = workers.scripts
-                stack.callback(_warn_of_edits, out, workers.scripts)
-                workers = record(workers)
-            driver = local_site(site, simulation, observer.wrap(workers), observer.device)
-            yield stack.enter_context(driver).connect
+            workers = record(workers)
+        driver = local_site(site, simulation, observer.wrap(workers), observer.device)
+        yield stack.enter_context(driver).connect
+        if scripts:
+            scripts.isolation.watch.check(is_last=True)
 
 
 @contextmanager
@@ -115,27 +120,3 @@ def create_workers(
     from roost.simulation.workers.ray_workers import RayWorkers  # noqa: PLC0415 - it needs an extra
 
     return RayWorkers(simulation.cluster, simulation, out.note, journal)
-
-
-def _start_services(
-    stack: ExitStack,
-    site: StateDir,
-    simulation: SimulationConfig,
-    scripts: ScriptWorkers,
-    observer: TaskObserver,
-) -> Connect:
-    """Start a broker, all services and a pool of devices that follow the task protocol."""
-    options = ["--proplets", "0", "--broker", "auto", "--dashboard-port", "off"]
-    env = {**SERVICE_SETTINGS, **local_storage_environment(), "ROOST_BLOBS_DIR": str(site.blobs)}
-    if simulation.strategy_sources:
-        env["ROOST_STRATEGIES"] = str(site.root / STRATEGIES_FOLDER)
-    roost = running_roost(site, "--port", str(free_port()), *options, env=env)
-    stack.enter_context(roost).ready(site)
-    instance = site.read_instance()
-    assert instance is not None
-    connection = stack.enter_context(BrokerConnection.connect(instance.broker))
-    connection.blobs = BlobFolder(site.blobs)
-    observer.workers = scripts
-    executor = TaskExecutor(connection, site, simulation, scripts)
-    stack.enter_context(closing(DevicePool(connection, simulation, executor, observer))).start()
-    return partial(BrokerConnection.connect, instance.broker)

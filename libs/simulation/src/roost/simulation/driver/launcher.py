@@ -17,6 +17,7 @@ from roost.client.errors import RoostError
 from roost.manager.bindings import Bindings
 from roost.manager.core.bindings.launch_expansion import expand_launch_message, read_launch_message
 from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
+from roost.proplet.errors import PropletError
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.task import topics
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
@@ -27,6 +28,7 @@ from roost.simulation.config import SimulationConfig
 from roost.simulation.driver.bus import BusSession, MessageBus
 from roost.simulation.driver.client_states import ClientStates
 from roost.simulation.driver.clock import RunClock
+from roost.simulation.driver.secure_sums import SecureSums
 from roost.simulation.driver.task_files import TaskFiles
 from roost.simulation.workers.interface import (
     ClientResult,
@@ -92,6 +94,7 @@ class TaskLauncher:
         self._slowdowns = {simulation.proplets[-1]: SimulatedSlowdown(simulation.slow or 1.0)}
         session = BusSession(bus, "simulation")
         self._files, self._states = TaskFiles(session, site), ClientStates(site.root / "kept")
+        self._sums = SecureSums(bus, site, simulation.proplets if simulation.is_summed else ())
         self._lock = threading.RLock()
         self._active: dict[str, _Task] = {}
         self._finished = OrderedDict[str, None]()
@@ -116,6 +119,7 @@ class TaskLauncher:
                 if control := self._active.popitem()[1].control:
                     control.stopper.stop()
         self._threads.shutdown(cancel_futures=True)
+        self._sums.close()
         self._files.close()
 
     def _on_launch(self, received: ReceivedMessage, _token: AckToken) -> None:
@@ -125,7 +129,7 @@ class TaskLauncher:
             message = read_launch_message(rule, received.payload)
             sha256 = hashlib.sha256(received.payload).hexdigest()
             launch = Launch(topic=received.topic, sha256=sha256, key=message.key)
-            requests = expand_launch_message(rule, message)
+            requests = self._sums.order(message.key, list(expand_launch_message(rule, message)))
             for request in sorted(requests, key=lambda item: item.proplet != self.first_device):
                 task = _Task(request, str(request.task_id), str(request.proplet), launch)
                 is_known = task.task_id in self._active or task.task_id in self._finished
@@ -192,8 +196,14 @@ class TaskLauncher:
         reason, text = outcome.reason, outcome.message
         for output in () if reason else task.request.outputs:
             if content := result.outputs.get(output.file) or result.outputs.get("stdout"):
-                where = task.task_id, task.device, output.topic
-                messages.append(self._files.output_message(*where, content))
+                try:
+                    sent = self._sums.mask(
+                        task.device, output, content, self._folder / task.task_id
+                    )
+                except PropletError as error:
+                    reason, text = error.reason, str(error)
+                else:
+                    messages.append(self._files.output_message(task.task_id, task.device, *sent))
             else:
                 reason = FailureReason.OUTPUT_MISSING
                 text = f"the script did not write /out/{output.file} or print to stdout"

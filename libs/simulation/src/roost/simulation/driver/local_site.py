@@ -40,7 +40,7 @@ def local_site(
     with (
         loaded_strategies(site.root, simulation),
         closing(launcher),
-        running_services(bus, site, clock),
+        running_services(bus, site, clock, has_sums=simulation.is_summed),
     ):
         yield bus
 

@@ -1,4 +1,4 @@
-"""Running the coordinator and the model server on threads, with their real wiring and state files.
+"""Running the services of a simulation on threads, with their real wiring and state files.
 
 Their own crash recovery is what resumes a run, and `roost up` can open the folder afterwards.
 """
@@ -56,14 +56,21 @@ class _InlineExecutor:
 
 
 @contextmanager
-def running_services(bus: MessageBus, site: StateDir, clock: Clock) -> Iterator[None]:
-    """Run the model server and the coordinator on a bus, from the state in `site`."""
+def running_services(
+    bus: MessageBus, site: StateDir, clock: Clock, *, has_sums: bool
+) -> Iterator[None]:
+    """Run the model server, the coordinator and any sum server, from the state in `site`."""
     # Without a retained index, the model server would wait for one.
     bus.publish(Publish(MODEL_INDEX.template, ModelIndex(models={}).encode(), retain=True))
     services: dict[str, tuple[Any, Callable[..., ServiceComponents]]] = {
         "model-server": (ModelServerSettings, model_server.build),
         "coordinator": (CoordinatorSettings, coordinator.build),
     }
+    if has_sums:
+        from roost.sum_server import __main__ as sum_server  # noqa: PLC0415 - rarely needed
+        from roost.sum_server.settings import SumServerSettings  # noqa: PLC0415 - as above
+
+        services["sum-server"] = SumServerSettings, sum_server.build
     with ExitStack() as stack:
         for name, (kind, build) in services.items():
             defaults = {

@@ -1,15 +1,13 @@
-"""The files that a script wrote into its overlays, and their rollback for a repeated task."""
+"""The files that a script wrote on a device, and their rollback for a repeated task."""
 
 import os
 import shutil
 import stat
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
 
 from roost.proplet.guest.untrusted_dirs import remove_tree
-
-_CACHES: Final = ("__pycache__", "torchinductor_", "__autograph_generated_", "pymp-")
+from roost.train.simulated.write_guard import LIBRARY_CACHES
 
 
 def changed_paths(changes: str | Path, *, folders: bool = False) -> Iterator[Path]:
@@ -22,8 +20,8 @@ def changed_paths(changes: str | Path, *, folders: bool = False) -> Iterator[Pat
     for parent, subfolders, files in os.walk(changes):
         if folders and not (subfolders or files) and parent != str(changes):
             yield Path(parent)
-        subfolders[:] = [name for name in subfolders if not name.startswith(_CACHES)]
-        yield from (Path(parent, name) for name in files if not name.startswith(_CACHES))
+        subfolders[:] = [name for name in subfolders if not name.startswith(LIBRARY_CACHES)]
+        yield from (Path(parent, name) for name in files if not name.startswith(LIBRARY_CACHES))
 
 
 def rewind_or_save(changes: Path, undo: Path) -> bool:

@@ -13,10 +13,12 @@ from typing import Final
 from roost.proplet.guest.process import READ_BYTES
 from roost.simulation.workers.script_process import EXIT_S, ForkServerProcess, send_request
 from roost.train.project.project_sources import SOURCES_VARIABLE
+from roost.train.simulated.private_copy import LAYOUT_VARIABLE
+from roost.train.simulated.write_guard import RULES_VARIABLE
 
 IDLE_S: Final = 300.0
 """How long the libraries stay in memory after the last simulation."""
-_RUN_VARIABLES: Final = ("ROOST_KEPT", SOURCES_VARIABLE)
+_RUN_VARIABLES: Final = ("ROOST_KEPT", SOURCES_VARIABLE, LAYOUT_VARIABLE, RULES_VARIABLE)
 """The variables that differ between the runs of a sweep, and that no library reads."""
 
 
@@ -88,7 +90,7 @@ class ForkedServer:
         log.parent.mkdir(parents=True, exist_ok=True)
         with requests, status, log.open("ab") as output:
             parent.request([status.fileno(), output.fileno(), output.fileno(), requests.fileno()])
-        own = {name: env[name] for name in _RUN_VARIABLES}
+        own = {name: env.get(name, "") for name in _RUN_VARIABLES}
         own |= {"ROOST_COMMAND": json.dumps(list(command)), "ROOST_FOLDER": folder}
         with suppress(OSError):  # The first task reports that the server is gone.
             self._status.sendall(json.dumps({"env": own}).encode() + b"\n")

@@ -65,7 +65,7 @@ class LocalWorkers:
         self._site, self._simulation, self._note, self._journal = site, simulation, note, journal
         self.capacity = simulation.worker_count
         kept = site.root / "work" / "kept"
-        self.scripts = ScriptWorkers(site, simulation, journal, kept)
+        self.scripts = ScriptWorkers(site, simulation, journal, kept, note)
         self._reused = ReusedWorkers(self.scripts, site.root / "work")
         self._staging = StagingArea(site.root / "work", kept)
         self._forks = LoadedForks(self.scripts)
@@ -78,6 +78,12 @@ class LocalWorkers:
 
     def run(self, task: ClientTask, control: TaskControl) -> ClientResult:
         """Run a task. See `Workers.run`."""
+        result = self._run_diagnosed(task, control)
+        self.scripts.isolation.watch.check()
+        return result
+
+    def _run_diagnosed(self, task: ClientTask, control: TaskControl) -> ClientResult:
+        """Run a task, with its device's diagnostic records only while they are compared."""
         notes = {name: text for name, text in task.state.items() if name.endswith(_DIAGNOSTICS)}
         if not self.scripts.is_diagnosed:
             result = self._run(task, control)
@@ -92,7 +98,7 @@ class LocalWorkers:
     def _run(self, task: ClientTask, control: TaskControl) -> ClientResult:
         run = partial(self._staging.run, task, control)
         is_ordinary = bool(task.inputs) and DP_SGD not in _hyperparams(task)
-        if not is_ordinary or self._simulation.isolate:
+        if not is_ordinary or self._simulation.isolate or self._simulation.is_summed:
             result = run(self._execute_isolated)
             if self._simulation.is_reusable and not self._writes_files:
                 self._writes_files = any(
@@ -254,8 +260,11 @@ class LocalWorkers:
         self._is_measured = True
         common_s, load_s = json.loads(times)
         sources = self._simulation.sources
+        # A fork inherits the paths of its parent's copy, so it needs overlays.
         self._should_fork = (
-            sys.platform == "linux" and common_s > _SLOW_LOAD_S and not sources.mention(rb"ROOST_")
+            self.scripts.isolation.copies is None
+            and common_s > _SLOW_LOAD_S
+            and not sources.mention(rb"ROOST_")
         )
         if load_s > max(_SLOW_LOAD_S, total_s / 2) and not sources.uses_cache:
             self._note(

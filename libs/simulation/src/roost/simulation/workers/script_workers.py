@@ -3,6 +3,7 @@
 import json
 import os
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
@@ -21,7 +22,11 @@ from roost.proplet.runtimes.interface import RunRequest
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.proplet.runtimes.program.layers import SEPARATE_VARIABLE
-from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts, prepare_overlays
+from roost.proplet.runtimes.program.overlay_filesystem import (
+    NO_OVERLAYS,
+    OverlayMounts,
+    prepare_overlays,
+)
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.project_staging import import_path
 from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
@@ -30,6 +35,8 @@ from roost.protocol.task.report import FailureReason, Usage
 from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig, code_folder
 from roost.simulation.file_sets import write_files
 from roost.simulation.frozen_configuration import FrozenConfiguration
+from roost.simulation.isolation.file_isolation import FileIsolation
+from roost.simulation.isolation.folder_copies import CopyPool, FolderCopy
 from roost.simulation.runs.record import SOURCES_FOLDER, RunJournal
 from roost.simulation.runs.settings import configuration_files
 from roost.simulation.script_output_files import (
@@ -44,6 +51,7 @@ from roost.site.state_dir import StateDir
 from roost.train.diagnostics.shard_agreement import UNPARTITIONED_VARIABLE
 from roost.train.project.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABLE
 from roost.train.reused_worker import REUSE_VARIABLE
+from roost.train.simulated.private_copy import COPY_VARIABLE
 from roost.train.simulated.site_permissions import PERMISSIONS_VARIABLE
 
 _MB: Final = 1024 * 1024
@@ -57,19 +65,45 @@ _PER_ROUND: Final = rb"\b(round_number|version|seed)\(\)"
 
 
 @dataclass(frozen=True)
+class DeviceView:
+    """A process's view of its device's files: overlays and their work directory, or a copy."""
+
+    overlays: OverlayMounts = NO_OVERLAYS
+    work: Path | None = None
+    copy: FolderCopy | None = None
+    pool: CopyPool | None = None
+
+    @property
+    def env(self) -> dict[str, str]:
+        """The variables that lead the process to its copy."""
+        return {COPY_VARIABLE: str(self.copy.root), SEPARATE_VARIABLE: "1"} if self.copy else {}
+
+    def close(self, *, save: bool = False) -> None:
+        """Release the view after its process has exited. `save` stores a copy's changes."""
+        if self.copy and self.pool:
+            if save:
+                self.copy.save()
+            with suppress(OSError):  # The copy is not used again.
+                if not save:
+                    self.copy.scan()
+                self.pool.release(self.copy)
+        if self.work:
+            with suppress(OSError):  # The next simulation removes it.
+                remove_tree(self.work)
+
+
+@dataclass(frozen=True)
 class ScriptWorker:
-    """A script's process, its overlays, their work directory and the name of its layer."""
+    """A script's process, its view of the files and the name of its layer."""
 
     process: ScriptProcess
-    work: Path
-    overlays: OverlayMounts
+    view: DeviceView
     layer: str | None = None
 
-    def stop(self) -> None:
-        """Kill the process, and delete its work directory."""
+    def stop(self, *, save: bool = False) -> None:
+        """Kill the process, and close its view."""
         self.process.close()
-        with suppress(OSError):  # The next simulation removes it.
-            remove_tree(self.work)
+        self.view.close(save=save)
 
 
 class ScriptWorkers:
@@ -82,12 +116,14 @@ class ScriptWorkers:
         site: The simulation's state folder.
         simulation: The simulation.
         journal: The run's record.
-        kept: The folder for the devices' state, or None for `kept` in the state folder.
+        kept: The folder for the devices' state.
+        note: Receives warnings.
 
     Attributes:
         entry: The script's command line, directory and overlays.
         is_diagnosed: Whether scripts may skip their checks for common mistakes.
         configuration: The configuration files that the script sees.
+        isolation: The means by which devices get their own files.
     """
 
     def __init__(
@@ -95,21 +131,33 @@ class ScriptWorkers:
         site: StateDir,
         simulation: SimulationConfig,
         journal: RunJournal,
-        kept: Path | None = None,
+        kept: Path,
+        note: Callable[[str], None],
     ) -> None:
         self._site, self._simulation, self._journal = site, simulation, journal
         self._waiting: dict[str, ScriptWorker] = {}
         self.is_diagnosed = False
         if simulation.devices > MAX_STAYING_DEVICES or simulation.is_reusable:
             journal.set_once(is_small=False)
-        kept = kept or site.root / "kept"
         remove_tree(site.root / "work")
         for folder in (kept, site.root / "work"):
             folder.mkdir(parents=True, exist_ok=True)
         self.entry = _program_entry(site, simulation, kept)
         spec = find_spec("roost.proplet.worker.overlays")
         self._mount_module = spec and spec.origin
-        env = {**environ_without_roost(), **self.entry.env}
+        self.configuration = FrozenConfiguration(site.root, configuration_files(simulation))
+        work = Path(mkdtemp(dir=site.root / "work"))
+        overlays = prepare_overlays(self.entry, work / "changes", work, ())
+        self.isolation = FileIsolation(
+            simulation,
+            self.entry,
+            overlays,
+            self.configuration,
+            work.parent,
+            note,
+            may_stay=self.stays,
+        )
+        env = {**environ_without_roost(), **self.entry.env, **self.isolation.env}
         within = Path(simulation.sources.entry).parent
         env[SOURCES_VARIABLE] = str(site.root / SOURCES_FOLDER / within)
         for name in _DISPLAY_VARIABLES:  # A plot window would block each task until it is closed.
@@ -133,8 +181,6 @@ class ScriptWorkers:
             self._log,
             shares_imports=may_share and simulation.shares_imports,
         )
-        self.configuration = FrozenConfiguration(site.root, configuration_files(simulation))
-        self.configuration.prepare(self.create_overlays(None)[0])
 
     @property
     def stays(self) -> bool:
@@ -154,14 +200,19 @@ class ScriptWorkers:
             f"ROOST_{name.upper()}": text for name, text in (paths | self.variables(device)).items()
         }
 
-    def create_overlays(self, layer: str | None) -> tuple[OverlayMounts, Path]:
-        """Return the mounts that give a process its device's files, and their work directory.
+    def open_view(self, layer: str | None, *, is_reused: bool = False) -> DeviceView:
+        """Return a new process's view of its device's files.
 
-        Without a layer, the changes go to `changes` in that directory.
+        Args:
+            layer: The name of the layer that stores its changes, or None to discard them.
+            is_reused: Whether the process will serve other devices too.
         """
+        changes = device_changes_folder(self._site, layer) if layer else None
+        if pool := self.isolation.copies:
+            return DeviceView(copy=pool.acquire(changes, is_pinned=not is_reused), pool=pool)
         work = Path(mkdtemp(dir=self._site.root / "work"))
-        changes = device_changes_folder(self._site, layer) if layer else work / "changes"
-        return self.configuration.add_to(prepare_overlays(self.entry, changes, work, ())), work
+        overlays = prepare_overlays(self.entry, changes or work / "changes", work, ())
+        return DeviceView(self.configuration.add_to(overlays), work)
 
     def run(
         self,
@@ -214,7 +265,7 @@ class ScriptWorkers:
         self, worker: ScriptWorker, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
     ) -> GuestOutcome:
         """Wait for a worker's task, and stop the worker unless it waits for another."""
-        is_waiting = False
+        is_waiting, copy_root = False, worker.view.env.get(COPY_VARIABLE)
         try:
             with OutputCapture(run.stdout, run.limits.stdout_mb * _MB, on_progress) as output:
                 ended = worker.process.supervise(replace(limits, sink=output.write))
@@ -222,7 +273,9 @@ class ScriptWorkers:
             is_waiting = result.get("kind") == DONE and ended.killed is None
         finally:
             if not (is_waiting and worker.process.is_running):
-                worker.stop()
+                worker.stop(save=True)
+            elif worker.view.copy:
+                worker.view.copy.save()
         if not result and ended.killed is None:
             message = f"the process that preloads the script's imports exited; see {self._log}"
             return GuestOutcome(FailureReason.INTERNAL, message)
@@ -230,9 +283,12 @@ class ScriptWorkers:
             usage = Usage(wall_s=ended.wall_s, memory_mb=result["peak_kb"] / 1024)
             return GuestOutcome(None, stderr_tail=output.tail(), usage=usage)
         disk_mb = disk_available_mb(run.out)
-        return OutcomeClassifier(
+        outcome = OutcomeClassifier(
             self.entry, run.limits, run.wall_s, run.out, ended, output, disk_mb
         ).outcome()
+        if copy_root:  # A traceback should name the files that the user can edit.
+            return replace(outcome, stderr_tail=outcome.stderr_tail.replace(f'"{copy_root}/', '"/'))
+        return outcome
 
     def close(self) -> None:
         """Stop all processes."""
@@ -240,6 +296,7 @@ class ScriptWorkers:
         while self._waiting:
             self._waiting.popitem()[1].stop()
         self.configuration.close()
+        self.isolation.close()
 
     def start(
         self,
@@ -257,26 +314,28 @@ class ScriptWorkers:
             request_fork: Its source, or None for the server that has only imported libraries.
             stay: Whether it may request further tasks.
         """
-        overlays, work = self.create_overlays(layer)
+        view = self.open_view(layer, is_reused=REUSE_VARIABLE in env)
+        overlays = view.overlays
         mounts = self._describe_mounts(overlays)
         if layer and REUSE_VARIABLE in env:
             env = {**env, "ROOST_MOUNTS": json.dumps(mounts)}
         if any(Path(self.entry.folder).is_relative_to(mount[0]) for mount in overlays.mounts):
             env = {**env, SEPARATE_VARIABLE: "1"}
-        job = {"env": env, **mounts}
+        job = {"env": {**env, **view.env}, **mounts}
         process = ScriptProcess(request_fork or self._server.request, job, stay=stay)
-        return ScriptWorker(process, work, overlays, layer)
+        return ScriptWorker(process, view, layer)
 
     def reassign(
         self, worker: ScriptWorker, paths: dict[str, str], layer: str | None
     ) -> ScriptWorker | None:
         """Give a reused worker a task and its layer. Return None if the worker has exited."""
-        if layer or worker.layer:
-            remove_tree(worker.work)
-            overlays, work = self.create_overlays(layer)
-            worker = ScriptWorker(worker.process, work, overlays, layer)
-            if overlays.mounts:
-                paths = {**paths, "mounts": json.dumps(self._describe_mounts(overlays))}
+        if copy := worker.view.copy:
+            copy.load(device_changes_folder(self._site, layer) if layer else None)
+            worker = replace(worker, layer=layer)
+        elif layer or worker.layer:
+            worker.view.close()
+            worker = ScriptWorker(worker.process, self.open_view(layer), layer)
+            paths = {**paths, "mounts": json.dumps(self._describe_mounts(worker.view.overlays))}
         if worker.process.assign_task(paths):
             return worker
         worker.stop()

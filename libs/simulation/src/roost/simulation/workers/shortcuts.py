@@ -2,7 +2,6 @@
 
 import os
 import threading
-from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -15,7 +14,12 @@ from roost.protocol.task.report import FailureReason
 from roost.simulation.workers.device_files import changed_paths
 from roost.simulation.workers.interface import WorkerLostError
 from roost.simulation.workers.script_process import RequestFork, ScriptProcess
-from roost.simulation.workers.script_workers import ScriptWorker, ScriptWorkers, stage_task
+from roost.simulation.workers.script_workers import (
+    DeviceView,
+    ScriptWorker,
+    ScriptWorkers,
+    stage_task,
+)
 from roost.train.reused_worker import LEFTOVER_FILE, REUSE_VARIABLE
 from roost.train.simulated.loaded_fork import RELAY_VARIABLE, TEMPLATE_VARIABLE
 
@@ -69,7 +73,7 @@ class ReusedWorkers:
         run = replace(run, stdout=Path(os.devnull))
         outcome = self._scripts.supervise(worker, run, limits, on_progress)
         if worker.process.is_running:
-            if layer is None and any(_written(worker)):
+            if layer is None and _has_written(worker):
                 worker.stop()
                 raise LayerNeededError
             if (leftover := run.out / LEFTOVER_FILE).exists():
@@ -115,7 +119,7 @@ class LoadedForks:
         env = scripts.device_environment(device, stage_task(run))
         self._template = template = scripts.start({**env, TEMPLATE_VARIABLE: "1"}, stay=True)
         scripts.supervise(template, run, limits, on_progress)
-        if not self.request_fork or any(_written(template, folders=True)):
+        if not self.request_fork or _has_written(template, folders=True):
             raise UnsafeShortcutError("it starts threads, or opens or writes files, while loading")
         return scripts.run_once(device, run, limits, on_progress, self.request_fork)
 
@@ -136,12 +140,12 @@ class LoadedForks:
                 raise UnsafeShortcutError("its loaded process was killed") from None
             relay = scripts.start({RELAY_VARIABLE: "1"}, None, request_fork, stay=True)
         process = ScriptProcess(relay.process.request_fork, {"env": env}, stay=False)
-        worker = ScriptWorker(process, relay.work / "unused", relay.overlays)
+        worker = ScriptWorker(process, DeviceView())
         outcome = scripts.supervise(worker, run, limits, on_progress)
         if (
             outcome.killed
             or outcome.reason is FailureReason.INTERNAL
-            or any(_written(relay, folders=True))
+            or _has_written(relay, folders=True)
         ):
             relay.stop()
             raise UnsafeShortcutError("it writes files, or was killed")
@@ -158,8 +162,11 @@ class LoadedForks:
             self._template = None
 
 
-def _written(worker: ScriptWorker, *, folders: bool = False) -> Iterator[Path]:
-    """Yield the paths in a worker's overlays. See `changed_paths`."""
-    for _, upper, *_ in worker.overlays.mounts:
-        if os.listdir(upper):  # noqa: PTH208 - this runs after every task
-            yield from changed_paths(upper, folders=folders)
+def _has_written(worker: ScriptWorker, *, folders: bool = False) -> bool:
+    """Return whether a worker's view has changes. See `changed_paths`."""
+    if worker.view.copy:
+        return worker.view.copy.has_changes
+    return any(
+        os.listdir(upper) and any(changed_paths(upper, folders=folders))  # noqa: PTH208 - after every task
+        for _, upper, *_ in worker.view.overlays.mounts
+    )

@@ -132,9 +132,17 @@ def request_sum(
         devices: The names of the devices.
         left_s: Seconds until the tasks' deadline.
     """
+    if (order := build_sum_order(sum_id, request, devices, left_s)) is not None:
+        changes.emit(order)
+
+
+def build_sum_order(
+    sum_id: str, request: TaskRequest, devices: Sequence[str], left_s: float
+) -> Publish | None:
+    """Return the message of `request_sum`, or None if the task has no summed output."""
     output = _summed(request)
     if output is None or output.sum is None:
-        return
+        return None
     order = OrderSum(
         v=1 if output.sum.thresholds is None else 2,  # An earlier server would ignore them.
         devices=tuple(devices),
@@ -155,7 +163,7 @@ def request_sum(
         SUM_ORDER.format(sum_id=sum_id),
         ceil(order.within_s) + SUM_REQUEST_RETENTION_S,
     )
-    changes.emit(Publish(topic, order.encode(), retain=True, expiry_s=expiry_s))
+    return Publish(topic, order.encode(), retain=True, expiry_s=expiry_s)
 
 
 def clear_sum_request(changes: ManagerChanges, sum_id: str, request: TaskRequest) -> None:

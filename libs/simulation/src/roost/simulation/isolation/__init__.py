@@ -1,0 +1,1 @@
+"""The separate files of simulated devices: overlays where they work, and copies elsewhere."""

@@ -1,0 +1,190 @@
+"""The choice between overlays and copies for one simulation, and its rules for writes."""
+
+import json
+import os
+from collections.abc import Callable, Iterable
+from pathlib import Path, PurePosixPath
+from typing import Final
+
+from roost.client.errors import UsageError
+from roost.proplet.runtimes.program.config import ProgramEntry
+from roost.proplet.runtimes.program.overlay_filesystem import OverlayMounts
+from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
+from roost.simulation.config import SimulationConfig
+from roost.simulation.frozen_configuration import FrozenConfiguration
+from roost.simulation.isolation.change_watch import ChangeWatch
+from roost.simulation.isolation.copy_limits import FILES_PER_GB, find_excess, limit_gb
+from roost.simulation.isolation.copy_plan import CopyPlan
+from roost.simulation.isolation.declared_data import declared_folders
+from roost.simulation.isolation.folder_copies import CopyPool
+from roost.simulation.isolation.overlay_checks import are_covered, find_obstacle, uncovered_mounts
+from roost.train.simulated.private_copy import LAYOUT_VARIABLE
+from roost.train.simulated.write_guard import RULES_VARIABLE, WriteRule
+
+_DEVICE_FOLDERS: Final = ("/dev", "/proc", "/sys")
+_MAX_PATH_CHARS: Final = 1000
+
+
+class FileIsolation:
+    """The means by which a simulation's devices get their own files (PROG-099).
+
+    Args:
+        simulation: The simulation.
+        entry: The script's command line and folders.
+        overlays: The overlays that this user can mount.
+        configuration: The run's frozen configuration.
+        work: The run's folder for temporary files.
+        note: Receives warnings.
+        may_stay: Whether devices may keep their processes between rounds.
+
+    Attributes:
+        copies: The source of copies, or None if overlays are used instead.
+        watch: The checks after each task.
+        env: The variables that the script's processes need.
+
+    Raises:
+        UsageError: If copies are needed, but would be too large.
+    """
+
+    def __init__(
+        self,
+        simulation: SimulationConfig,
+        entry: ProgramEntry,
+        overlays: OverlayMounts,
+        configuration: FrozenConfiguration,
+        work: Path,
+        note: Callable[[str], None],
+        *,
+        may_stay: bool,
+    ) -> None:
+        self._simulation, self._work, self._cwd = simulation, work.resolve(), _real(entry.folder)
+        script = Path(entry.command[3])
+        self._folders = sorted({self._cwd, _real(script.parent), _real(script).parent})
+        origin = simulation.sources.origin
+        self._origins = [_real(origin)] if origin and origin.is_dir() else []
+        self._shared = [_real(path) for path in (*entry.write, *_DEVICE_FOLDERS)]
+        self._words = _path_like(simulation)
+        self.copies: CopyPool | None = None
+        self.env: dict[str, str] = {}
+        plan = self._choose(overlays, configuration, note, may_stay=may_stay)
+        if plan is None:
+            configuration.prepare(overlays)
+            rules = dict.fromkeys(uncovered_mounts(overlays), WriteRule.REPORT)
+            rules |= {mount[0]: WriteRule.ALLOW for mount in overlays.mounts}
+            self.watch = ChangeWatch(work / "writes", (), (), note)
+        else:
+            configuration.protect(plan.is_private)
+            self.copies = CopyPool(self._work / "copies", plan.entries)
+            rules = self._rules_for_copies(plan)
+            self.watch = ChangeWatch(work / "writes", plan.data, self._absolute_files(), note)
+            layout = {"folder": self._cwd, "copied": [*plan.copied, *self._origins]}
+            self.env[LAYOUT_VARIABLE] = json.dumps(layout, default=str)
+        if plan is not None or os.geteuid():  # Root's overlays cover all but the system's folders.
+            self.env[RULES_VARIABLE] = self._describe(rules)
+
+    def _choose(
+        self,
+        overlays: OverlayMounts,
+        configuration: FrozenConfiguration,
+        note: Callable[[str], None],
+        *,
+        may_stay: bool,
+    ) -> CopyPlan | None:
+        """Return the plan of the copies, or None if overlays do the same."""
+        folders, simulation = [*self._folders, *self._origins], self._simulation
+        obstacle = None
+        if are_covered(folders, overlays) and not (obstacle := find_obstacle(folders, overlays)):
+            return None
+        plan = self._plan(configuration)
+        if may_stay and simulation.sources.mention(rb"\brounds\("):
+            copies, fewer = simulation.devices, "pass --no-stay"
+        else:  # A reused worker is compared with a fresh process.
+            copies, fewer = simulation.worker_count + simulation.is_reusable, "lower --workers"
+        if (excess := find_excess(plan, copies, self._work, fewer)) is None:
+            return plan
+        if obstacle is None:
+            raise UsageError(
+                "each simulated device needs a copy of the script's folder, since overlays are "
+                f"not available here, but {excess}"
+            )
+        note(
+            f"warning: devices cannot have their own files in {obstacle}, which is a mount point "
+            f"or has another owner or group. Copying the script's folder avoids that, but {excess}"
+        )
+        return None
+
+    def _plan(self, configuration: FrozenConfiguration) -> CopyPlan:
+        simulation, bases = self._simulation, self._origins or self._folders
+        declared = declared_folders(simulation.sources, simulation.command_line)
+        data = {
+            path
+            for path in (_real(base, text) for text in declared for base in bases)
+            if os.path.isdir(path)  # noqa: PTH112 - never raises
+            and not any(folder.is_relative_to(path) for folder in self._folders)
+        }
+        plan = CopyPlan(sorted(data), self._shared, int(limit_gb() * FILES_PER_GB))
+        relative = [word for word in self._words if not word.is_absolute()]
+        names = {word.parts[0] for word in relative}
+        names |= {name.partition("/")[0] for name in simulation.sources.files}
+        for folder in self._folders:
+            plan.copy_folder(folder, names - {*SYSTEM_DIR_NAMES} if folder.name == "" else names)
+        for origin in self._origins:
+            plan.link_children(origin)
+        plan.finish(self._neighbors(relative), configuration.files())
+        return plan
+
+    def _neighbors(self, words: Iterable[PurePosixPath]) -> list[Path]:
+        """Return the existing entries of parent folders that the code may name."""
+        uses_parent = self._simulation.sources.mention(rb"\.parent\.parent|\.parents\[|[\"']\.\.")
+        paths = set[Path]()
+        for word in words:
+            up = next((n for n, part in enumerate(word.parts) if part != ".."), None)
+            if up is not None and (up or uses_parent):
+                start = [*[".."] * (up or 1), word.parts[up]]
+                paths.update(_real(folder, *start) for folder in self._folders)
+        return sorted(path for path in paths if os.access(path, os.F_OK) and path.parent.name)
+
+    def _absolute_files(self) -> list[Path]:
+        """Return the files outside shared folders that the code names by an absolute path."""
+        return [
+            path
+            for path in {_real(word) for word in self._words if word.is_absolute()}
+            if not (os.path.isdir(path) or any(map(path.is_relative_to, self._shared)))  # noqa: PTH112 - never raises
+        ]
+
+    def _rules_for_copies(self, plan: CopyPlan) -> dict[str, WriteRule]:
+        originals = *plan.copied, *self._origins, self._work / "copies"
+        return {
+            **dict.fromkeys(map(str, originals), WriteRule.ORIGINAL),
+            **dict.fromkeys(map(str, plan.data), WriteRule.DATA),
+            **dict.fromkeys(map(str, plan.tools), WriteRule.REPORT),
+        }
+
+    def _describe(self, rules: dict[str, WriteRule]) -> str:
+        """Return the arguments of `WriteGuard`, as JSON."""
+        home = _real(Path.home())
+        allowed = dict.fromkeys(map(str, (*self._shared, home / "Library")), WriteRule.ALLOW)
+        prefixes = {f"{path.rstrip('/')}/": rule for path, rule in (rules | allowed).items()}
+        prefixes[f"{home}/."] = WriteRule.ALLOW
+        return json.dumps({"rules": prefixes, "report": str(self._work / "writes")})
+
+    def close(self) -> None:
+        """Delete the copies."""
+        if self.copies is not None:
+            self.copies.close()
+
+
+def _real(*parts: str | os.PathLike[str]) -> Path:
+    *base, last = parts
+    return Path(os.path.realpath(Path(*base, os.path.expanduser(last))))  # noqa: PTH111 - never raises
+
+
+def _path_like(simulation: SimulationConfig) -> list[PurePosixPath]:
+    """Return the strings of the code and the arguments that could be paths."""
+    words = {
+        *simulation.sources.strings(),
+        *(argument.rpartition("=")[2] for argument in simulation.command_line),
+    }
+    texts = (word for word in words if word.isprintable() and len(word) < _MAX_PATH_CHARS)
+    paths = (PurePosixPath(os.path.expanduser(text)) for text in texts)  # noqa: PTH111 - never raises
+    return [path for path in paths if path.parts]

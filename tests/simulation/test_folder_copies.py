@@ -1,0 +1,137 @@
+"""What is copied for a simulated device without overlays, and its limits (PROG-099, PROG-100)."""
+
+import os
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from roost.client.errors import RoostError, UsageError
+from roost.simulation.isolation import copy_limits
+from roost.simulation.isolation.change_watch import ChangeWatch
+from roost.simulation.isolation.copy_plan import CopyPlan, EntryKind
+from roost.simulation.isolation.declared_data import declared_folders
+from roost.simulation.isolation.folder_copies import CopyPool
+from roost.simulation.sources import Sources
+from roost.train.simulated.write_guard import WriteGuard
+
+
+def create(folder: Path, *names: str) -> Path:
+    """Create files that contain their names."""
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(name)
+    return folder
+
+
+def plan_of(folder: Path, *names: str, data: tuple[Path, ...] = (), limit: int = 99) -> CopyPlan:
+    """Plan the copy of a folder for a script that mentions some names."""
+    plan = CopyPlan(data, (), limit)
+    plan.copy_folder(folder, names)
+    plan.finish((), {})
+    return plan
+
+
+def copied(plan: CopyPlan) -> set[str]:
+    """Return the names of the files that a plan copies."""
+    return {path.name for path, entry in plan.entries.items() if entry.kind is EntryKind.FILE}
+
+
+def test_environments_repositories_and_declared_data_are_linked(tmp_path: Path) -> None:
+    create(tmp_path, "env/pyvenv.cfg", ".git/pack", ".roost/run", "data/x.csv", "ckpt/best.pt")
+    plan = plan_of(tmp_path, data=(tmp_path / "data",))
+    assert copied(plan) == {"best.pt"}
+    assert plan.entries[tmp_path / "data/x.csv"].kind is EntryKind.LINK
+
+
+def test_only_the_named_folders_of_the_home_folder_are_copied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(create(tmp_path, "a.py", ".netrc", "Films/a.mp4", "ckpt/b.pt")))
+    assert copied(plan_of(tmp_path, "ckpt")) == {"a.py", "b.pt"}
+
+
+def test_one_copy_serves_devices_in_turn(tmp_path: Path) -> None:
+    project = create(tmp_path / "project", "best.pt", "logs/old", "kind/inner", ".git/HEAD")
+    pool = CopyPool(tmp_path / "copies", plan_of(project).entries)
+
+    def run(device: str, script: str) -> str:
+        copy = pool.acquire(tmp_path / "changes" / device, is_pinned=True)
+        assert copy.root.name == device
+        with os.popen(f"cd {copy.root}{project} && {script}") as output:
+            printed = output.read()
+        copy.save()
+        pool.release(copy)
+        return " ".join(printed.split())
+
+    show = "cat best.pt; echo; find . ! -type d | LC_ALL=C sort"
+    run("a", "echo a > best.pt; rm -r logs kind .git; mkdir logs .git; touch logs/new kind .git/x")
+    for _ in range(2):
+        assert run("b", show) == "best.pt ./.git ./best.pt ./kind/inner ./logs/old"
+        assert run("a", show) == "a ./.git/x ./best.pt ./kind ./logs/new"
+    assert len(list((tmp_path / "copies").iterdir())) == 1
+    pool.close()
+    assert (project / "best.pt").read_text() == "best.pt"
+    assert [path.name for path in (project / ".git").iterdir()] == ["HEAD"]
+
+
+@pytest.mark.parametrize(
+    ("code", "folder"),
+    [
+        ("fl.data_folder('../data')", "../data"),
+        ("ROOT = Path(__file__).resolve().parent.parent\ndata_folder(ROOT / 'scans')", "../scans"),
+        ("fl.data_folder(os.path.join(os.path.dirname(__file__), 'a', 'b'))", "a/b"),
+        ("p.add_argument('--data-dir', default='x')\nfl.data_folder(args.data_dir)", "x"),
+        ("p.add_argument('--given', default='x')\nfl.data_folder(alone=args.given)", "y"),
+        ("a = a\nfl.data_folder(a)", None),
+    ],
+)
+def test_declared_folders_are_found_in_the_code(code: str, folder: str | None) -> None:
+    sources = Sources("a.py", {"a.py": code.encode()})
+    assert declared_folders(sources, ["--given=y"]) == {folder} - {None}
+
+
+@pytest.mark.parametrize(
+    ("gigabytes", "free", "copies", "expected"),
+    [
+        ("4", 10**10, 4, None),
+        ("0.0002", 10**10, 1, "over 1 files, most in scans. Declare it with `fl.data_folder("),
+        ("0.001", 10**10, 1, "move it away, or raise ROOST_COPY_GB (now 0.001)"),
+        ("4", 10**6, 2, "move it away, pass --no-stay, or put --state on another disk"),
+        ("0.01", 10**10, 100, "100 copies need"),
+    ],
+)
+def test_excessive_copies_are_refused_with_the_fix(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    gigabytes: str,
+    free: int,
+    copies: int,
+    expected: str | None,
+) -> None:
+    monkeypatch.chdir(create(tmp_path, "scans/a"))
+    os.truncate("scans/a", 2 * 10**6)
+    monkeypatch.setenv("ROOST_COPY_GB", gigabytes)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free))
+    monkeypatch.setattr(copy_limits, "reflink", lambda *_: False)
+    excess = copy_limits.find_excess(plan_of(tmp_path), copies, tmp_path, "pass --no-stay")
+    assert excess is None if expected is None else expected in str(excess)
+    monkeypatch.setenv("ROOST_COPY_GB", "lots")
+    with pytest.raises(UsageError, match="ROOST_COPY_GB must be a positive number"):
+        copy_limits.limit_gb()
+
+
+def test_shared_writes_are_reported_once_and_changed_data_stops_the_run(tmp_path: Path) -> None:
+    data, report, notes = create(tmp_path / "data", "x.csv"), tmp_path / "writes", list[str]()
+    watch = ChangeWatch(report, [data], [tmp_path / "native.h5"], notes.append)
+    for _ in range(2):
+        WriteGuard({}, str(report)).check("/elsewhere/best.pt")
+        (tmp_path / "native.h5").write_text("x")
+        watch.check()
+    assert len(notes) == 2
+    assert notes[0].startswith("warning: the script writes /elsewhere/best.pt, which all devices")
+    with pytest.raises(PermissionError, match="since all devices share this data"):
+        WriteGuard({"/": "allow", f"{data}/": "data"}, str(report)).check(f"{data}/x.csv")
+    (data / "x.csv").write_text("")
+    with pytest.raises(RoostError, match=r"x\.csv changed, but all devices share the data"):
+        watch.check(is_last=True)
