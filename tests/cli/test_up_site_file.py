@@ -139,6 +139,17 @@ def test_no_site_file_neither_reads_nor_writes_it(site: Site, monkeypatch) -> No
     assert site.state.site_file.read_text() == "not TOML"
 
 
+def test_site_on_a_windows_drive_warns_first_and_starts_again(site: Site, monkeypatch) -> None:
+    monkeypatch.setattr("roost.proplet.file_modes._probe", lambda _folder: 0o777)
+    for _ in range(2):
+        warnings = site.up("--backups", "b").err.splitlines()
+        assert "options are not stored" in warnings[0]
+        assert "--state ~/roost" in warnings[1]
+    site.state.site_file.touch()
+    site.state.site_file.chmod(0o777)
+    assert "ignores chmod" in site.up(code=2).err
+
+
 @needs_mosquitto
 def test_a_restored_site_opens_nothing_and_names_the_command(site: Site, tmp_path: Path) -> None:
     """UPKEEP-022, UPKEEP-023."""

@@ -38,6 +38,11 @@ def _probe(folder: Path) -> int | None:
     return mode if mode & (stat.S_IRWXG | stat.S_IRWXO) else None
 
 
+def is_always_shared(path: Path) -> bool:
+    """Return whether other users can change every file that is created at a path."""
+    return bool((forced_mode(path) or 0) & (stat.S_IWGRP | stat.S_IWOTH))
+
+
 def explain_unusable_folder(path: Path) -> str | None:
     """Return why approvals stored at a path would be ignored, and the fix; None if they count."""
     if not (forced_mode(path) or 0) & stat.S_IWOTH:

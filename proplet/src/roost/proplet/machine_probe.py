@@ -1,5 +1,6 @@
 """The probe of what this machine lets programs do: sandbox, overlays, file modes and SELinux."""
 
+import stat
 import sys
 from functools import cache
 from pathlib import Path
@@ -30,7 +31,7 @@ def probe_machine(state: Path) -> Machine:
         limitations["file_modes"] = (
             f"the state folder's file system gives every file the mode {mode:o}, as a Windows "
             "drive in WSL does, so passwords and keys are not private"
-            f"{', and no program or project can run' if mode & 0o002 else ''}; {STATE_FIX}"
+            f"{', and no program or project can run' if mode & stat.S_IWOTH else ''}; {STATE_FIX}"
         )
     if sandbox is not None:
         limitations["sandbox"] = f"programs and projects run without a sandbox: {sandbox}"

@@ -79,7 +79,9 @@ def remove(call: CommandContext, name: str) -> None:
     """
     site, state = _broker_folder(call), _site_state(call).team(validate_team_name(name))
     if pid := state.running_pid():
-        raise RoostError(f"team {name} is running; stop it first with Ctrl-C or `kill {pid}`")
+        raise RoostError(
+            f"team {name} is running; stop it first with `roost down{state.option}`", pid=pid
+        )
     team_admin.remove_team(site, name)
     call.out.result(
         {"removed": name, "state": str(state.root)},

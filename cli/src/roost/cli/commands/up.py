@@ -1,5 +1,6 @@
 """`roost up`: run a complete Roost on this machine."""
 
+import os
 import sys
 from collections.abc import Iterator, Mapping
 from importlib.util import find_spec
@@ -10,6 +11,7 @@ import click
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, broker_hosts_option, slow_option, with_local_options
 from roost.client.errors import RoostError, UsageError
+from roost.proplet.file_modes import is_always_shared
 from roost.site import site_file
 from roost.site.broker_folder import BrokerFolder
 from roost.supervisor.detach import READY_OPTION, DetachedConsole, start_detached
@@ -172,6 +174,11 @@ def up(
     state = call.state
     if detach:
         return start_detached([sys.executable, "-m", "roost.cli", "up", *_arguments()], state.logs)
+    if not (no_site_file or os.path.lexists(state.site_file)) and is_always_shared(state.root):
+        no_site_file = True
+        call.out.note(
+            f"warning: options are not stored in {state.site_file}, which others could edit"
+        )
     given = {key: options.pop(key, None) for key in site_file.KEYS if key != "broker"}
     merged = merge_options(
         {**given, "hosts": list(given["hosts"]) or None},

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from roost.chassis.network.route import normalize_public_url
 from roost.client.errors import UsageError
+from roost.proplet.file_modes import STATE_FIX, is_always_shared
 from roost.site.device.toml_editing import edit_toml_text
 from roost.site.secret_files import write_private
 from roost.site.settings import parse_host, parse_listen_address
@@ -229,6 +230,8 @@ def _require_private(file: Path, status: os.stat_result) -> None:
         )
     elif status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         reason, fix = "other users can write it", f"Review it, then run `chmod 600 {path}`"
+        if is_always_shared(file):
+            fix = f"Its file system ignores chmod, so remove it, or {STATE_FIX}"
     else:
         return
     raise UsageError(f"cannot use {file}: {reason}, and it can open ports and run a command. {fix}")

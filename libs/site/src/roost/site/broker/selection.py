@@ -149,8 +149,8 @@ def _require_free_port(port: int, own: StateDir) -> None:
     if holder is not None and (other := _running_owner(holder.command)) and other != own:
         pid = other.running_pid()
         raise NoBroker(
-            f"port {port} is in use by the Roost in {other.root} (pid {pid}); stop it with Ctrl-C "
-            f"or `kill {pid}`, or choose another port with --port",
+            f"port {port} is in use by the Roost in {other.root} (pid {pid}); stop it with "
+            f"`roost down{other.option}`, or choose another port with --port",
             port=port,
             pid=pid,
         )
