@@ -238,6 +238,7 @@ def build(
         return (*mounts.guarded(), *executor.streams.local.guarded())
 
     programs = create_program_runtime(settings, guarded, context.refresh_ca, transport)
+    programs = replace(programs, protected=mounts.protected)
     egress_log = EgressLog(settings.state_dir, time.time)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     derived = DerivedCache(settings.state_dir / DERIVED_DIR, context.clock)

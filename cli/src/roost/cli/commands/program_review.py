@@ -37,6 +37,7 @@ from roost.site.device.project_review import (
     describe_requests,
     reveal,
 )
+from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 
 _proxy_password_option = click.option(
     "--proxy-password",
@@ -72,7 +73,13 @@ _package_options = combine_options(
         help="Install packages from this index. If repeated, the first that has a package wins.",
     ),
 )
-_approval_options = combine_options(_package_options, no_sandbox_option)
+_wrapper_option = click.option(
+    "--wrapper",
+    metavar="COMMAND",
+    help="Run each task through this command prefix, such as 'srun --gres=gpu:1' for Slurm, or "
+    "'apptainer exec --nv IMAGE' or 'podman run IMAGE' for a container. `none` turns that off.",
+)
+_approval_options = combine_options(_wrapper_option, _package_options, no_sandbox_option)
 
 
 @click.command(
@@ -255,7 +262,8 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     "approve",
     cls=SectionedCommand,
     sections={
-        "Execution": "--same-data-policy --ranks --public-seeds --proxy-password --no-sandbox",
+        "Execution": "--same-data-policy --wrapper --ranks --public-seeds --proxy-password "
+        "--no-sandbox",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -286,18 +294,21 @@ def approve(
     """Approve the project that you reviewed, and install it.
 
     PROJECT is a digest, and defaults to the version that `roost program review` showed last. A
-    project retains --python, --add-missing, --index and --ranks from its last review or approval.
+    project retains --python, --add-missing, --index, --ranks and --wrapper from its last review or
+    approval.
     """
     devices, same_policy = select_devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     _require_consent(call, options)
-    approvals = []
+    approvals, prefix = [], options.pop("wrapper")
     for version in versions:
         earlier = version.find_last_options()
         approval = _build_approval(earlier, **options)
         runner = choose_runner(version, ranks, earlier.runner)
+        wrapper = _choose_wrapper(prefix, earlier.wrapper)
         plan = _show_plan(call, version, approval)
-        approvals.append(approval.model_copy(update={"runner": runner, "plan": plan}))
+        changes = {"runner": runner, "wrapper": wrapper, "plan": plan}
+        approvals.append(approval.model_copy(update=changes))
     for version, approval in zip(versions, approvals, strict=True):
         last, rules = version.find_last_approved(), version.device.proplet.rules
         if same_policy and last is not None:
@@ -305,7 +316,7 @@ def approve(
             copy_grants(rules, grants, [f"sha256:{version.digest}"])
         version.device.approve(version.digest, approval)
     failures = []
-    for version in versions:
+    for version, approval in zip(versions, approvals, strict=True):
         name = version.device.proplet.name
         call.out.status(f"installing {version} on {name}")
         result = version.device.await_installation(version.digest)
@@ -315,12 +326,19 @@ def approve(
                 target = _format_target(version, proplet, folder)
                 failures.append(_format_build_hint(target, proposal.missing_wheels))
             continue
+        if result and (used := result.record.attempted) and used.wrapper != approval.wrapper:
+            failures.append(
+                f"{name} runs a Roost before 0.5.0, and would run {version} without the wrapper; "
+                "upgrade and restart it"
+            )
+            continue
         state = ProjectState.INSTALLING if result is None else result.state
         outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
             f"{version} is approved, and {outcome}",
         )
+        _note_wrapper(call, approval.wrapper)
         note_data_policy(call, version)
     _note_pending(
         call, "Still awaiting your review", project_approvals.find_versions(devices, None)
@@ -334,6 +352,7 @@ def approve(
     cls=SectionedCommand,
     sections={
         "Permissions": "--dataset --network --proxy-password --gpu --public-seeds --no-sandbox",
+        "Execution": "--wrapper",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -369,17 +388,30 @@ def trust(
     name, key = (signer, None) if is_site else project_approvals.read_signer_key(Path(signer))
     devices = select_devices(call, proplet, folder)
     _require_consent(call, options)
+    wrapper = _choose_wrapper(options.pop("wrapper"), ())
     trusted = TrustedSigner(
         key=key,
         datasets=tuple(require_id("dataset", name) for name in options.pop("datasets")) or None,
         network=options.pop("network"),
         gpu=options.pop("gpu"),
-        approval=_build_approval(Approval(), **options),
+        approval=_build_approval(Approval(), **options).model_copy(update={"wrapper": wrapper}),
     )
     for device in devices:
         device.set_signer(name, trusted)
     names = ", ".join(device.proplet.name for device in devices)
     call.out.result({"signer": name}, f"projects signed by {name} run without a review on {names}")
+    _note_wrapper(call, wrapper)
+
+
+def _choose_wrapper(text: str | None, earlier: tuple[str, ...]) -> tuple[str, ...]:
+    if text not in (None, "none") and not platform_guards.is_linux():
+        raise UsageError("--wrapper needs Linux; run the project without it on this device")
+    return parse_wrapper(text, earlier)
+
+
+def _note_wrapper(call: CommandContext, wrapper: tuple[str, ...]) -> None:
+    if wrapper:
+        call.out.note(f"Tasks run through: {shlex.join(wrapper)}\n{SANDBOX_WARNING}")
 
 
 @click.command("distrust")
@@ -411,7 +443,7 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
             "proplet": version.device.proplet.name,
             "state": version.state.value,
             "requested_by": version.record.requested_by,
-            "message": version.record.failure or _describe_seeds(version),
+            "message": version.record.failure or _describe_approval(version),
         }
         for version in project_approvals.find_versions(devices, None)
     ]
@@ -427,9 +459,12 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
             call.out.table(list(rows[0]), rows, empty="")
 
 
-def _describe_seeds(version: Version) -> str | None:
+def _describe_approval(version: Version) -> str | None:
     approval = version.device.decisions().approval_of(version.digest, version.record)
-    return "uses public seeds" if approval and approval.public_seeds else None
+    notes = ["uses public seeds"] if approval and approval.public_seeds else []
+    if approval and approval.wrapper:
+        notes.append(f"runs through {Path(approval.wrapper[0]).name}")
+    return ", ".join(notes) or None
 
 
 def forbid_project(call: CommandContext, devices: list[DeviceProjects], project: str) -> bool:

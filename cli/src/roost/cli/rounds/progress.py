@@ -34,6 +34,7 @@ from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.protocol.round.update import NUM_SAMPLES
+from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.state import TaskState
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.transfers import TransferProgress
@@ -109,11 +110,13 @@ def format_round_state(
         f"{state.updates} of {state.participants} updates"
         + format_staleness(state.staleness, state.updates),
     ]
+    tasks = list(tasks)
     if (left := estimate_time_left(state, tasks, age_s)) is not None:
         parts.append(str(left))
     if state.missing and not state.state.final:
-        offline = set(state.offline)
-        names = [f"{name} (offline)" if name in offline else name for name in state.missing]
+        notes = {task.proplet: describe_queueing(task.progress) for task in tasks}
+        notes |= dict.fromkeys(state.offline, "offline")
+        names = [f"{name} ({notes[name]})" if notes.get(name) else name for name in state.missing]
         parts.append(
             "waiting for "
             + abbreviate_names(names, _MAX_NAMES_SHOWN, state.participants - state.updates)

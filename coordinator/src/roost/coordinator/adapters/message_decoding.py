@@ -91,6 +91,7 @@ from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.projects import project_digest
+from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.reason_codes import MessageCode, TroubleCode
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -500,6 +501,7 @@ def _task_state(received: ReceivedMessage, at: float, task_id: str) -> TaskState
         if state.message_code == MessageCode.AWAITING_RETRY_DECISION
         else None,
         provenance=_provenance(state),
+        is_job_queued=state.state is TaskStatus.RUNNING and bool(describe_queueing(state.progress)),
         # Exceed each limit by one, so that the notices show what was truncated.
         warnings=tuple(
             text[: MAX_TEXT_CHARS + 1] for text in warnings_in(state.progress)[: MAX_PER_CODE + 1]

@@ -103,6 +103,7 @@ class TaskInfo:
         provenance: The code that it ran, if it reported that as progress.
         warnings: The first warnings in its progress.
         held_attempt: The attempt whose failure awaits a retry decision, or None.
+        is_job_queued: Whether it runs through a wrapper, and its job waits in a queue.
     """
 
     task_id: str
@@ -116,6 +117,12 @@ class TaskInfo:
     provenance: Provenance | None = None
     warnings: tuple[str, ...] = ()
     held_attempt: int | None = None
+    is_job_queued: bool = False
+
+    @property
+    def activity(self) -> str:
+        """The task's status, for people."""
+        return "waiting in a job queue" if self.is_job_queued else self.status.value
 
     @property
     def name(self) -> str:

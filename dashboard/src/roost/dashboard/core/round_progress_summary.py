@@ -18,6 +18,7 @@ from roost.client.state.time_left import (
 )
 from roost.dashboard.core.response_models import DeviceProgress, ResponseModel, Transfer
 from roost.protocol.round.evaluation_rounds import is_local_baseline
+from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.transfers import TransferDirection
@@ -136,6 +137,7 @@ def _running_progress(task: TaskState, activity: str) -> tuple[float | None, str
     """Return a task's fraction done (None if unreported, as in a secure sum) and status text."""
     counter = parse_progress(task.progress)
     if counter is None:
-        return None, activity
+        queueing = describe_queueing(task.progress)
+        return None, f"is {queueing}" if queueing else activity
     unit, done, total = counter
     return done / total, append_time_left(f"{unit} {done:,} of {total:,}", estimate_time_left(task))

@@ -464,6 +464,7 @@ class Executor:
             limits=spec.limits,
             wall_s=min(spec.limits.wall_s or inf, ran_s + left_s),
             ran_s=ran_s,
+            left_s=left_s,
             requested_by=spec.requested_by,
             invoke=spec.invoke,
             root=folder.root / "root" if spec.writable_root else None,
@@ -557,7 +558,7 @@ class Executor:
 
         throttle = _Throttle(self.clock, send_progress)
         on_progress = _permitted_progress(effect.spec.image, ready.guard, throttle.offer)
-        run, stream = ready.run, effect.spec.stream
+        run, stream = replace(ready.run, on_queue=send_progress), effect.spec.stream
         resumed = has_checkpoint(run.checkpoint)
         with ExitStack() as stack:
             if not ready.guard.withholds_details:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 from typing import Protocol
 
@@ -37,6 +38,8 @@ class RunRequest:
         state_mb: The size limit of a program's state in MiB, unless ``out_mb`` is higher, or None.
         invoke: The guest's function to call, or None to run a command.
         root: The directory for a guest's writable ``/``, or None.
+        left_s: The seconds until the task's deadline, which also limits its time in a queue.
+        on_queue: Called with the progress of a job that waits in a queue. It reveals no data.
     """
 
     task_id: str
@@ -58,6 +61,8 @@ class RunRequest:
     state_mb: int | None = None
     invoke: str | None = None
     root: Path | None = None
+    left_s: float = inf
+    on_queue: OnProgress = lambda _progress: None
 
 
 class RunnableImage(Protocol):

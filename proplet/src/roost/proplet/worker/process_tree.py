@@ -67,12 +67,33 @@ class ProcessTree:
                 continue
         return bool(handlers)
 
+    def terminate(self) -> list[int]:
+        """Send SIGTERM to the processes that act on it and to their descendants.
+
+        Returns:
+            The former. A shell runs its handler only after its foreground command has exited.
+        """
+        handlers, signalled = [], set()
+        for process in descendant_pids(self._root):
+            fields = _stat(process)
+            if _has_sigterm(fields[_SIGNAL_MASKS][::2]):  # blocked or caught
+                handlers.append(process)
+            elif not fields or int(fields[_PARENT]) not in signalled:
+                continue
+            signalled.add(process)
+        for process in sorted(signalled, key=lambda other: other not in handlers):
+            try:
+                os.kill(process, _SIGTERM)
+            except OSError:
+                continue
+        return handlers
+
     def kill(self) -> None:
         """Kill all descendants. Any that start during the call require another call."""
         for process in descendant_pids(self._root):
             try:
                 os.kill(process, SIGKILL)
-            except ProcessLookupError:
+            except OSError:  # It has exited, or a setuid wrapper started it.
                 continue
 
 
@@ -107,7 +128,16 @@ def _stat(process: int) -> list[str]:
 
 
 def _handles_sigterm(process: int) -> bool:
-    return any(int(mask) >> (_SIGTERM - 1) & 1 for mask in _stat(process)[_SIGNAL_MASKS])
+    return _has_sigterm(_stat(process)[_SIGNAL_MASKS])
+
+
+def _has_sigterm(masks: list[str]) -> bool:
+    return any(int(mask) >> (_SIGTERM - 1) & 1 for mask in masks)
+
+
+def is_running(process: int) -> bool:
+    """Return whether a process exists and is not a zombie."""
+    return _stat(process)[:1] not in ([], ["Z"])
 
 
 def _read(path: str) -> str:

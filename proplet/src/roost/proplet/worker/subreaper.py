@@ -2,7 +2,8 @@
 
 A program can be any command, so it may start children that leave its process group. This process
 adopts all orphaned descendants. It kills them when the program exits, or when the other end of its
-standard input is closed, either by the proplet or because the proplet was killed.
+standard input is closed, either by the proplet or because the proplet was killed. In that case,
+those that handle SIGTERM first get the job's grace period (PROG-027).
 
 ``argv`` holds the file descriptors of the job and of the status pipe. Status messages have the
 format of ``roost.proplet.worker.entry``. A byte on standard input requests the resource usage since
@@ -17,14 +18,17 @@ import os
 import resource
 import select
 import sys
+import time
 
 from roost.proplet.worker.entry import SIGKILL, prefer_for_oom_kill, send_status
-from roost.proplet.worker.process_tree import ProcessTree
+from roost.proplet.worker.heartbeat import HeartbeatWriter
+from roost.proplet.worker.process_tree import ProcessTree, is_running
 
 assert sys.platform == "linux"
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any
 
 # An upper bound on the allocation rate, used to poll before the limit can be exceeded by much.
@@ -35,6 +39,7 @@ _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
 _SIGNAL_EXIT_BASE = 128  # as in shells, a higher exit code indicates a signal
+_JOB_EXIT_S = 5.0  # for a job to notice a stop and for its wrapper to clean up
 _LIFELINE = 0
 _SIGNALS = range(1, 32)
 
@@ -47,21 +52,32 @@ def main() -> None:
     with open(job_fd, "rb") as source:
         job = marshal.load(source)  # noqa: S302 - from the parent
     os.set_inheritable(status_fd, False)  # noqa: FBT003 - the argument is positional-only
+    result = run_job(job, lambda: send_status(status_fd, {"news": "ready"}), status_fd)
+    send_status(status_fd, {"news": "end", **result})
+    os._exit(0)
+
+
+def run_job(job: dict[str, Any], on_ready: Callable[[], None], news: int = -1) -> dict[str, Any]:
+    """Run a job's program until it and all its descendants exit, and return the result.
+
+    Args:
+        job: The command and its limits.
+        on_ready: Called once the program has started.
+        news: The pipe for the responses to requests on standard input.
+    """
     _libc.prctl(_PR_SET_CHILD_SUBREAPER, 1)
     oom_before = count_oom_kills()
     child, problem = start(job)
     if problem:
-        send_status(status_fd, {"news": "end", "kind": "refused", "message": problem})
-        os._exit(0)
+        return {"kind": "refused", "message": problem}
     for fd in (job["control"], job["stdin"]):
         if fd >= 0:
             os.close(fd)
-    send_status(status_fd, {"news": "ready"})
-    result = _Supervisor(child, job["memory_bytes"], status_fd).run()
+    on_ready()
+    result = _Supervisor(child, job, news).run()
     if result["code"] == _SIGNAL_EXIT_BASE + SIGKILL:
         result["device_full"] = count_oom_kills() > oom_before
-    send_status(status_fd, {"news": "end", "kind": "exit", **result})
-    os._exit(0)
+    return {"kind": "exit", **result}
 
 
 def start(job: dict[str, Any]) -> tuple[int, str]:
@@ -92,7 +108,8 @@ def _set_up_child(job: dict[str, Any], parent_pid: int) -> None:
         os.close(stdin)
     prefer_for_oom_kill()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    _libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+    if not job.get("wrapper"):  # A container engine needs setuid helpers; its job gets no more.
+        _libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     if job["overlays"]:
         from roost.proplet.worker.overlays import mount_overlays  # noqa: PLC0415 - few programs have any
 
@@ -115,9 +132,12 @@ def _set_up_child(job: dict[str, Any], parent_pid: int) -> None:
 class _Supervisor:
     """The supervisor of one running program."""
 
-    def __init__(self, child: int, limit: int, news: int) -> None:
+    def __init__(self, child: int, job: dict[str, Any], news: int) -> None:
         self._child = child
-        self._limit = limit
+        self._limit: int = job["memory_bytes"]
+        self._grace_s: float = job.get("grace_s", 0.0)
+        self._wrapper = wrapper = job.get("wrapper")
+        self._heartbeat = HeartbeatWriter(wrapper["heartbeat"]) if wrapper else None
         self._news = news
         self._status: int | None = None
         self._processes = ProcessTree(os.getpid())
@@ -136,9 +156,12 @@ class _Supervisor:
         except (AttributeError, OSError):  # before Linux 5.3, or a container forbids it
             self._longest = _FALLBACK_POLL_S
         while self._status is None:
+            if self._heartbeat is not None and not self._ending:
+                self._heartbeat.beat()
             for fd, _event in poll.poll(self._poll_timeout_ms()):
                 if fd == _LIFELINE and not self._answer():
                     poll.unregister(_LIFELINE)
+                    self._stop_gracefully()
                     self._ending = True
             if self._ending:
                 self._processes.kill()
@@ -156,6 +179,24 @@ class _Supervisor:
             "peak_kb": self._peak // 1024,
             "cpu_s": max(0.0, usage.ru_utime + usage.ru_stime - self._cpu_reported),
         }
+
+    def _stop_gracefully(self) -> None:
+        """Ask the program to exit, and wait for it within the grace period."""
+        if self._heartbeat is not None and self._wrapper is not None:
+            self._heartbeat.request_stop()
+            # `srun` would turn SIGTERM into SIGKILL, and a container may outlive its client.
+            if not self._wrapper["has_queue"] or os.path.exists(self._wrapper["claim"]):  # noqa: PTH110
+                self._wait_for(lambda: self._status == 0, self._grace_s + _JOB_EXIT_S)
+        if self._grace_s and self._status != 0:
+            handlers = self._processes.terminate()
+            self._wait_for(lambda: not any(map(is_running, handlers)), self._grace_s)
+
+    def _wait_for(self, is_done: Callable[[], bool], timeout_s: float) -> None:
+        """Wait for a condition while any process remains within the memory limit."""
+        ends_at = time.monotonic() + timeout_s
+        while self._reap() and not (self._ending or is_done()) and time.monotonic() < ends_at:
+            time.sleep(POLL_RANGE_S[0])
+            self._measure()
 
     def _poll_timeout_ms(self) -> float:
         """Return the poll timeout: roughly the shortest time in which memory could run out."""

@@ -487,4 +487,4 @@ def _describe_task(task: TaskInfo | None, *, in_full: bool) -> str:
         return "no task was launched for it; is the manager running?"
     if task.status is TaskStatus.SUCCEEDED:
         return "its task succeeded, but no update arrived"
-    return f"its task is {task.status}" + (f": {task.detail}" if in_full and task.detail else "")
+    return f"its task is {task.activity}" + (f": {task.detail}" if in_full and task.detail else "")

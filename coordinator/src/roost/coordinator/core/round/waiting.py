@@ -133,4 +133,4 @@ def _activity(context: RoundContext, name: str) -> str:
         return "offline"
     if (task := context.task(name)) is None:
         return "no task; is the manager running?"
-    return "sending" if task.status is TaskStatus.SUCCEEDED else task.status.value
+    return "sending" if task.status is TaskStatus.SUCCEEDED else task.activity

@@ -55,6 +55,13 @@ class Mounts:
         """Return the names of the mounts with restricted access."""
         return tuple(sorted(self.rules.current().guarded))
 
+    def protected(self) -> tuple[str, ...]:
+        """Return the mounts with a budget, `sum_of` or partners, which depend on secret files."""
+        rules = self.rules.current()
+        if rules.broken is not None:  # Any of them may have one.
+            return tuple(sorted(self.find()))
+        return tuple(sorted({g.mount for g in rules.grants if g.budget or g.sum_of or g.partners}))
+
     def budgets(self) -> dict[str, Budget]:
         """Return the privacy budget and the amount spent for each data mount that has a budget."""
         if self.ledgers is None:

@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry
 
-_VARIABLES: Final = (
+GPU_VARIABLES: Final = (
     "CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES",
     "GPU_DEVICE_ORDINAL", "HSA_OVERRIDE_GFX_VERSION", "LD_LIBRARY_PATH",
 )  # fmt: skip
@@ -17,7 +17,7 @@ _JETSON: Final = Path("/dev/nvmap")
 
 def gpu_environment(entry: ProgramEntry) -> dict[str, str]:
     """Return the proplet's variables that select GPUs and libraries, if a program may use them."""
-    names = _VARIABLES if GPU in entry.devices else ()
+    names = GPU_VARIABLES if GPU in entry.devices else ()
     return {name: os.environ[name] for name in names if name in os.environ}
 
 

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from math import inf
 from pathlib import Path
 from typing import Any, Final
@@ -37,12 +37,29 @@ _CODE: Final = (
 )
 _PACKAGES: Final = str(Path(__file__).resolve().parents[4])
 _GRACE_S: Final = 10.0
+STOP_GRACE_S: Final = 5.0
+"""The time between SIGTERM and SIGKILL for a task that is stopped (PROG-027)."""
 _END_OF_INPUT_S: Final = 2.0
 """The time in which a program without a SIGTERM handler can finish its remaining input."""
 _SHUTDOWN_S: Final = 5.0
 _MAX_MESSAGE_BYTES: Final = 65_536
 DONE: Final = "done"
 _MB: Final = 1024 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class JobControl:
+    """The files through which a subreaper controls the job of a wrapper.
+
+    Attributes:
+        heartbeat: The file that tells the job whether to continue.
+        claim: The file that the job creates when it starts.
+        has_queue: Whether the job may take long to start, so that a stop should not wait for it.
+    """
+
+    heartbeat: str
+    claim: str
+    has_queue: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +75,8 @@ class Command:
         stay: Whether the process may be reused for more tasks.
         stdin: The file descriptor for standard input, or -1 for empty input.
         overlays: The directories in which its changes are private.
+        grace_s: The time between SIGTERM and SIGKILL when it is stopped; 0 for no SIGTERM.
+        job: The job that the command submits, if it is a wrapper.
     """
 
     argv: Sequence[str]
@@ -68,6 +87,8 @@ class Command:
     stay: bool = False
     stdin: int = -1
     overlays: OverlayMounts = NO_OVERLAYS
+    grace_s: float = STOP_GRACE_S
+    job: JobControl | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,6 +178,8 @@ def _build_job(command: Command, control: Sequence[int]) -> dict[str, Any]:
         "stdin": command.stdin,
         "overlays": list(command.overlays.mounts),
         "real": list(command.overlays.passthrough),
+        "grace_s": command.grace_s,
+        "wrapper": None if command.job is None else asdict(command.job),
     }
 
 
@@ -194,6 +217,8 @@ class ProgramProcess:
         self._reported_done = False
         self._has_stdin = command.stdin >= 0
         self._stop_at = inf
+        self._is_wrapper = command.job is not None
+        self._exit_s = _GRACE_S + command.grace_s * (2 if self._is_wrapper else 1)
 
     def refresh_overlays(self, folders: Sequence[Path]) -> bool:
         """Let the idle program see changes below its overlays. Return False if that fails."""
@@ -244,7 +269,7 @@ class ProgramProcess:
         """Send SIGTERM to the program, or stop it if it has no handler. Thread-safe."""
         if not self._is_running:
             return
-        if not ProcessTree(self._subreaper.process.pid).terminate_handlers():
+        if self._is_wrapper or not ProcessTree(self._subreaper.process.pid).terminate_handlers():
             self._stop_at = time.monotonic() + (_END_OF_INPUT_S if self._has_stdin else 0.0)
 
     def shut_down(self) -> None:
@@ -261,7 +286,7 @@ class ProgramProcess:
         subreaper = self._subreaper
         self._close_lifeline()
         try:
-            subreaper.process.wait(_GRACE_S)
+            subreaper.process.wait(self._exit_s)
         except subprocess.TimeoutExpired:
             self._kill_group()
             subreaper.process.wait()
@@ -303,7 +328,7 @@ class ProgramProcess:
 
     def _check_time(self, now: float) -> None:
         if self._killed_at is not None:
-            if now - self._killed_at > _GRACE_S:
+            if now - self._killed_at > self._exit_s:
                 self._kill_group()
         elif now >= self._stop_at:
             self._kill("stopped")

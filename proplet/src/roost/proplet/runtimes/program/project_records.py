@@ -29,6 +29,7 @@ class Approval(_Stored):
         index: The URL of the package index, or None for the proplet's.
         extra_indexes: The URLs of the indexes that take precedence over it.
         runner: Python's arguments before the script, which replace the project's launcher.
+        wrapper: The command prefix through which the project runs, such as `srun`.
         build: The packages whose build code may run. Only the request of a review has any.
         plan: The digest of the plan that the owner was shown, or `NO_PLAN`. None accepts the first
             plan, as for a trusted signer or in an approval from before 0.5.0.
@@ -42,6 +43,7 @@ class Approval(_Stored):
     index: str | None = None
     extra_indexes: tuple[str, ...] = ()
     runner: tuple[str, ...] = ()
+    wrapper: tuple[str, ...] = ()
     build: tuple[str, ...] = ()
     plan: str | None = None
 
@@ -173,8 +175,9 @@ class Decisions(_Stored):
         """Return a project's state."""
         if (approval := self.approval_of(digest, record)) is None:
             return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
-        # A proplet from before 0.5.0 records the approval without `public_seeds`.
-        if record.attempted not in (approval, approval.model_copy(update={"public_seeds": False})):
+        # A proplet from before 0.5.0 records the approval without `public_seeds` and `wrapper`.
+        legacy = approval.model_copy(update={"public_seeds": False, "wrapper": ()})
+        if record.attempted not in (approval, legacy):
             return ProjectState.INSTALLING
         return ProjectState.READY if record.failure is None else ProjectState.FAILED
 

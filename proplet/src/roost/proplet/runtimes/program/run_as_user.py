@@ -15,7 +15,7 @@ from roost.proplet.runtimes.program.config import GPU, ProgramEntry
 # The uid range of systemd's dynamic users, which is never assigned permanently.
 _FIRST_USER: Final = 61184
 _USERS: Final = 65519 - _FIRST_USER
-_GPUS: Final = (
+GPU_FILES: Final = (
     "/dev/nvidia*",
     "/dev/nvhost*",
     "/dev/nvgpu",  # Jetson Orin and Thor
@@ -78,7 +78,7 @@ def resolve_user(name: str, entry: ProgramEntry) -> User | None:
 def device_files(entry: ProgramEntry) -> list[str]:
     """Return the existing device files under /dev that an approved program may use."""
     patterns = [
-        path for device in entry.devices for path in (_GPUS if device == GPU else (device,))
+        path for device in entry.devices for path in (GPU_FILES if device == GPU else (device,))
     ]
     return [match for path in patterns for match in sorted(glob(path))]  # noqa: PTH207 - str paths
 

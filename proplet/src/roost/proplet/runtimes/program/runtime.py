@@ -59,6 +59,7 @@ from roost.proplet.runtimes.program.workspace import (
     Workspace,
     move_checkpoint_to_attempt,
 )
+from roost.proplet.runtimes.program.wrapped_job import WrappedJob, Wrapper
 from roost.proplet.runtimes.signatures import verify_with_current_ca
 from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
@@ -95,6 +96,7 @@ class ProgramRuntime:
         layers: The writable layers, or None to discard a project's files with its process.
         secret_file: The file with the device's secret, or None to give programs no secrets.
         public_seeds: Whether the owner allows public seeds for all programs.
+        protected: Returns the mounts that rule out a wrapper's job without the sandbox.
     """
 
     files: ProgramFiles
@@ -112,6 +114,7 @@ class ProgramRuntime:
     layers: LayerStore | None = None
     secret_file: Path | None = None
     public_seeds: bool = False
+    protected: Callable[[], Sequence[str]] = tuple
 
     def presence(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the program names and runtimes to advertise in the proplet's presence."""
@@ -188,7 +191,7 @@ class ProgramRuntime:
                     f"`roost program allow {name}`"
                 )
         if isinstance(entry, ProjectEntry):
-            self._require_review_or_sandbox(name, entry)
+            return self._find_project(name, entry)
         is_unsandboxed_script = entry.script and (entry.unconfined or find_bubblewrap() is None)
         if is_unsandboxed_script and (guarded := self.guarded()):
             raise DataRefusedError(
@@ -197,6 +200,19 @@ class ProgramRuntime:
                 "Send a guest instead, or ask the device's owner to allow the script itself.",
             )
         return Program(name, entry, self)
+
+    def _find_project(self, digest: str, entry: ProjectEntry) -> "Program":
+        """Return a project with the wrapper that its owner set, if any (PROJ-080, PROJ-082)."""
+        store = self.files.projects
+        assert store is not None
+        decisions, record = store.decisions(), store.records().get(digest)
+        approval = decisions.approval_of(digest, record) if record else None
+        if approval is None or not approval.wrapper:
+            self._require_review_or_sandbox(digest, entry)
+            return Program(digest, entry, self)
+        unreviewed = () if digest in decisions.approved else self.guarded()
+        wrapper = Wrapper(approval.wrapper).protecting((*self.protected(), *unreviewed))
+        return Program(digest, entry, self, wrapper)
 
     def _require_review_or_sandbox(self, digest: str, entry: ProjectEntry) -> None:
         """Refuse a trusted signer's project if it could bypass the data rules (PROJ-013)."""
@@ -218,11 +234,13 @@ class Program:
         name: The program's name.
         entry: Its command, permissions and limits.
         programs: The runtime.
+        wrapper: The owner's wrapper for a project, or None to run it on this device.
     """
 
     name: str
     entry: ProgramEntry
     programs: ProgramRuntime
+    wrapper: Wrapper | None = None
 
     @property
     def identity(self) -> str:
@@ -250,7 +268,7 @@ class Program:
             entry.unconfined
             or entry.network
             or set(entry.devices) - {GPU}
-            or find_bubblewrap() is None
+            or not (self.wrapper.protected if self.wrapper else find_bubblewrap())
         ):
             return False
         return not has_shared_writes(self.entry, self.programs.folder)
@@ -258,7 +276,7 @@ class Program:
     @property
     def ignores_file_permissions(self) -> bool:
         """Whether the program could write to a read-only input, as root can without a sandbox."""
-        if not self.entry.unconfined and find_bubblewrap() is not None:
+        if not (self.entry.unconfined or self.wrapper) and find_bubblewrap() is not None:
             return False
         user = resolve_user(self.account, self.entry)
         return sys.platform == "win32" or (is_root() if user is None else user.uid == 0)
@@ -326,7 +344,7 @@ class Program:
             return out_limit.find_excess(task.out) and "output"
 
         worker, task = self._assign_worker(run, layer)
-        worker.series, ended = _series(run), WorkerResult()
+        worker.series, ended, job = _series(run), WorkerResult(), worker.job
         try:
             with OutputCapture(
                 run.stdout, run.limits.stdout_mb * _MB, on_progress, run.on_output, run.piped
@@ -338,8 +356,9 @@ class Program:
                     stopper=stopper,
                 )
                 with stopper.on_terminate(worker.process.request_exit):
-                    ended = worker.process.supervise(watch)
+                    ended = worker.process.supervise(job.adapt(watch) if job else watch)
             worker.workspace.collect_outputs(task, run)
+            failure = job.collect(ended) if job else None
         finally:
             if ended.final_message is not None and ended.final_message["kind"] == DONE:
                 self.programs.warm_pool.release(worker)
@@ -349,15 +368,18 @@ class Program:
         if ended.killed == "state":
             return GuestOutcome(FailureReason.OUTPUT_LIMIT, state_limit.describe_excess())
         setup = partial(self._describe_setup, worker.workspace, run)
-        return OutcomeClassifier(
+        outcome = OutcomeClassifier(
             self.entry, run.limits, limit_s, run.out, ended, output, disk_mb, setup
         ).outcome()
+        return failure or (job.explain(outcome) if job else outcome)
 
     def _describe_setup(self, place: Workspace, run: RunRequest) -> ProjectSetup:
         if not isinstance(self.entry, ProjectEntry):
             return NO_SETUP
         mounts = run.mounts if find_bubblewrap() else {}
         causes = {name: explain_read_only(place, at) for name, at in mounts.items() if at.exists()}
+        if self.wrapper:
+            causes = dict.fromkeys(run.mounts, "the owner runs the project through a wrapper")
         read_only = {name: cause for name, cause in causes.items() if cause}
         return ProjectSetup(read_only, self._plan_launch(self.entry, run).models)
 
@@ -394,6 +416,7 @@ class Program:
             # An idle process cannot take piped input: its stdin is already set to empty.
             run.piped is None
             and run.state is None
+            and self.wrapper is None  # A job releases its GPUs after each task.
             and (worker := loaded.acquire(self.name, self.entry, run.mounts, _series(run)))
             is not None
         ):
@@ -416,9 +439,13 @@ class Program:
         )
         try:
             task, fingerprint = place.stage_task(run, 1), self._fingerprint(run)
-            command = self.command(place, run, task)
-            if run.piped is not None:
-                command = replace(command, stdin=run.piped.stdin, stay=False)
+            # The owner may have added a budget since the task was admitted.
+            wrapper = self.wrapper and self.wrapper.protecting(self.programs.protected())
+            job = WrappedJob(wrapper, place, run) if wrapper else None
+            command = self.command(place, run, task, job)
+            if run.piped is not None:  # A service gets its SIGTERM from `request_exit`.
+                grace_s = command.grace_s if job else 0.0
+                command = replace(command, stdin=run.piped.stdin, stay=False, grace_s=grace_s)
             elif run.state is not None:  # A health check must not pass its home to other tasks.
                 command = replace(command, stay=False)
             process = start_program(command, self.programs.bytecode)
@@ -434,16 +461,22 @@ class Program:
             fingerprint,
             policy=policy,
             layer=instance,
+            job=job,
         )
         return worker, task
 
-    def command(self, place: Workspace, run: RunRequest, task: TaskPaths) -> Command:
+    def command(
+        self, place: Workspace, run: RunRequest, task: TaskPaths, job: WrappedJob | None = None
+    ) -> Command:
         """Return the command that starts the program for a staged task, in its sandbox if any."""
-        entry, threads, mounts = self.entry, self.programs.threads, run.mounts
+        entry, mounts = self.entry, run.mounts
         if entry.script:
             entry = with_task_script(entry, task.inputs, run.args)
         if isinstance(entry, ProjectEntry):
             entry = stage_project(entry, self.name, place, self._plan_launch(entry, run))
+        if job is not None:
+            env = self._environment(entry, place, run, task, is_sandboxed=True)
+            return job.stage(entry, env, self.programs.hidden)
         sandbox = None if entry.unconfined else find_bubblewrap()
         binds = place.expose_mounts(mounts, linked=sandbox is None)
         direct_paths = (self.programs.folder, *mounts.values())
@@ -453,32 +486,7 @@ class Program:
             overlays = prepare_data_overlays(place, mounts)
             views = [Path(mount[0]) for mount in overlays.mounts]
             binds = [(source, target) for source, target in binds if target not in views]
-        is_separate = place.is_branch and (
-            isinstance(entry, ProjectEntry)
-            or (sandbox and not has_shared_writes(entry, self.programs.folder))
-        )
-        name = login_name() if place.user is None else place.user.name
-        secret_file = self.programs.secret_file
-        env = {
-            **_platform_env(Path(entry.command[0]).parent),
-            "HOME": str(home),
-            **({SEPARATE_VARIABLE: "1"} if is_separate else {}),
-            "USER": name,
-            "LOGNAME": name,
-            "PYTHONUNBUFFERED": "1",  # otherwise progress reports are delayed
-            "PYTHONHASHSEED": "0",  # otherwise devices disagree on the order of a set
-            **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
-            **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
-            **({PUBLIC_SEEDS_VARIABLE: "1"} if self.programs.public_seeds else {}),
-            **(derive_secrets(secret_file, self.account, self.identity) if secret_file else {}),
-            **(environ_without_roost() if entry.unconfined else {}),
-            # torchrun's ranks otherwise connect to the host name, which needs the network.
-            **({"PET_LOCAL_ADDR": "127.0.0.1"} if sandbox and not entry.network else {}),
-            **gpu_environment(entry),
-            **entry.env,
-            **({POLICY_VARIABLE: run.env[POLICY_VARIABLE]} if POLICY_VARIABLE in run.env else {}),
-            **{f"ROOST_{name.upper()}": path for name, path in task.by_name.items()},
-        }
+        env = self._environment(entry, place, run, task, is_sandboxed=sandbox is not None)
         if sandbox is None:
             self._check_reachable(place)
             argv = list(entry.command)
@@ -493,6 +501,43 @@ class Program:
             argv, cwd, user = sandbox.wrap(entry, place.user, view), "/", None
         memory_mb = memory_limit_mb(entry)
         return Command(argv, env, cwd, memory_mb, user, stay=entry.stay, overlays=overlays)
+
+    def _environment(
+        self,
+        entry: ProgramEntry,
+        place: Workspace,
+        run: RunRequest,
+        task: TaskPaths,
+        *,
+        is_sandboxed: bool,
+    ) -> dict[str, str]:
+        """Return the variables of a new process."""
+        is_separate = place.is_branch and (
+            isinstance(entry, ProjectEntry)
+            or (is_sandboxed and not has_shared_writes(entry, self.programs.folder))
+        )
+        name = login_name() if place.user is None else place.user.name
+        secret_file, threads = self.programs.secret_file, self.programs.threads
+        return {
+            **_platform_env(Path(entry.command[0]).parent),
+            "HOME": str(place.prepare_home()),
+            **({SEPARATE_VARIABLE: "1"} if is_separate else {}),
+            "USER": name,
+            "LOGNAME": name,
+            "PYTHONUNBUFFERED": "1",  # otherwise progress reports are delayed
+            "PYTHONHASHSEED": "0",  # otherwise devices disagree on the order of a set
+            **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
+            **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
+            **({PUBLIC_SEEDS_VARIABLE: "1"} if self.programs.public_seeds else {}),
+            **(derive_secrets(secret_file, self.account, self.identity) if secret_file else {}),
+            **(environ_without_roost() if entry.unconfined else {}),
+            # torchrun's ranks otherwise connect to the host name, which needs the network.
+            **({"PET_LOCAL_ADDR": "127.0.0.1"} if is_sandboxed and not entry.network else {}),
+            **gpu_environment(entry),
+            **entry.env,
+            **({POLICY_VARIABLE: run.env[POLICY_VARIABLE]} if POLICY_VARIABLE in run.env else {}),
+            **{f"ROOST_{name.upper()}": path for name, path in task.by_name.items()},
+        }
 
     def _check_reachable(self, place: Workspace) -> None:
         """Check that the program's user can reach its working directories.

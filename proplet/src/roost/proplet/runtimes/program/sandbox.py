@@ -10,7 +10,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
@@ -20,6 +20,7 @@ from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.limits import memory_limit_mb
 from roost.proplet.runtimes.program.run_as_user import User, is_root
 from roost.proplet.runtimes.program.sandbox_mounts import (
+    SYSTEM_DIR_NAMES,
     SandboxDirectories,
     Step,
     program_mounts,
@@ -32,6 +33,7 @@ _PROBE_S: Final = 10.0
 _MB: Final = 1024 * 1024
 _BINDS: Final = ("--bind", "--ro-bind", "--dev-bind")
 _NO_SIZE: Final = "--size"
+_APPTAINER_GPU_LIBRARIES: Final = ".singularity.d/libs"
 _DENIED: Final = ("uid map", "RTM_NEWADDR")
 """Parts of bubblewrap's errors when Ubuntu 24.04 allows only root to create namespaces."""
 _APPARMOR_HINT: Final = (
@@ -96,6 +98,33 @@ class Bubblewrap:
             *unprivileged,
             *command,
         ]
+
+
+def portable_options(
+    mounts: Iterable[Step], folder: str, user: User | None, *, network: bool
+) -> list[str]:
+    """Return bubblewrap's arguments before a command, for a host whose system folders may differ.
+
+    Args:
+        mounts: The program's own mounts.
+        folder: Its working directory.
+        user: The user to switch to, or None.
+        network: Whether it has network access.
+    """
+    system = (Path("/", name) for name in (*SYSTEM_DIR_NAMES, _APPTAINER_GPU_LIBRARIES))
+    steps: list[Step] = [
+        *((path, ("--ro-bind-try", str(path), str(path))) for path in system),
+        (Path("/proc"), ("--proc", "/proc")),
+        (Path("/dev"), ("--dev", "/dev")),
+        (Path("/dev/shm"), ("--perms", "1777", "--tmpfs", "/dev/shm")),  # noqa: S108
+    ]
+    for path, (option, *paths) in mounts:  # That host may lack the files of this one's resolver.
+        is_optional = option == "--ro-bind" and paths[0].startswith(("/run/", "/var/lib/ca-"))
+        steps.append((path, ("--ro-bind-try" if is_optional else option, *paths)))
+    options = [*_isolation(network=network), "--chdir", folder]
+    if user is None:  # In a rootless container, the proplet's user is root.
+        options += ["--cap-drop", "ALL"]
+    return [*sort_mount_options(steps), *options, *_as_user(user)]
 
 
 def find_bubblewrap() -> Bubblewrap | None:

@@ -13,6 +13,7 @@ from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.data_overlays import follow_owner_changes
 from roost.proplet.runtimes.program.process import ProgramProcess
 from roost.proplet.runtimes.program.workspace import Workspace
+from roost.proplet.runtimes.program.wrapped_job import WrappedJob
 
 IDLE_S: Final = 900.0
 
@@ -34,6 +35,7 @@ class ProgramWorker:
         layer: The instance of its writable layer, or None. Another layer needs another process.
         series: The first component of its latest task's id.
         refreshed_at: The Unix time at which its views of the data were last updated.
+        job: The job that the process submits, if it is a wrapper.
     """
 
     name: str
@@ -48,6 +50,7 @@ class ProgramWorker:
     layer: str | None = None
     series: str = ""
     refreshed_at: float = field(default_factory=time.time)
+    job: WrappedJob | None = None
 
     def refresh_data(self) -> bool:
         """Show the idle process the owner's current data. Return False if that fails."""

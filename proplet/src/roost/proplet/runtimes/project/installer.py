@@ -30,6 +30,7 @@ _POLL_S: Final = 0.5
 _REPORT_POLLS: Final = 6
 """The number of polls within which the proplet's presence reports a change."""
 _MAX_FAILURE_CHARS: Final = 500
+_ADD_ON_FOLDERS: Final = ("/opt/", "/nix/", "/gnu/")
 
 
 def _summarize(error: Exception) -> str:
@@ -192,6 +193,8 @@ class ProjectInstaller:
         folder, needed = self._environments().prepare(plan, approval, in_use)
         store.root.chmod(0o711)  # Without a sandbox, the program's user passes through it.
         launcher = ("-m", manifest.launcher) if manifest.launcher else ()
+        # Unlike the sandbox, a container has only its image's /opt.
+        optional = sorted({p for p in needed if approval.wrapper and p.startswith(_ADD_ON_FOLDERS)})
         return ProjectEntry(
             command=(
                 str(folder / environments.PYTHON),
@@ -200,7 +203,7 @@ class ProjectInstaller:
             ),
             folder=str(folder),
             env={"ROOST_PROJECT_DIGEST": f"sha256:{digest}", "ROOST_PACKAGES_DIGEST": plan.digest},
-            read=(str(folder), *paths_to_expose(needed, folder)),
+            read=(str(folder), *paths_to_expose(needed, folder), *optional),
             devices=(GPU,) if manifest.gpu else (),
             network=manifest.network,
             stay=bool(launcher) and not approval.runner and sys.platform == "linux",

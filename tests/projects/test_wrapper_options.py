@@ -1,0 +1,85 @@
+"""How an owner sets a wrapper, and the options that Roost adds for containers."""
+
+from pathlib import Path
+
+import pytest
+from roost.proplet.__main__ import create_program_runtime
+from roost.proplet.errors import ImageRefusedError
+from roost.proplet.runtimes.program.wrapper_commands import complete_wrapper
+from roost.proplet.settings import PropletSettings
+
+from tests.projects.test_owner_decisions import trusted_key
+from tests.support.platforms import linux_only
+
+pytestmark = linux_only
+
+
+def wrapper_of(digest, guarded=()):
+    programs = create_program_runtime(PropletSettings(), lambda: guarded)
+    return programs.find(f"program:{digest}", 1).wrapper
+
+
+def test_wrapper_belongs_to_an_approval_and_to_later_versions(roost, device):
+    """PROJ-080, PROJ-082."""
+    earlier = device.send({})
+    assert "warning" not in roost("program", "approve", earlier).err
+    digest = device.send({"main.py": "print(2)"})
+    Path("image.sif").touch()
+    approved = roost("program", "approve", digest, "--wrapper", "/bin/sh 'a b' image.sif")
+    assert "can read this device's keys and other datasets" in approved.err
+    command = ("/bin/sh", "a b", str(Path("image.sif").absolute()))
+    assert (wrapper_of(earlier), wrapper_of(digest).command) == (None, command)
+    assert "runs through sh" in roost("program", "list").out
+
+    later = device.send({"main.py": "print(3)"})
+    assert "Tasks run through: /bin/sh 'a b'" in roost("program", "approve", later).err
+    assert roost("program", "approve", later, "--wrapper", "none").code == 0
+    assert wrapper_of(later) is None
+
+
+def test_signers_wrapper_spares_approvals_and_needs_the_sandbox_for_guarded_data(roost, device):
+    """PROJ-080, PROJ-082."""
+    key = trusted_key(roost, device, "--wrapper", "/bin/sh")
+    signed, reviewed = device.send({}, key), device.send({"main.py": "print(2)"}, key)
+    assert roost("program", "approve", reviewed).code == 0
+    assert wrapper_of(reviewed) is None
+    assert (wrapper_of(signed).protected, wrapper_of(signed, ("x",)).protected) == ((), ("x",))
+
+
+@pytest.mark.parametrize(
+    ("wrapper", "error"),
+    [
+        ("sbatch --wait", "use srun"),
+        ("no-such-scheduler", "not in PATH"),
+        ("module load cuda && srun", 'exec "$@"'),
+        ("srun 'open", "no closing quotation"),
+    ],
+)
+def test_unusable_wrapper_approves_nothing(roost, device, wrapper, error):
+    digest = device.send({})
+    assert error in roost("program", "approve", digest, "--wrapper", wrapper).err
+    assert device.state(digest) == "pending"
+
+
+def complete(wrapper, *, readable="/data", network=False):
+    folders = [Path(readable)], [Path("/job/out")]
+    return " ".join(complete_wrapper(wrapper.split(), *folders, network=network, shared_mb=8))
+
+
+def test_containers_get_their_folders_before_the_owners_options():
+    """PROJ-081."""
+    assert complete("srun --gres=gpu:1") == "srun --gres=gpu:1"
+    assert complete("srun /bin/singularity exec --nv a.sif") == (
+        "srun /bin/singularity exec --bind=/data:/data:ro --bind=/job/out:/job/out:rw --nv a.sif"
+    )
+    assert complete("docker container run --gpus all image") == (
+        "docker container run --rm --interactive --entrypoint= --user=0 "
+        "--security-opt=label=disable --network=none --shm-size=8m --volume=/data:/data:ro "
+        "--volume=/job/out:/job/out:rw --gpus all image"
+    )
+    assert "--network" not in complete("podman run image", network=True)
+    own = complete("podman run --net host --ipc=host image")
+    assert "--network" not in own
+    assert "--shm-size" not in own
+    with pytest.raises(ImageRefusedError, match="cannot mount /a:b"):
+        complete("podman run image", readable="/a:b")
