@@ -69,7 +69,7 @@ def test_model_knows_the_codes_of_its_dictionary(run):
     answer = predict_record(MODEL, {"age": -99, "sex": 2})
     assert answer["certainty"] == round(expected[1].certainty, 4)
     with pytest.raises(TableError, match="'3' is not one of"):
-        run("age,sex\n50,3\n")
+        run("age,sex\n50,3\n60,1\n")
 
 
 def test_values_outside_the_range_are_named(run, tmp_path):

@@ -320,3 +320,10 @@ def test_a_killed_append_loses_and_repeats_nothing(tmp_path, can_exchange):
         repeats.add(append(folder, text).is_repeat)
         assert state(folder) == state(done)
     assert repeats == {False, True}
+
+
+def test_headings_match_regardless_of_case(tmp_path):
+    """TABLE-022. The stored options follow their columns."""
+    store(tmp_path, "size,kind\n1.5,a\n9,b\n2.5,b\n", "kind", missing=frozenset({"size=9"}))
+    assert append(tmp_path, "KIND,Size\na,9\nb,4\n").added == 2
+    np.testing.assert_array_equal(load(tmp_path, "features")[-2:, 0], [np.nan, 4])

@@ -23,6 +23,7 @@ def table(name: str, values: Sequence[object], visits: int = 1) -> str:
         ("patient_name", PEOPLE, 3),
         ("Full Name", PEOPLE[:4], 1),
         ("name", PEOPLE[:6], 40),
+        ("address", ["Elm Street", "Oak Lane", "Mill Road"], 10),
         ("Nachname", FIRST, 10),
         ("pt_name", FIRST, 10),
         ("name_first", FIRST, 10),
@@ -47,15 +48,11 @@ def test_personal_identifiers_are_dropped_unless_listed_in_words(
 @pytest.mark.parametrize(
     ("name", "values", "visits"),
     [
-        ("who", PEOPLE[:5], 30),
-        ("who", FIRST, 1),
-        ("code", [f"x{n}" for n in range(30)], 20),
+        ("doctor", FIRST, 10),
+        ("remark", [*FIRST, "pia@example.org"], 10),
         ("name", FIRST, 10),
         ("Proband", FIRST, 10),
         ("患者", FIRST, 10),
-        ("chart", [f"MRN-{n}0417" for n in range(12)], 6),
-        ("code", [f"P{n:03}" for n in range(12)], 6),
-        ("signed", [f"{first[0]}.Varn" for first in FIRST], 10),
         ("device_id", ["a", "b", "c"], 10),
     ],
 )
@@ -66,6 +63,22 @@ def test_possible_identifiers_get_a_warning(
     done = import_content(tmp_path, table(name, values, visits), "k")
     [note] = [note for note in done.notes if "leave the device" in note.text]
     assert note.option == f"--leave-out {name!r}"
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "visits"),
+    [
+        ("arm", ["Placebo", "Xanomeline High Dose", "Xanomeline Low Dose"], 30),
+        ("state", [f"State{n}" for n in range(50)], 20),
+        ("lot", [f"P{n:03}" for n in range(12)], 6),
+        ("address", [3, 11, 7, 20], 10),
+    ],
+)
+def test_the_shape_of_ordinary_values_draws_no_advice(
+    tmp_path: Path, name: str, values: list[object], visits: int
+) -> None:
+    done = import_content(tmp_path, table(name, values, visits), "k")
+    assert (done.left_out, done.notes) == ({}, ())
 
 
 def test_a_label_of_names_gets_a_warning(tmp_path: Path) -> None:

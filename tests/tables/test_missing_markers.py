@@ -3,7 +3,15 @@
 import json
 
 import pytest
-from roost.tables import AmbiguousTableError, ReadOptions, encode_record, encode_table, import_table
+from roost.tables import (
+    AmbiguousTableError,
+    ReadOptions,
+    append_table,
+    encode_record,
+    encode_table,
+    import_table,
+)
+from roost.tables.mappings.stored_mapping import load_mapping, save_mapping
 from roost.tables.schemas.schema import schema_from_json
 
 
@@ -19,7 +27,7 @@ def marker_notes(table):
 
 
 @pytest.mark.parametrize("label", ["k", "therapy", None])
-@pytest.mark.parametrize("marker", ["None", "NA", "nil", "n/a", "-"])
+@pytest.mark.parametrize("marker", ["NA", "nil", "n/a", "-"])
 def test_marker_in_a_categorical_column_gets_a_note(tmp_path, marker, label):
     """TABLE-018. The NA among the numbers needs no note."""
     [note] = marker_notes(store(tmp_path, ["Chemo", "Radio", marker, ""] * 3, label))
@@ -32,12 +40,40 @@ def test_marker_in_a_categorical_column_gets_a_note(tmp_path, marker, label):
 def test_not_missing_option_keeps_a_marker_as_a_category(tmp_path, others, repeats):
     """TABLE-018. Without the option, the last two columns are boolean and empty."""
     cells = [*others, "None", ""] * repeats
-    assert marker_notes(store(tmp_path, cells))
+    assert bool(marker_notes(store(tmp_path, cells))) == ("Chemo" not in others)
     table = store(tmp_path, cells, not_missing=["therapy=none"])
     therapy, crp = table.features
     assert therapy.words == dict.fromkeys([*others, "None"], repeats)
     assert (therapy.missing, crp.kind, crp.missing) == (repeats, "number", 1)
     assert not marker_notes(table)
+
+
+@pytest.mark.parametrize("others", [["guarantor", "co-applicant"], ["yes", ""]])
+@pytest.mark.parametrize("repeats", [3, 600])
+def test_none_is_a_category_among_categories(tmp_path, others, repeats):
+    """TABLE-018. Among numbers it stays missing."""
+    table = store(tmp_path, [*others * repeats, "none", "none"])
+    assert (table.features[0].words["none"], marker_notes(table)) == (2, [])
+    assert store(tmp_path / "data", ["1", "2", "None"] * 3).features[0].missing == 3
+
+
+def test_none_is_missing_on_request(tmp_path):
+    assert store(tmp_path, ["a", "b", "None"] * 3, missing=["None"]).features[0].missing == 3
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_a_stored_mapping_keeps_its_reading_of_none(tmp_path, is_released):
+    """TABLE-018."""
+    store(tmp_path, ["a", "b"] * 3)
+    if is_released:
+        mapping = load_mapping(tmp_path / "data")
+        mapping.options["not_missing"] = []
+        save_mapping(mapping, tmp_path / "data")
+    (tmp_path / "new.csv").write_text("therapy,crp,k\nNone,1,0\n")
+    assert (
+        "new categories" in str(append_table(tmp_path / "new.csv", tmp_path / "data").notes)
+    ) != is_released
+    assert store(tmp_path, ["a", "b", "None"] * 3).features[0].missing == 3 * is_released
 
 
 def test_a_kept_marker_after_the_first_rows_changes_the_type(tmp_path):

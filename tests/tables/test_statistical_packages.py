@@ -40,6 +40,17 @@ def test_values_and_labels_are_read_across_chunks(tmp_path, monkeypatch, kind):
     assert import_table(file, tmp_path / "data").rows == 4
 
 
+def test_partly_labeled_scales_share_one_warning(tmp_path):
+    file, notes, names = tmp_path / "survey.sav", [], [f"Q{n}" for n in range(30)]
+    labels = {name: {1: "Never", 5: "Always"} for name in names}
+    frame = pd.DataFrame({name: [1, 3, 5] for name in names})
+    pyreadstat.write_sav(frame, file, variable_value_labels=labels)
+    read(file, notes)
+    [note] = notes
+    assert "Q0 keeps its codes" in note.text
+    assert "applies to 'Q1'" in note.text
+
+
 def test_a_user_defined_missing_value_is_missing(tmp_path):
     file, notes = tmp_path / "export.sav", []
     pyreadstat.write_sav(FRAME, file, variable_value_labels=LABELS, missing_ranges={"AGE": [99]})

@@ -13,6 +13,7 @@ from roost.tables.dictionary.importer import import_with_dictionary
 
 from tests.client_wasm import runner
 from tests.client_wasm.test_tables import model_for, schema_for
+from tests.tables import test_dictionary_growth as growth
 from tests.tables.test_analysis import analysis_columns, store
 from tests.tables.test_append import append, contents, load
 from tests.tables.test_mappings import EXPORT, IN_MONTHS, STUDY, downgrade_mapping
@@ -72,6 +73,13 @@ def test_people_of_a_released_table_are_not_guessed(tmp_path):
 def test_a_recorded_digest_of_rows_identifies_their_file(tmp_path):
     shutil.copytree(RECORDED / "appends/2", tmp_path, dirs_exist_ok=True)
     assert append(tmp_path, "size,kind\n1.5,a\n2.5,b\n").is_repeat
+
+
+def test_a_recorded_history_knows_the_skipped_rows_of_a_file(tmp_path):
+    """DICT-044."""
+    shutil.copytree(RECORDED / "appends/3", tmp_path, dirs_exist_ok=True)
+    (tmp_path / "new.csv").write_bytes(growth.FEBRUARY.encode())
+    assert append_table(tmp_path / "new.csv", tmp_path / "data", dictionary=growth.NEW).added == 1
 
 
 def test_a_recorded_history_keeps_its_files_people_and_key(tmp_path):

@@ -8,6 +8,7 @@ import json
 import pandas as pd
 import pytest
 
+from tests.stats.test_scaling import assert_matches_pooled_regression, number
 from tests.support.ports import free_port
 from tests.support.r_datasets import r_dataset
 from tests.support.tutorial import Page, Tutorial
@@ -79,7 +80,7 @@ def test_sites_append_reproduce_r_and_predict_from_their_own_format(learner):
         effect = result["tables"]["coefficients"][1]
         assert (effect["coef"], effect["std_err"]) == pytest.approx(R_EFFECT, abs=1e-7)
 
-        assert "trial_v2" in learner.run(GUIDE["train"])
+        assert "trial_v2" in learner.run(GUIDE["train"].replace("--rounds 10", "--rounds 2"))
         new = trial.drop(columns="good").head(50)
         new.to_csv(home / "new.csv", index=False)
         learner.run(GUIDE["predict"])
@@ -91,3 +92,38 @@ def test_sites_append_reproduce_r_and_predict_from_their_own_format(learner):
             pd.testing.assert_frame_equal(actual.iloc[:, -3:], expected)
         raw = learner.run(GUIDE["predict"].replace("new.csv", "west/new.csv"))
         assert "warning: 'age' is 552 years in row 1" in raw
+
+
+@pytest.mark.thorough
+def test_the_guide_gives_the_risks_of_pooled_regression(learner):
+    """DICT-046. In `survival`'s cohort `nafld1`, 8% died, and 28% have no body mass index."""
+    cohort, home = r_dataset("survival", "nafld1"), learner.home
+    ranges = {"age": (0, 120), "weight": (20, 300), "height": (100, 250), "bmi": (5, 100)}
+    flags = [{"name": name, "type": "boolean"} for name in ("male", "good")]
+    fields = [*(number(name, *ends) for name, ends in ranges.items()), *flags]
+    (home / "trial.json").write_text(json.dumps({"fields": fields}))
+    cohort = cohort[[*ranges, "male"]].assign(good=cohort.status).sample(frac=1, random_state=0)
+    test, training = cohort[:7000], cohort[7000:]
+    sites = {"north": training[:5800], "south": training[5800:9200], "west": training[9200:]}
+    ports = {"127.0.0.1": f"127.0.0.1:{free_port(others=2)} --port {free_port()}"}
+    setup = Tutorial(Page("statistics.md"), learner, ports)
+    wait_for_presences = test_statistics.Study(home).wait_for_presences
+    with setup.running("server", "round start"), setup.running_jobs("devices"):
+        wait_for_presences(b'"sums"', 3)
+        learner.run("roost data dictionary publish trial.json --name trial")
+        early = learner.run("roost model init --dictionary trial --label good --name early")
+        assert "warning: the model is scaled by the dictionary's ranges" in early
+        for site, rows in sites.items():
+            rows[::2].to_csv(home / site / "january.csv", index=False)
+            rows[1::2].to_csv(home / site / "february.csv", index=False)
+            first = "roost data import january.csv --dictionary trial --label good --yes\n"
+            learner.run(f"cd {site}\n" + (first + GUIDE["append"]).replace("\n", " --dir .\n"))
+        wait_for_presences(b"trial@0", 3)
+        output = learner.run(GUIDE["train"])
+        print(output)
+        assert "computing means and scales" in output
+        assert "middle of the allowed range" not in output
+        test.drop(columns="good").to_csv(home / "new.csv", index=False)
+        learner.run(GUIDE["predict"])
+    risks = pd.read_csv(home / "predictions.csv")["probability of good = yes"]
+    assert_matches_pooled_regression(risks, training, test, "good")

@@ -107,7 +107,8 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
         "Model": "--name --arch --layers --type --hidden --seed",
         **model_torch.SECTION,
         "From the devices' tables": "--dataset --on --sum-of --min-category-rows",
-        "From a dictionary or a sample table": "--dictionary --table --label --predict "
+        "From a dictionary or a sample table": "--dictionary --midpoints --table --label "
+        "--predict "
         "--leave-out --id --analysis-only --words --exact-words",
         **TABLE_FORMAT_SECTIONS,
     },
@@ -137,7 +138,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     show_default="guessed from the table",
     help="Column to predict, with --dictionary or --table.",
 )
-@model_dictionary.option
+@model_dictionary.options
 @sample_options
 @model_torch.options
 @click.option(
@@ -159,7 +160,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     "--participants",
     "A,B,…",
     show_default="all online proplets",
-    help="With --dataset, the proplets whose tables to use.",
+    help="With --dataset or --dictionary, the proplets whose tables to use.",
 )
 @click.option(
     "--hidden",
@@ -201,13 +202,17 @@ def init(  # noqa: PLR0913 - an option each
     initialized to zero.
     """
     check_model_name(name)
-    reference = sample.pop("dictionary")
+    reference, midpoints = sample.pop("dictionary"), sample.pop("midpoints")
     conversion = model_torch.pop_options(sample)
     if reference is not None:
-        others = (arch, layers, mount, table, sum_of, min_category_rows, participants, conversion)
+        others = (arch, layers, table, sum_of, min_category_rows, conversion)
+        devices = merge_request_fields(None, {"participants": participants}).get("participants")
         return model_dictionary.init(
-            call, reference, name, parse_hidden(hidden), seed, sample, others
-        )
+            call, reference, name, parse_hidden(hidden), seed, sample, others,
+            dataset=mount, devices=devices or (), midpoints=midpoints,
+        )  # fmt: skip
+    if midpoints:
+        raise UsageError("--midpoints needs --dictionary")
     _check_sources(table, mount, sum_of, min_category_rows, sample)
     if conversion:
         return model_torch.init(call, name, seed, **conversion)

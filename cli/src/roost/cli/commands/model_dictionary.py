@@ -6,22 +6,29 @@ from typing import Any
 
 import click
 from roost.cli.commands.dictionary_import import load_dictionary
-from roost.cli.options import CommandContext
+from roost.cli.options import CommandContext, combine_options
 from roost.cli.tabular.parsing_options import convert_table_errors
 from roost.client.errors import UsageError
-from roost.client.models import publish_new_model
-from roost.client.tabular.model_builder import model_from_sample
+from roost.client.models import publish_new_model, require_unused_name
+from roost.client.tabular.dictionary_model import MIDPOINTS_NOTICE, model_from_dictionary
 from roost.tables.model_dictionary import columns_from_dictionary
 
-option = click.option(
-    "--dictionary",
-    metavar="NAME|FILE",
-    help="Build the model from a data dictionary's categories and ranges, without a sample and "
-    "without querying devices.",
+options = combine_options(
+    click.option(
+        "--dictionary",
+        metavar="NAME|FILE",
+        help="Build the model from a data dictionary. Means and scales come from a secure sum if "
+        "three devices allow `describe` without a privacy budget, and otherwise from its ranges.",
+    ),
+    click.option(
+        "--midpoints",
+        is_flag=True,
+        help="With --dictionary, ask no device, and read a blank as the middle of its range.",
+    ),
 )
 
 
-def init(
+def init(  # noqa: PLR0913 - an option each
     call: CommandContext,
     reference: str,
     name: str,
@@ -29,8 +36,14 @@ def init(
     seed: int,
     columns: dict[str, Any],
     other_sources: Sequence[object],
+    *,
+    dataset: str | None,
+    devices: Sequence[str],
+    midpoints: bool,
 ) -> int:
     """Publish version 0. `columns` holds the options for a sample table's columns."""
+    from roost.stats.scaling import measure_scaling  # noqa: PLC0415 - slow to import
+
     label, omitted = (
         columns.pop("label"),
         (*columns.pop("leave_out"), *columns.pop("analysis_only")),
@@ -38,14 +51,24 @@ def init(
     if any(other_sources) or any(columns.values()):
         raise UsageError(
             "--dictionary defines the columns; combine it only with --label, --leave-out, "
-            "--analysis-only, --hidden, --seed and --name"
+            "--analysis-only, --dataset, --on, --midpoints, --hidden, --seed and --name"
         )
+    if midpoints and (dataset or devices):
+        raise UsageError("--midpoints asks no device; omit --dataset and --on")
     dictionary = load_dictionary(call, reference, None)
     with convert_table_errors(Path(reference)):
         public = columns_from_dictionary(dictionary, label, omitted)
     call.out.note(f"{name} predicts {label} from {', '.join(c.name for c in public.features)}")
-    model = model_from_sample(public, hidden, seed, dictionary)
+    schema = public.schema()
     with call.connect() as connection:
+        require_unused_name(connection, name)
+        if midpoints:
+            call.out.note(MIDPOINTS_NOTICE)
+        else:
+            schema = measure_scaling(
+                connection, schema, dictionary, call.out.note, dataset, devices
+            )
+        model = model_from_dictionary(dictionary, public, schema, hidden, seed)
         version = publish_new_model(connection, name, model, call.timeout_s)
     call.out.result(
         version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"

@@ -14,6 +14,7 @@ from roost.client.state import queries
 from roost.client.state.entities import Proplet
 from roost.client.tasks import Tasks
 from roost.stats.api import Stats
+from roost.stats.scaling import measure_scaling
 from roost.wire.problems import ProblemList
 
 _COLUMNS: Mapping[str, Callable[[Proplet], object]] = {
@@ -96,7 +97,7 @@ class Roost:
     @property
     def models(self) -> Models:
         """The model API: `models()` lists versions, and `models.pull()` downloads one."""
-        return Models(self.wire)
+        return Models(self.wire, measure_scaling)
 
     @property
     def stats(self) -> Stats:

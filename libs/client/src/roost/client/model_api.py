@@ -30,6 +30,7 @@ from roost.client.models import (
     promotion_history,
     publish_new_model,
     push_checkpoint,
+    require_unused_name,
     roll_back,
 )
 from roost.client.privacy_protection import PrivacyProtection
@@ -40,6 +41,11 @@ from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import ServingDevice
 from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary, load_site_mapping
+from roost.client.tabular.dictionary_model import (
+    MIDPOINTS_NOTICE,
+    MeasureScaling,
+    model_from_dictionary,
+)
 from roost.client.tabular.model_builder import (
     HIDDEN_SIZES,
     QueryContext,
@@ -121,6 +127,7 @@ class Models:
     """The model API. Call it to list the stored versions of each model."""
 
     _connect: ConnectionFactory = field(repr=False)
+    _measure_scaling: MeasureScaling | None = field(default=None, repr=False)
 
     def __call__(self) -> dict[str, tuple[ModelVersion, ...]]:
         """Return the stored versions of each model by name, oldest first."""
@@ -180,8 +187,14 @@ class Models:
         leave_out: Sequence[str] = (),
         hidden: Sequence[int] = HIDDEN_SIZES,
         seed: int = 0,
+        data: str | None = None,
+        participants: Sequence[str] = (),
+        midpoints: bool = False,
     ) -> ModelVersion:
         """Build a tabular model from a data dictionary with ranges, and publish it as version 0.
+
+        Its means and scales come from a secure sum if three devices allow `describe` without a
+        privacy budget. Otherwise they come from the ranges, and a notice is logged.
 
         Args:
             dictionary: A published dictionary (`NAME` or `NAME@VERSION`), or its file.
@@ -190,6 +203,9 @@ class Models:
             leave_out: The columns that are not inputs, such as those that reveal the label.
             hidden: The number of neurons in each hidden layer.
             seed: The seed of the random weights.
+            data: The dataset for the means; None selects the one that follows the dictionary.
+            participants: The devices that may be asked for them; empty for all.
+            midpoints: Whether to ask no device, as for a model that is wholly within an epsilon.
 
         Raises:
             TableError: If a column is unknown, or a number or date has no range.
@@ -202,7 +218,13 @@ class Models:
             else:
                 study = read_dictionary(Path(dictionary).expanduser(), log_notice)
             columns = columns_from_dictionary(study, label, leave_out)
-            model = model_from_sample(columns, hidden, seed, study)
+            require_unused_name(wire, name)
+            schema = columns.schema()
+            if midpoints or self._measure_scaling is None:
+                log_notice(MIDPOINTS_NOTICE)
+            else:
+                schema = self._measure_scaling(wire, schema, study, log_notice, data, participants)
+            model = model_from_dictionary(study, columns, schema, hidden, seed)
             return publish_new_model(wire, name, model, RESPONSE_TIMEOUT_S)
 
     def init_from_torch(

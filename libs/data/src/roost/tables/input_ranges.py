@@ -52,9 +52,9 @@ class RangeCheck:
         for column, (row, scaled) in self._first.items():
             where = f" in row {row} ({self._counts[column]} of {self._rows} rows are affected)"
             notes.append(
-                f"warning: {column.name!r} is {_format(column, scaled)}"
+                f"warning: {column.name!r} is {format_input(column, scaled)}"
                 f"{where if self._rows > 1 else ''}, outside the range that the model knows "
-                f"(around {_format(column, 0)}); check the unit and missing-value codes"
+                f"(around {format_input(column, 0)}); check the unit and missing-value codes"
             )
         return notes
 
@@ -67,7 +67,8 @@ def _scaled(column: InputColumn, bounds: tuple[float, float] | None) -> tuple[fl
     return tuple(copysign(MAX_DEVIATIONS, end) if isinf(end) else end for end in ends)
 
 
-def _format(column: InputColumn, scaled: float) -> str:
+def format_input(column: InputColumn, scaled: float) -> str:
+    """Format an encoded number or date in its column's own unit."""
     value = scaled * column.scale + column.mean
     if column.kind == "date":
         return str(_EPOCH + timedelta(days=value + 1e-6))

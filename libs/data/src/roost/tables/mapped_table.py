@@ -2,13 +2,14 @@
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from roost.tables.diagnostics import AmbiguousTableError, ImportNote, TableError
 from roost.tables.dictionary.importer import convert_export, declared_format
 from roost.tables.dictionary.mapping import MappingAnswers
+from roost.tables.dictionary.report import SkippedRows
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.dictionary.visits import EarlierVisits
 from roost.tables.importing.importer import normalize_options
@@ -23,7 +24,7 @@ from roost.tables.inference.reader import (
 from roost.tables.inference.table_source import TableInput, TableSource
 from roost.tables.mappings.changes import find_conflicts
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
-from roost.tables.mappings.stored_options import open_with_mapping
+from roost.tables.mappings.stored_options import expect_headings, open_with_mapping
 from roost.tables.public_columns import DataDictionary
 from roost.tables.stored_checks import format_names
 
@@ -41,6 +42,7 @@ class MappedTable:
         notes: The findings to report.
         proposals: The dictionary rules that were applied but that the owner has not confirmed.
         key: The columns that identify a row, the person first; empty if the table has no visits.
+        skipped: The rows with an unknown category, if the answers allow them.
     """
 
     form: TableFormat
@@ -51,6 +53,7 @@ class MappedTable:
     notes: list[ImportNote]
     proposals: list[str]
     key: tuple[str, ...] = ()
+    skipped: SkippedRows = field(default_factory=SkippedRows)
 
     def feed(self, sink: RowBatchSink) -> None:
         """Pass the parsed rows to a consumer."""
@@ -93,7 +96,14 @@ def open_mapped_table(
             f"the dataset's dictionary ({stored.reference}) is not stored with it; specify it with "
             "--dictionary"
         )
-    with open_with_mapping(table, stored, options or ReadOptions()) as source:
+    answers = answers or MappingAnswers()
+    sources = (rules.source for rules in stored.columns.values())
+    headings = {*stored.headings, *(sources if dictionary else columns or ())}
+    renamed = {heading.casefold() for heading in answers.sources.values()}
+    options = expect_headings(
+        options or ReadOptions(), {h for h in headings if h.casefold() not in renamed}
+    )
+    with open_with_mapping(table, stored, options) as source:
         if dictionary is None:
             yield _check_types(source, stored, columns)
             return
@@ -103,13 +113,7 @@ def open_mapped_table(
             source.options = replace(source.options, id="", missing_ids=None)
         with TemporaryDirectory(prefix="roost-table-") as staging:
             original, mapper, converted = convert_export(
-                source,
-                dictionary,
-                rules,
-                answers or MappingAnswers(),
-                Path(staging),
-                needed=columns,
-                earlier=earlier,
+                source, dictionary, rules, answers, Path(staging), needed=columns, earlier=earlier
             )
             form, reading = declared_format(converted, mapper, source.options)
             mapping = replace(
@@ -120,7 +124,15 @@ def open_mapped_table(
             )
             notes, proposals = source.notes(original) + mapper.report.notes, mapper.report.proposals
             yield MappedTable(
-                form, reading, source, original, mapping, notes, proposals, mapper.key
+                form,
+                reading,
+                source,
+                original,
+                mapping,
+                notes,
+                proposals,
+                mapper.key,
+                mapper.report.skipped,
             )
 
 

@@ -1,5 +1,6 @@
 """Reading a table for inference as the site's import would (DICT-041)."""
 
+import math
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -7,15 +8,17 @@ from pathlib import Path
 from typing import Any
 
 from roost.tables.diagnostics import TableError
-from roost.tables.dictionary.report import NonconformingTableError
-from roost.tables.dictionary.table_schema import columns_digest
+from roost.tables.dictionary.mapping import MappingAnswers
+from roost.tables.dictionary.report import NonconformingTableError, SkippedRows
+from roost.tables.dictionary.table_schema import coding_digest
 from roost.tables.dictionary.units import IDENTITY
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_layout
 from roost.tables.inference.table_source import TableInput
+from roost.tables.input_gaps import InputGaps
 from roost.tables.input_ranges import RangeCheck
 from roost.tables.mapped_table import MappedTable, open_mapped_table, stored_dictionary
 from roost.tables.mappings.stored_mapping import ColumnMapping, TableMapping, load_mapping
-from roost.tables.mappings.stored_options import open_with_mapping
+from roost.tables.mappings.stored_options import expect_headings, open_with_mapping
 from roost.tables.model_dictionary import read_model_dictionary
 from roost.tables.public_columns import DataDictionary, PublicColumn
 from roost.tables.schemas.schema import Schema
@@ -29,7 +32,8 @@ class PredictionInput:
 
     Attributes:
         form: The format of the table as it was given.
-        blocks: Its rows in blocks, each with one list of values per network input.
+        blocks: Its rows in blocks, each with one list of values per network input. All inputs of a
+            row that cannot be predicted are NaN.
         notes: The findings, which are complete after the last block.
     """
 
@@ -54,32 +58,55 @@ def open_prediction_input(
     Raises:
         TableError: If the table lacks an input, or does not conform to the dictionary.
     """
-    dictionary = stored_dictionary(mapping) or read_model_dictionary(metadata)
+    carried, names = read_model_dictionary(metadata), {column.name for column in schema.inputs}
+    dictionary = stored_dictionary(mapping) or carried
+    gaps, skipped = InputGaps(_complete_columns(schema, carried)), SkippedRows()
     ranges = RangeCheck(schema, metadata, dictionary)
     with ExitStack() as stack:
         if dictionary is None and not mapping.reference:
             types = {column.name: column.kind for column in schema.inputs}
+            options = expect_headings(options, names | mapping.headings)
             source = stack.enter_context(
                 open_with_mapping(table, mapping, options, model_types=types)
             )
-            form, encoded = encode_table(source.path, schema, source.options, unknown)
+            form, encoded = encode_table(source.path, schema, source.options, unknown, gaps)
             notes = list(map(str, source.notes(form)))
         else:
             mapped = stack.enter_context(_convert(table, schema, options, mapping, dictionary))
-            _, encoded = encode_table(mapped.form.source.path, schema, mapped.options, unknown)
+            _, encoded = encode_table(
+                mapped.form.source.path, schema, mapped.options, unknown, gaps
+            )
+            skipped = mapped.skipped
             form, notes = mapped.source_form, [*map(str, mapped.notes), *mapped.proposals]
 
         def blocks() -> Iterator[list[list[float]]]:
+            start = 0
             for _, inputs in encoded:
                 ranges.observe(inputs)
+                rows = range(start, start := start + len(inputs[0]))
+                for row in (row for row in rows if row in gaps.failed or row in skipped.lines):
+                    for values in inputs:
+                        values[row - rows.start] = math.nan
                 yield inputs
-            notes.extend(ranges.notes())
+            notes.extend([*ranges.notes(), *gaps.notes(skipped.values)])
+            if skipped.lines:
+                notes.append(
+                    f"warning: no prediction for {skipped}; correct the file, or add the category "
+                    "to the dictionary and train a new model"
+                )
             notes.extend(
                 f"the model does not know {word!r} in column {column!r}; it matches no category"
                 for column, word in unknown.items()
+                if column not in gaps.strict
             )
 
         yield PredictionInput(form, blocks(), notes)
+
+
+def _complete_columns(schema: Schema, dictionary: DataDictionary | None) -> set[str]:
+    """Return the inputs that lack no category for being rare, so that any other one is new."""
+    levels = {c.name: set(c.levels) for c in dictionary.columns} if dictionary else {}
+    return {c.name for c in schema.inputs if c.required or set(c.words) == levels.get(c.name)}
 
 
 @contextmanager
@@ -115,6 +142,7 @@ def _convert(
             options,
             columns=[column.name for column in schema.inputs],
             dictionary=replace(dictionary, columns=tuple(relaxed)),
+            answers=MappingAnswers(skip_unknown=True),
         ) as mapped:
             yield mapped
     except NonconformingTableError as error:
@@ -127,8 +155,7 @@ def _convert(
 
 def _harmonized(column: PublicColumn) -> ColumnMapping:
     """Return the rules of a column whose numbers have the model's unit, unless they state one."""
-    meaning = PublicColumn(column.name, column.kind, column.unit, codes=column.codes)
-    return ColumnMapping(column.name, columns_digest(meaning), conversions={"": IDENTITY})
+    return ColumnMapping(column.name, coding_digest(column), conversions={"": IDENTITY})
 
 
 def find_dataset(
@@ -183,6 +210,7 @@ def _converted_headings(mapping: TableMapping) -> set[str]:
 
 
 def _read_headings(table: Path, mapping: TableMapping, options: ReadOptions) -> set[str]:
+    options = expect_headings(options, mapping.headings)
     with suppress(TableError), open_with_mapping(table, mapping, options) as source:
         return set(detect_layout(source.path, source.options, mapping.headings).names)
     return set()

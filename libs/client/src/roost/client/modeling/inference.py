@@ -49,7 +49,8 @@ class Prediction(_ValueAndCertainty):
     """A model's prediction for one row. It unpacks as `value, certainty`.
 
     Attributes:
-        value: The predicted class, or the predicted number for regression.
+        value: The predicted class, or the predicted number for regression. NaN if the row has no
+            prediction, as for a category that the model's dictionary lacks.
         certainty: The probability of that class, from 0 to 1; None for regression.
         probability: The probability of the positive class (the risk); None for regression.
         positive_class: The name of the positive class; None for regression.
@@ -286,7 +287,7 @@ def _predict_table(
     rule, counts = read_decision_rule(model), Counter[str | float]()
 
     def count_classes(block: list[Prediction]) -> list[Prediction]:
-        counts.update(prediction.value for prediction in block if rule)
+        counts.update(prediction.value for prediction in block if prediction.certainty)
         return block
 
     with open_prediction_input(
@@ -324,7 +325,11 @@ def _write_predictions(
     separator = form.layout.separator
     name = f"predicted {schema.output.name}"
     added_names = [name, "certainty", rule.column(schema.output.name)] if rule else [name]
-    write_rows(text, [[*form.layout.names, *added_names]], separator=separator)
+    write_rows(
+        text,
+        [[*(form.layout.written_names or form.layout.names), *added_names]],
+        separator=separator,
+    )
     rows = 0
     for block in form.source.iter_row_blocks(form.layout):
         block_rows = zip(zip(*block, strict=True), islice(predictions, len(block[0])), strict=True)
@@ -352,7 +357,11 @@ def _predict_block(
         ]
     positive = rule.index
     return [
-        Prediction(output.classes[index], row[index]).with_probability(row[positive], rule.positive)
+        Prediction(math.nan)
+        if math.isnan(row[index])
+        else Prediction(output.classes[index], row[index]).with_probability(
+            row[positive], rule.positive
+        )
         for index, row in zip(_choose_classes(scores, rule), _softmax(scores).tolist(), strict=True)
     ]
 
@@ -362,6 +371,8 @@ def _cells(prediction: Prediction, output: OutputColumn, decimal: str) -> list[s
     if isinstance(prediction.value, str):
         shares = prediction.certainty, prediction.probability
         return [prediction.value, *(_localize_decimal(f"{p:.4g}", decimal) for p in shares)]
+    if math.isnan(prediction.value):
+        return ["", "", ""] if output.classes else [""]
     return [
         _localize_decimal(f"{prediction.value:.{_decimal_places(output)}f}", decimal)
     ]  # never as 2.453e+05

@@ -1,5 +1,6 @@
 """Completing a training request with its model's default hyperparameters (DATASET-070)."""
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from roost.client.model_download import fetch_header
@@ -17,13 +18,23 @@ def apply_model_defaults(
     wire: BrokerConnection, request: dict[str, Any], base: ModelVersion
 ) -> dict[str, Any]:
     """Add a graph model's default hyperparameters, if the built-in guest trains it without DP."""
-    given, features = request.get("hyperparams", {}), request_features(request)
     images = str(request["task_wasm_image"]).split()
-    is_training = "measure_on" not in request and any(map(is_training_guest, images))
-    if not is_training or Feature.DP in features or not isinstance(given, dict):
+    if not (any(map(is_training_guest, images)) and _takes_defaults(request)):
         return request
-    metadata = fetch_header(wire, base, _FETCH_TIMEOUT_S).metadata
+    return complete_hyperparams(request, fetch_header(wire, base, _FETCH_TIMEOUT_S).metadata)
+
+
+def complete_hyperparams(request: dict[str, Any], metadata: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the defaults in a model's metadata to a request for the built-in guest."""
+    if not _takes_defaults(request):
+        return request
+    given, features = request.get("hyperparams", {}), request_features(request)
     completed = with_model_defaults(
         given, metadata, allows_momentum=not features & _WITHOUT_MOMENTUM
     )
     return request if completed == given else {**request, "hyperparams": completed}
+
+
+def _takes_defaults(request: Mapping[str, Any]) -> bool:
+    is_plain = "measure_on" not in request and Feature.DP not in request_features(request)
+    return is_plain and isinstance(request.get("hyperparams", {}), dict)

@@ -111,7 +111,10 @@ def describe_conformance(presences: Iterable[Presence], mount: str) -> list[str]
     if len({tag.rpartition(" ")[2] for tag in devices}) == 1:
         return [f"All tables conform to the data dictionary: {groups}."]
     problem = "the tables do not share one data dictionary, so codes and units may differ"
-    return [f"Warning: {problem}: {groups}. Ask the owners to import again with --dictionary."]
+    fix = "Ask the owners to import again with --dictionary."
+    if len({tag.partition("@")[0] for tag in devices if "@" in tag}) == 1 and all(devices):
+        fix += " If a version only adds categories, they can use it with --append."
+    return [f"Warning: {problem}: {groups}. {fix}"]
 
 
 def load_site_mapping(wire: BrokerConnection, dataset: Path, timeout_s: float) -> TableMapping:

@@ -19,6 +19,7 @@ from roost.client.models import (
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
 from roost.client.requests.defaults import check_test_device, default_image, select_trainers
+from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
@@ -150,6 +151,7 @@ def prepare_tabular_request(
                 metadata = fetch_header(wire, version, survey.timeout_s).metadata
         if conformance and metadata and "schema" in metadata:
             check_model_columns(survey, presences, mount, schema_from_json(metadata["schema"]))
+            request = complete_hyperparams(request, metadata)
         if "participants" in request:
             return request
         protection = PrivacyProtection.of(request)

@@ -1,7 +1,7 @@
 """Appending a file or a DataFrame to an imported table."""
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from hashlib import sha256
 from math import isfinite
@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from roost.tables import folder as files
-from roost.tables.appending import reading, schema_growth, versions
+from roost.tables.appending import dictionary_growth, reading, schema_growth, versions
 from roost.tables.appending.keys import check_key, drop_repeats
 from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.original_rows import count_original_rows, digest_stored_rows
@@ -32,6 +32,12 @@ from roost.tables.public_columns import DataDictionary
 
 _MAX_DIGESTS: Final = 10_000
 _BLOCK_BYTES: Final = 1 << 20
+_RETRY: Final = (
+    "to add them, append this file again with --recode COLUMN:OLD=NEW, or with a --dictionary that "
+    "has the category"
+)
+_SKIPPED: Final = "skipped:"
+"""The start of an entry `skipped:DIGEST:LINE,LINE` among a history's digests (DICT-044)."""
 
 
 @dataclass(frozen=True)
@@ -79,9 +85,11 @@ def append_table(
         batch_id: Identifies these rows instead of the file's digest, so that a retry adds nothing
             and another batch of equal readings is added. A DataFrame has no digest.
         keep_totals: Whether to keep a last row that is the sum of the others, as a batch does.
-        dictionary: The table's dictionary, if an earlier release stored only its name.
+        dictionary: The table's dictionary, if an earlier release stored only its name, or a
+            version of it that adds categories.
         answers: Further answers about the dictionary's columns, codes and units.
-        confirm: Returns whether the owner accepts newly proposed dictionary rules.
+        confirm: Returns whether the owner accepts newly proposed dictionary rules, or
+            skipping a file's rows with an unknown category. Repeating the file adds those.
 
     Raises:
         TableError: If the folder holds no table, or the rows do not fit it. Nothing is changed.
@@ -93,15 +101,24 @@ def append_table(
         versions.recover(folder)
         append = _Append(folder, dictionary, settings or AppendSettings())
         digest = digest_file(table) if batch_id is None else f"batch:{batch_id}"
-        is_repeat = digest in append.history.digests
+        prefix, digests = f"{_SKIPPED}{digest}:", append.history.digests
+        pending = next((entry for entry in digests if entry.startswith(prefix)), "")
+        is_repeat = digest in digests and not pending
         if not is_repeat:
-            keep_totals = keep_totals or batch_id is not None
-            append.read(table, options or ReadOptions(), answers, confirm, keep_totals=keep_totals)
-            if batch_id is None and isinstance(table, str | Path) and not append.settings.key:
+            is_file = batch_id is None and isinstance(table, str | Path)
+            lines = frozenset(map(int, pending[len(prefix) :].split(","))) if pending else None
+            answers = replace(answers or MappingAnswers(), skip_unknown=is_file, lines=lines)
+            keep_totals = keep_totals or batch_id is not None or bool(pending)
+            skipped = append.read(
+                table, options or ReadOptions(), answers, confirm, keep_totals=keep_totals
+            )
+            if is_file and isinstance(table, str | Path) and not (append.settings.key or pending):
                 append.unkeyed_file = Path(table)
                 _refuse_grown_file(Path(table), append.history)
             if digest and append.has_rows:  # Every later file starts with a bare header.
-                append.history.digests = [*append.history.digests, digest][-_MAX_DIGESTS:]
+                digests = [*(entry for entry in digests if entry not in (digest, pending)), digest]
+                digests += [prefix + ",".join(map(str, skipped))] if skipped else []
+                append.history.digests = digests[-_MAX_DIGESTS:]
         with TemporaryDirectory(dir=files.history_directory(folder)) as scratch:
             return append.store(Path(scratch), is_repeat=is_repeat)
 
@@ -154,12 +171,12 @@ class _Append:
                 "the same --id, which keeps the split and the budget, and then append"
             )
         self._is_new_key = [*(settings.key or ())] not in ([], mapping.append.get("key"))
-        reading.check_dictionary(stored, dictionary)
+        self._notes = dictionary_growth.adopt_dictionary(folder, mapping, dictionary)
+        self._is_new_dictionary = bool(self._notes)
         mapping.append = mapping.append | settings.declared()
         self.settings = AppendSettings(**mapping.append).resolve(stored, mapping.id)
         self._options = ReadOptions()
         self._new = NewRows(stored, self.history, self._options)
-        self._notes: list[ImportNote] = []
         self._is_drop = False
         self.unkeyed_file: Path | None = None
 
@@ -179,7 +196,8 @@ class _Append:
         confirm: Callable[[Sequence[str]], bool],
         *,
         keep_totals: bool,
-    ) -> None:
+    ) -> Collection[int]:
+        """Read the new rows, and return the lines of those with an unknown category."""
         stored, mapping, dictionary = self._stored, self._mapping, self._dictionary
         columns, earlier = None, StoredVisits(stored, self.history)
         if not dictionary:
@@ -203,15 +221,21 @@ class _Append:
                 self.settings = replace(self.settings, key=mapped.key).resolve(stored, mapping.id)
             new = self._new = NewRows(stored, self.history, mapped.options)
             new.restated, new.ineligible = earlier.restated, earlier.ineligible
+            proposals, skipped = [*mapped.proposals], mapped.skipped
+            if skipped.lines:
+                proposals.append(f"skip {skipped}")
+                self._notes.append(ImportNote(f"warning: skipped {skipped}; {_RETRY}"))
             mapped.feed(new)
+            if skipped.lines and not new:
+                raise TableError(f"nothing was appended: skipped {skipped}; {_RETRY}")
             if not (keep_totals or mapping.options.get("keep_totals")):
                 new.drop_totals_row()
             if stored.people and new:
                 new.identify_people()
                 self._ask_for_key(mapped.source.path.name)
-            if mapped.proposals and not confirm(mapped.proposals):
+            if proposals and not confirm(proposals):
                 raise TableError(
-                    f"nothing was appended. The file needs new rules: {'; '.join(mapped.proposals)}"
+                    f"nothing was appended. The file needs new rules: {'; '.join(proposals)}"
                     ". To accept them, repeat the command with --yes"
                 )
             self._notes += [*reading.file_notes(mapped, stored), *new.notes]
@@ -222,6 +246,7 @@ class _Append:
                 }
             self._notes += check_values(stored, new, exempt)
             self._mapping = reading.updated_mapping(mapped, dictionary)
+            return skipped.lines.values()
 
     def drop_newest(self, count: int, since: float | None) -> None:
         record_arrivals(self._stored, self.history, 0, time.time())
@@ -269,6 +294,8 @@ class _Append:
         if self._mapping != load_mapping(folder) or not self._mapping.checksum:
             self._mapping.save(mapping_file(folder), scratch)
             copy_owner(files.history_directory(folder), mapping_file(folder))
+        if self._is_new_dictionary and self._dictionary:
+            dictionary_growth.install_tag(folder, self._dictionary, scratch)
         if snapshot != stored.snapshot:
             versions.commit(writer.folder, folder)
         versions.delete_old_versions(folder, snapshot)

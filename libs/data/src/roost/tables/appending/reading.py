@@ -4,9 +4,7 @@ from dataclasses import replace
 
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.diagnostics import ImportNote, TableError
-from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import format_table_schema
-from roost.tables.folder import TAG
 from roost.tables.inference.reader import ReadOptions
 from roost.tables.mapped_table import MappedTable
 from roost.tables.mappings.stored_mapping import TableMapping
@@ -24,17 +22,6 @@ _CELL_ANSWERS = (
     "words",
     "dates",
 )
-
-
-def check_dictionary(stored: StoredRows, dictionary: DataDictionary | None) -> None:
-    """Reject a dictionary whose columns differ from those of the table's."""
-    file = stored.folder / TAG
-    tag = file.read_text("utf-8") if file.exists() else "no dictionary"
-    if dictionary and conformance_tag(dictionary).split()[-1:] != tag.split()[-1:]:
-        raise TableError(
-            f"the table follows {tag}, not {conformance_tag(dictionary)}; to change its "
-            "dictionary, import all rows with --replace"
-        )
 
 
 def check_roles(stored: StoredRows, mapping: TableMapping, options: ReadOptions) -> None:

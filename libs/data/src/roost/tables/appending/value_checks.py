@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from itertools import islice
 
-from roost.tables.appending.columns import Values
+from roost.tables.appending.columns import Values, is_present
 from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.diagnostics import ImportNote
@@ -11,6 +11,7 @@ from roost.tables.importing.quality_checks import sentinel_notes, stored_notes
 from roost.tables.input_ranges import MAX_DEVIATIONS
 from roost.tables.parsing.columns import Column
 from roost.tables.schemas.merge import mean_and_scale
+from roost.tables.stored_checks import format_names
 
 
 def check_values(stored: StoredRows, new: NewRows, exempt: Collection[str]) -> list[ImportNote]:
@@ -25,6 +26,10 @@ def check_values(stored: StoredRows, new: NewRows, exempt: Collection[str]) -> l
     if notes:
         text = "these values are stored; to correct them, import all rows with --replace"
         notes.append(ImportNote(text))
+    filled = (n for n, entry in stored.columns.items() if entry["kind"] != "empty")
+    blank = [name for name in filled if not any(map(is_present, new.values[name]))]
+    if blank and len(new) - new.restated > 1:
+        notes.append(ImportNote(f"warning: blank in every new row: {format_names(blank)}"))
     return notes
 
 

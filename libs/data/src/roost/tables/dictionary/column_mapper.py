@@ -58,6 +58,7 @@ class ColumnMapper:
         proposals: The added rules that the owner has yet to confirm.
         questions: The ambiguities that the owner must resolve.
         notes: The findings that need no confirmation.
+        unknown: The categories that fail only their rows, if the answers allow that.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class ColumnMapper:
         self.proposals: list[str] = []
         self.questions: list[str] = []
         self.notes: list[ImportNote] = []
+        self.unknown: set[str] = set()
         is_boolean = column.kind == "yes/no"
         self._levels = ("no", "yes") if is_boolean else column.levels
         self._codes = dict(column.codes) or (_BOOLEAN_CODES if is_boolean else {})
@@ -195,7 +197,11 @@ class ColumnMapper:
                 recodes[value] = level
                 if self._is_renamed or level != self._level_of_code(value):
                     self.proposals.append(f"{name}: read {value!r} as {level or 'missing'}")
-        if unknown:
+        # A code of the dictionary may have another meaning beside foreign ones.
+        may_skip = self._answers.skip_unknown and self._levels
+        if may_skip and not any(map(self._level_of_code, unknown - self._confirmed)):
+            self.unknown = unknown - self._confirmed
+        elif unknown:
             shown = sorted(unknown)[:_MAX_SHOWN]
             options = " ".join(f"--recode {quote(f'{name}:{value:.80}=VALUE')}" for value in shown)
             self.questions.append(

@@ -18,6 +18,8 @@ class MappingAnswers:
         units: The unit of numbers for which the file states none.
         factors: The factor that converts numbers whose unit Roost cannot convert.
         forms: `once` or `repeated`, by the name of a REDCap form.
+        skip_unknown: Whether a category that the dictionary lacks fails only its row.
+        lines: The only lines whose rows are converted; None converts all.
     """
 
     sources: Mapping[str, str] = field(default_factory=dict)
@@ -25,3 +27,5 @@ class MappingAnswers:
     units: Mapping[str, str] = field(default_factory=dict)
     factors: Mapping[str, float] = field(default_factory=dict)
     forms: Mapping[str, str] = field(default_factory=dict)
+    skip_unknown: bool = False
+    lines: frozenset[int] | None = None

@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from roost.tables.diagnostics import ImportNote, TableError
+from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import abbreviate_names
 
 MAX_MISMATCHES_PER_COLUMN: Final = 1000
 _MAX_SHOWN: Final = 10
@@ -21,6 +23,28 @@ class Mismatch(NamedTuple):
 
 
 @dataclass
+class SkippedRows:
+    """The rows that fail because of a category that the dictionary lacks (DICT-044).
+
+    Attributes:
+        lines: The line of each row, by its index among the file's rows.
+        values: The unknown categories, by column.
+    """
+
+    lines: dict[int, int] = field(default_factory=dict)
+    values: dict[str, set[str]] = field(default_factory=dict)
+
+    def __str__(self) -> str:
+        columns = (f"{format_names(sorted(values))} in {n!r}" for n, values in self.values.items())
+        count, lines = len(self.lines), [*map(str, self.lines.values())]
+        plural = "s" * (count != 1)
+        return (
+            f"{count:,} row{plural} (line{plural} {abbreviate_names(lines, _MAX_SHOWN)}), because "
+            f"the dictionary lacks {' and '.join(columns)}"
+        )
+
+
+@dataclass
 class ConformanceReport:
     """The differences between an export and a dictionary.
 
@@ -32,6 +56,7 @@ class ConformanceReport:
         notes: The findings that need no confirmation.
         ineligible: The number of rows that the eligibility criteria exclude.
         eligibility: A description of the criteria and their effect; empty if there are none.
+        skipped: The rows with an unknown category, if the answers allow them.
     """
 
     proposals: list[str] = field(default_factory=list)
@@ -41,6 +66,7 @@ class ConformanceReport:
     notes: list[ImportNote] = field(default_factory=list)
     ineligible: int = 0
     eligibility: str = ""
+    skipped: SkippedRows = field(default_factory=SkippedRows)
 
     def add(self, mismatch: Mismatch) -> None:
         """Count a mismatch, and store it unless its column has too many."""

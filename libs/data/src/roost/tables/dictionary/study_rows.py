@@ -1,7 +1,7 @@
 """Applying the rules that span an export's cells and rows (rules DICT-017 to DICT-019)."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from shlex import quote
 from typing import Final
@@ -51,6 +51,7 @@ class StudyRows:
         report: Receives the findings.
         is_import: Whether eligibility and the key are enforced; predictions keep every row.
         earlier: The stored visits, which complete the export; None unless it is appended.
+        lines: The only lines whose rows are converted; None converts all.
     """
 
     form: TableFormat
@@ -61,6 +62,7 @@ class StudyRows:
     report: ConformanceReport
     is_import: bool
     earlier: EarlierVisits | None = None
+    lines: Collection[int] | None = None
 
     def __post_init__(self) -> None:
         self._columns = {mapper.column.name: mapper.column for mapper in self.mappers.values()}
@@ -69,6 +71,8 @@ class StudyRows:
         )
 
     def __iter__(self) -> Iterator[list[str]]:
+        if any(mapper.unknown for mapper in self.mappers.values()):
+            self._find_unknown_categories()
         rows = self._apply_once_only()
         if self.is_import and not self.report.questions:
             rows = self._select_eligible(rows) if self.dictionary.eligibility else rows
@@ -86,15 +90,45 @@ class StudyRows:
             self._report_outliers(outlier, counts[name])
         self.report.notes += self._checkboxes.notes()
 
+    def _source_rows(self) -> Iterator[tuple[int, list[str]]]:
+        rows = self.form.source.iter_numbered_rows(self.form.layout)
+        return (row for row in rows if self.lines is None or row[0] in self.lines)
+
+    def _person(self, cells: list[str]) -> str:
+        person = cells[next(iter(self.key.values()))].strip() if self.key else ""
+        return "" if is_missing(person) else normalize_id(person)
+
+    def _find_unknown_categories(self) -> None:
+        """Report the rows with an unknown category, and the visits that may depend on them."""
+        skipped, lines, people = self.report.skipped, set[int](), set[str]()
+        shared = {
+            name
+            for name, column in self._columns.items()
+            if name in self.dictionary.once or self.mapping.forms.get(column.form) == "once"
+        }
+        for line, cells in self._source_rows():
+            for at, mapper in self.mappers.items():
+                if (cell := normalize_nfc(cells[at].strip())) in mapper.unknown:
+                    skipped.values.setdefault(mapper.column.name, set()).add(cell[:80])
+                    lines.add(line)
+                    if mapper.column.name in shared or (self.is_import and shared):
+                        people.add(self._person(cells))
+        people.discard("")
+        for index, (line, cells) in enumerate(self._source_rows()):
+            if line in lines or self._person(cells) in people:
+                skipped.lines[index] = line
+
     def _convert(self) -> Iterator[_Row]:
-        for line, cells in self.form.source.iter_numbered_rows(self.form.layout):
+        for index, (line, cells) in enumerate(self._source_rows()):
+            if self.is_import and index in self.report.skipped.lines:
+                continue
             row = _Row(line, {name: cells[at].strip() for name, at in self.key.items()})
             unanswered = set(self._checkboxes.missing_columns(cells))
             for at, mapper in self.mappers.items():
                 name = mapper.column.name
                 cell = "" if name in unanswered else normalize_nfc(cells[at].strip())
                 try:
-                    row.values[name] = mapper.convert(cell)
+                    row.values[name] = mapper.convert("" if cell in mapper.unknown else cell)
                 except CellMismatchError as error:
                     mismatch = Mismatch(line, name, cell[:80], str(error))
                     if self.dictionary.is_redcap and isinstance(error, OutOfRangeError):

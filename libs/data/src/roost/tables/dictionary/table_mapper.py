@@ -15,7 +15,7 @@ from roost.tables.dictionary.column_mapper import ColumnMapper
 from roost.tables.dictionary.mapping import ColumnMapping, MappingAnswers, TableMapping
 from roost.tables.dictionary.report import ConformanceReport
 from roost.tables.dictionary.study_rows import StudyRows
-from roost.tables.dictionary.table_schema import columns_digest
+from roost.tables.dictionary.table_schema import coding_digest
 from roost.tables.dictionary.units import BRACKETS, find_conversion, unit_in_brackets
 from roost.tables.dictionary.visits import EarlierVisits, importable_columns, visit_columns
 from roost.tables.inference.reader import ReadOptions, TableFormat
@@ -185,8 +185,7 @@ class TableMapper:
             raise TableError(f"{self._form.source.path.name}: duplicate column {source!r}")
         if other := self.mappers.get(position):
             raise TableError(f"column {source!r} cannot be both {other.column.name} and {name}")
-        meaning = PublicColumn(name, column.kind, column.unit, codes=column.codes)
-        rules = ColumnMapping(source, columns_digest(meaning))
+        rules = ColumnMapping(source, coding_digest(column))
         if earlier := self._stored.columns.get(name):
             if (earlier.source, earlier.definition) == (source, rules.definition):
                 rules = deepcopy(earlier)
@@ -205,7 +204,8 @@ class TableMapper:
 
     def _rows(self) -> Iterator[tuple[int, list[tuple[ColumnMapper, str]]]]:
         for line, row in self._form.source.iter_numbered_rows(self._form.layout):
-            yield line, [(m, normalize_nfc(row[at].strip())) for at, m in self.mappers.items()]
+            if self._answers.lines is None or line in self._answers.lines:
+                yield line, [(m, normalize_nfc(row[at].strip())) for at, m in self.mappers.items()]
 
     def write(self, path: Path, earlier: EarlierVisits | None = None) -> None:
         """Write the converted rows as CSV with a header, and complete the report."""
@@ -229,6 +229,7 @@ class TableMapper:
             self.report,
             self._is_import,
             earlier if self.key else None,
+            self._answers.lines,
         )
         with path.open("w", newline="", encoding="utf-8") as file:
             writer = csv.writer(file)

@@ -233,6 +233,11 @@ def columns_digest(*columns: PublicColumn) -> str:
     )
 
 
+def coding_digest(column: PublicColumn) -> str:
+    """Return the digest of the name, type, unit and codes, on which a mapping's rules depend."""
+    return columns_digest(PublicColumn(column.name, column.kind, column.unit, codes=column.codes))
+
+
 def dictionary_digest(dictionary: DataDictionary) -> str:
     """Return the digest of a dictionary's columns, and of any rules for visits and eligibility."""
     columns = columns_digest(*dictionary.columns)

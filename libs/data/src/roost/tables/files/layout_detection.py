@@ -10,7 +10,7 @@ from itertools import pairwise, product
 from typing import Final
 
 from roost.tables.diagnostics import TableError
-from roost.tables.parsing.categories import normalize_nfc
+from roost.tables.parsing.categories import normalize_nfc, respell
 from roost.tables.parsing.columns import YES_NO
 from roost.tables.parsing.dates import is_date, is_month, is_time
 from roost.tables.parsing.numbers import is_missing, parse_number, split_unit
@@ -89,6 +89,7 @@ class Layout:
         repeated: The copies of the header to skip; None if there are none.
         unit_rows: The number of skipped rows below the names.
         verbatim: Whether Roost wrote the file, so that its quotes and rows need no checks.
+        written_names: The file's own names, if `names` has some in another case; else empty.
     """
 
     separator: str
@@ -101,6 +102,13 @@ class Layout:
     repeated: RepeatedHeader | None = None
     unit_rows: int = 0
     verbatim: bool = False
+    written_names: tuple[str, ...] = ()
+
+    def respelled(self, headings: Collection[str]) -> "Layout":
+        """Return the layout with the spelling of each heading that one name has in another case."""
+        renamed = {respell(heading, self.names): heading for heading in headings}
+        names = tuple(name if name in headings else renamed.get(name, name) for name in self.names)
+        return self if names == self.names else replace(self, names=names, written_names=self.names)
 
 
 def split_rows(text: str, separator: str, *, literal_quotes: bool = False) -> list[list[str]]:

@@ -150,18 +150,32 @@ class RowSource:
         Raises:
             TableError: If the file is malformed.
         """
+        try:
+            for line, row in self.iter_raw_rows(layout):
+                is_header = layout.repeated and _bare_cells(row) in layout.repeated.rows
+                if not is_header and any(map(str.strip, row)):
+                    yield line, _fit_to_width(row, len(layout.names))
+        except csv.Error as error:
+            raise self._malformed_row_error(layout) from error
+
+    def iter_raw_rows(self, layout: Layout) -> Iterator[tuple[int, list[str]]]:
+        """Yield each row below the header with its first line, even if it is blank or too short.
+
+        Raises:
+            csv.Error: If a quote is malformed.
+        """
         with self._open() as file:
             rows = _reader(file, layout)
-            try:
-                _skip(rows, layout.skipped)
-                line = _lines_read(rows, layout.skipped) + 1
-                for row in rows:
-                    is_header = layout.repeated and _bare_cells(row) in layout.repeated.rows
-                    if not is_header and any(map(str.strip, row)):
-                        yield line, _fit_to_width(row, len(layout.names))
-                    line = _lines_read(rows, line) + 1
-            except csv.Error as error:
-                raise self._malformed_row_error(layout) from error
+            _skip(rows, layout.skipped)
+            line = _lines_read(rows, layout.skipped) + 1
+            for row in rows:
+                yield line, row
+                line = _lines_read(rows, line) + 1
+
+    def copy_first_lines(self, count: int, target: Path) -> None:
+        """Write the first lines to another file, in the same encoding."""
+        with self._open() as file, target.open("w", newline="", encoding=self.encoding) as out:
+            out.writelines(itertools.islice(file, count))
 
     def count_lines(self, layout: Layout) -> LineAccount:
         """Account for every line of the file.
@@ -272,6 +286,8 @@ class RowSource:
                 )
                 is_short = isinstance(error, _RowWidthError) and len(row) < len(layout.names)
                 message += "; the file may be truncated" if is_short and not next(file, "") else ""
+                if is_short and layout.separator != " " and " " in row[0].strip():
+                    message += ". If the line is a footnote, use --footnotes skip"
                 if isinstance(error, _RowWidthError) and layout.separator == " ":
                     message += "; align the columns, or put values with spaces in double quotes"
                     message += ". For a single column, use --separator tab"

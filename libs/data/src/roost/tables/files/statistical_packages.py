@@ -57,8 +57,9 @@ def labeled_rows(
         choices = choices or ValueLabels()
         labels = {n: labels.get(n, {}) for n in names if labels.get(n) or choices.applied.get(n)}
         for name, values in _distinct_values(read, labels).items():
-            if not choices.decide(name, labels[name], values, notes):
+            if not choices.decide(name, labels[name], values):
                 del labels[name]
+        notes += choices.pop_notes()
         yield names
         for chunk in _read_chunks(read, names):
             for name, codes in labels.items():

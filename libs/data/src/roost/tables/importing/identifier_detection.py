@@ -28,10 +28,11 @@ _PERSONAL_HEADER: Final = re.compile(
     rf"{_PERSON}(?:names?|initials|{_NUMBER})|(?:name|nom|nombre)(?:of|de[lrs]?|du)?{_PERSON}"
     f"|{_PERSON}?(?:[fl]name|name(?:full|first|last|middle|given|family)|"
     "(?:full|first|last|middle|given|family|maiden|nick|sur|fore|vor|nach|familien)name"
-    "|prénom|prenom|apellidos?|cognome|e?mail(?:address)?|(?:home|street|postal)?add?resse?"
+    "|prénom|prenom|apellidos?|cognome|e?mail(?:address)?"
     f"|(?:(?:tele|cell|mobile)?phone|telefon|ssn|mrn|iban|passport){_NUMBER}?"
     f"|(?:socialsecurity|nhs|insurance|medicalrecord|national|account|mobile){_NUMBER})"
 )
+_ADDRESS_HEADER: Final = re.compile(rf"{_PERSON}?(?:home|street|postal)?add?resse?")
 """These patterns match a header in lower case without spaces or punctuation."""
 _SUBJECT_HEADER: Final = re.compile(
     rf"{_PERSON}|(?:record|case|study|household|family){_NUMBER}|record|pseudonym|[ps]id|u?subjid"
@@ -41,8 +42,6 @@ _CONTACT: Final = re.compile(
     r"[^@\s]+@[^@\s]+\.\w+|\+\d[\d ()./-]{7,}\d|\(?\d{3}\)?[ .-]\d{2,3}[ .-]\d{4}"
 )
 _CODE: Final = re.compile(r"(?=.*\d)[\w./#-]{4,}")
-_PSEUDONYM: Final = re.compile(r"[^\W\d_]+[ _/#-]?\d{3,}|[A-Z]\. ?[A-Z][^\W\d_]{2,}")
-"""A serial code such as `P003` or `MRN-632049`, or an initial with a surname such as `A.Meyer`."""
 _YES_AND_NO: Final = frozenset({"yes", "no"})
 _MANY_CATEGORIES: Final = 20
 """Columns with more categories than this are rarely plain categories."""
@@ -73,27 +72,20 @@ def is_identifier(column: Column) -> bool:
     header = _compact(column.name)
     if len(words) <= _FEW_CATEGORIES or {*map(str.lower, words)} >= _YES_AND_NO:
         return False
-    if is_personal_header(column.name):
+    if is_personal_header(column.name) or _ADDRESS_HEADER.fullmatch(header):
         return True
     is_about_people = _NAME_HEADER.fullmatch(header) or _SUBJECT_HEADER.fullmatch(header)
     return bool(is_about_people) and _majority_match(words, _is_full_name)
 
 
 def may_identify_people(column: Column) -> bool:
-    """Return whether the categories of a column could identify people."""
-    words, header = column.words, _compact(column.name)
-    if not words:
-        return False
-    if is_identifier(column) or _is_subject_header(column.name) or _NAME_HEADER.fullmatch(header):
-        return True
-    if len(words) > _MANY_CATEGORIES or any(map(_CONTACT.fullmatch, words)):
-        return True
-    are_unique = 2 * len(words) > column.count
-    if len(words) > _MAX_NAME_PARTS and (
-        are_unique or _majority_match(words, _PSEUDONYM.fullmatch)
-    ):
-        return True
-    return len(words) > _FEW_CATEGORIES and _majority_match(words, _is_full_name)
+    """Return whether a categorical column is named after people, or holds an identifier."""
+    return bool(column.words) and (
+        is_identifier(column)
+        or _is_subject_header(column.name)
+        or bool(_NAME_HEADER.fullmatch(_compact(column.name)))
+        or any(map(_CONTACT.fullmatch, column.words))
+    )
 
 
 def may_be_group_id(form: TableFormat, at: int) -> bool:

@@ -33,6 +33,7 @@ from roost.tables.mappings.stored_options import (
     record_mapping,
 )
 from roost.tables.parsing.categories import normalize_nfc
+from roost.tables.parsing.numbers import NONE
 
 __all__ = ["ImportedTable", "StoredTable", "import_table", "normalize_options"]
 
@@ -110,7 +111,8 @@ def import_table(
     applicable = _without_dictionary(stored)
     with open_with_mapping(path, applicable, given) as source, staging_directory(folder) as staging:
         names = detect_layout(source.path, source.options).names
-        options = source.options = normalize_options(match_headings(source.options, names))
+        options = normalize_options(match_headings(source.options, names))
+        options = source.options = _keep_none(options, set(names) - applicable.types.keys())
         if predict is not None and not options.label:
             raise TableError(f"--predict {predict} needs --label COLUMN")
         saved = stored.options if is_same_table(stored, names) else {}
@@ -145,6 +147,12 @@ def import_table(
         mapping.save(mapping_file(folder), Path(staging))
         install_with_history(Path(staging), folder, table.snapshot, writer.start_history(path))
     return table
+
+
+def _keep_none(options: ReadOptions, new_columns: set[str]) -> ReadOptions:
+    """Read `none` as a category in the new columns, unless the owner declares it missing."""
+    names = (n for n in new_columns if NONE not in map(str.lower, options.missing_markers(n)))
+    return replace(options, keep_none=frozenset(names) - {"", options.id})
 
 
 def _without_dictionary(stored: TableMapping) -> TableMapping:

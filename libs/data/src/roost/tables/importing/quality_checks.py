@@ -146,7 +146,7 @@ def _feature_notes(column: Column) -> Iterator[ImportNote]:
     if _is_row_counter(column):
         yield ImportNote(f"column {name!r} only counts the rows", leave_out)
     elif is_id_header(name) or is_personal_header(name):
-        message = f"column {name!r} looks like an identifier, which is useless as a feature"
+        message = f"column {name!r} looks like an identifier, but is kept as a feature"
         yield ImportNote(message, leave_out)
     elif _UNNAMED.match(name) and column.kind == "number" and column.is_integer:
         yield ImportNote(f"{name!r} has no name in the file, and may be a row index", leave_out)

@@ -26,6 +26,7 @@ from roost.tables.parsing.dates import (
     possible_date_field_orders,
 )
 from roost.tables.parsing.numbers import (
+    NONE,
     decimal_separators,
     is_currency,
     is_missing,
@@ -83,6 +84,7 @@ class _ColumnEvidence:
     limits: int = 0
     limit: str = ""
     zero_padded: str = ""
+    has_none: bool = False
     numbers: dict[str, _CellGroup] = field(default_factory=dict)
     others: _CellGroup = field(default_factory=_CellGroup)
     dated: _TypeMatches = field(default_factory=_TypeMatches)
@@ -192,6 +194,7 @@ class ColumnTypeInferrer:
     def _observe_cells(self, at: int, cells: Counter[str]) -> None:
         seen = self._columns[at]
         present = {c: times for c, times in cells.items() if not is_missing(c, seen.kept_markers)}
+        seen.has_none |= any(cell.strip().lower() == NONE for cell in cells.keys() - present)
         seen.count_distinct(normalize_nfc(cell.strip()) for cell in present)
         for cell, times in present.items():
             text = normalize_nfc(cell.strip())
@@ -285,6 +288,11 @@ class ColumnTypeInferrer:
             "text": seen.count * (self.infer_column_type(at, decimal) == "words"),
         }
         return 0 < seen.count == counts.get(kind)
+
+    def pairs_with_none(self, at: int) -> bool:
+        """Return whether a column has only `none` and one other value, such as `yes`."""
+        seen = self._columns[at]
+        return seen.has_none and len({*map(str.lower, seen.words)}) == 1
 
     def holds_months(self, at: int) -> bool:
         """Return whether a column's first distinct values are months, such as March 2025."""

@@ -55,6 +55,7 @@ from roost.tables.parsing.dates import (
 )
 from roost.tables.parsing.numbers import (
     KEEPABLE_MARKERS,
+    NONE,
     is_missing,
     strip_inequality_sign,
     strip_trailing_flag,
@@ -71,6 +72,7 @@ __all__ = [
     "detect_format",
     "detect_layout",
     "feed_rows",
+    "locate_cells",
     "read_table",
     "verify_format",
 ]
@@ -123,10 +125,12 @@ class ReadOptions:
         header_row: The row with the column names, from 1.
         century: The first of the 100 years that two digits stand for, such as ``1900``.
             ``born=1930`` applies only to the column ``born``.
-        footnotes: Whether to ``skip`` or ``keep`` a sheet's last rows that have only a first cell.
+        footnotes: Whether to ``skip`` or ``keep`` the last rows that have only a first cell.
         types: The stored type of each column, which applies if all its values fit.
         stored_decimal: The stored decimal separator, which applies unless the cells contradict it.
         verbatim: Whether Roost wrote the file, with one header row and only data below it.
+        headings: The expected column names, which the file may have in another case.
+        keep_none: The columns in which ``none`` is a category if they are categorical.
     """
 
     encoding: str | None = None
@@ -153,6 +157,8 @@ class ReadOptions:
     types: Mapping[str, ColumnKind] = field(default_factory=dict, hash=False)
     stored_decimal: str = ""
     verbatim: bool = False
+    headings: frozenset[str] = frozenset()
+    keep_none: frozenset[str] = frozenset()
 
     def century_of(self, *names: str) -> int | None:
         """Return the century for a column with any of these names; None if it is unspecified.
@@ -294,6 +300,12 @@ def detect_layout(path: Path, answers: ReadOptions, known: Collection[str] = ())
     return _layout(*_read_sample(path, answers, known), answers, known)
 
 
+def locate_cells(path: Path, answers: ReadOptions) -> tuple[RowSource, Layout]:
+    """Return a file's rows and their layout. See `detect_format` for arguments and errors."""
+    source, text = _read_sample(path, answers, ())
+    return source, _layout(source, text, answers, ())
+
+
 def _read_sample(path: Path, answers: ReadOptions, known: Collection[str]) -> tuple[RowSource, str]:
     source = RowSource(path, answers.encoding or find_encoding(path, {answers.label, *known}))
     if answers.encoding or source.encoding != "utf-8":  # Detecting UTF-8 already read every byte.
@@ -320,7 +332,8 @@ def _layout(
     """Detect the layout of a file that begins with `text`."""
     if answers.verbatim:
         names = tuple(normalize_nfc(name.strip()) for name in split_rows(text, ",")[0])
-        return Layout(",", names, ("",) * len(names), skipped=1, verbatim=True)
+        layout = Layout(",", names, ("",) * len(names), skipped=1, verbatim=True)
+        return layout.respelled(answers.headings)
     requested = answers.separator
     separator = SEPARATORS.get(requested, requested) if requested else find_separator(text)
     first_line = text.lstrip().splitlines()[0]
@@ -346,7 +359,7 @@ def _layout(
         named = answers.words | answers.leave_out | answers.analysis_only | {*answers.types}
         named |= {text.rpartition("=")[0] for text in answers.missing | answers.not_missing}
         layout = strip_comment_mark(layout, rows, {answers.label, answers.id, *named, *known})
-    return replace(layout, fixed=fixed, literal_quotes=literal_quotes)
+    return replace(layout, fixed=fixed, literal_quotes=literal_quotes).respelled(answers.headings)
 
 
 def _infer_format(
@@ -425,7 +438,9 @@ def _column_type(
     if stored and name not in answers.words and types.fits_type(at, decimal, stored):
         return stored
     as_classes = bool(name) and name == answers.label and types.holds_months(at)
-    return types.infer_column_type(at, decimal, as_words=as_classes or name in answers.words)
+    kind = types.infer_column_type(at, decimal, as_words=as_classes or name in answers.words)
+    is_pair = kind == "yes/no" and name in answers.keep_none and types.pairs_with_none(at)
+    return "words" if is_pair else kind
 
 
 def _find_repeated_header(
@@ -480,14 +495,17 @@ def _column(
     inferred = kind if name in answers.words else types.infer_column_type(at, decimal)
     cell_unit = types.most_common_unit(at, decimal) if kind == "number" else ""
     unit = cell_unit or ("" if is_missing(unit) else unit)
+    none = {NONE} if kind == "words" and name in answers.keep_none else set()
     return Column(
         name,
         kind,
         unit,
         unit_in_cells=bool(cell_unit),
         missing_markers=answers.missing_markers(name),
-        kept_markers=answers.kept_markers(name),
-        ambiguous_cell="" if is_declared else types.example_ambiguous_cell(at),
+        kept_markers=answers.kept_markers(name) | none,
+        ambiguous_cell=""
+        if is_declared or (none and kind != inferred)
+        else types.example_ambiguous_cell(at),
         is_declared=is_declared,
         century=answers.century_of(name),
         inferred_kind=inferred if is_declared and inferred != kind else "",
@@ -643,10 +661,14 @@ def feed_rows(form: TableFormat, answers: ReadOptions, sink: RowBatchSink) -> bo
 
 def _blocks(form: TableFormat, answers: ReadOptions) -> Iterator[Sequence[Cells]]:
     """Yield a table's rows in blocks, in which plain numeric cells may already be parsed."""
-    if answers.limits or answers.missing or answers.not_missing:
+    if answers.limits or answers.missing:
         blocks = form.source.iter_row_blocks(form.layout)
         return (apply_missing_markers(block, form.layout.names, answers) for block in blocks)
-    bare = [at for at, column in enumerate(form.columns) if column.is_plain_number]
+    bare = [
+        at
+        for at, column in enumerate(form.columns)
+        if column.is_plain_number and not column.kept_markers
+    ]
     quick, rows = select_fast_parser(form.source.path, form.layout, bare, form.decimal)
     return form.source.iter_row_blocks(form.layout, quick, rows)
 

@@ -2,18 +2,19 @@
 
 import csv
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Protocol
 
-from roost.tables.diagnostics import ImportNote
+from roost.tables.diagnostics import ImportNote, TableError
 from roost.tables.files.csv_conversion import format_cell, open_as_text
-from roost.tables.files.footnotes import FootnoteFilter
+from roost.tables.files.footnotes import FootnoteFilter, may_have_footnotes
 from roost.tables.files.row_source import LineAccount
 from roost.tables.files.value_labels import ValueLabels
-from roost.tables.inference.reader import ReadOptions, TableFormat
+from roost.tables.folder import naming_full_disk
+from roost.tables.inference.reader import ReadOptions, TableFormat, locate_cells
 
 
 class DataFrameLike(Protocol):
@@ -36,8 +37,9 @@ class TableSource:
         options: The options for reading that text.
         is_converted: Whether the source has another format, such as a workbook.
         file_notes: The findings of that conversion.
-        footnotes: The number of rows that it skipped as footnotes.
+        footnotes: The number of rows that were skipped as footnotes.
         value_labels: Whether it replaced the codes of each labeled variable with their labels.
+        blank: The number of blank lines that were removed with the footnotes.
     """
 
     path: Path
@@ -46,6 +48,7 @@ class TableSource:
     file_notes: list[ImportNote] = field(default_factory=list)
     footnotes: int = 0
     value_labels: dict[str, bool] = field(default_factory=dict)
+    blank: int = 0
 
     def notes(self, form: TableFormat) -> list[ImportNote]:
         """Return the notes on hidden, joined and skipped rows."""
@@ -67,6 +70,8 @@ class TableSource:
         account = form.source.count_lines(form.layout)
         if self.footnotes:
             account.skipped["footnote"] = self.footnotes
+        if self.blank:
+            account.skipped["blank"] = account.skipped.get("blank", 0) + self.blank
         return replace(account, joined=0) if self.is_converted else account
 
 
@@ -102,15 +107,43 @@ def open_table(
         path, notes = Path(table), list[ImportNote]()
         footnotes = FootnoteFilter(path.name, options.footnotes, notes)
         labels = labels or ValueLabels(missing=options.missing)
-        with open_as_text(
-            path,
-            options.sheet,
-            notes,
-            format_nested=format_nested,
-            footnotes=footnotes,
-            labels=labels,
-        ) as text:
-            yield TableSource(text, options, text != path, notes, footnotes.skipped, labels.applied)
+        with (
+            open_as_text(
+                path,
+                options.sheet,
+                notes,
+                format_nested=format_nested,
+                footnotes=footnotes,
+                labels=labels,
+            ) as converted,
+            ExitStack() as stack,
+        ):
+            text, is_converted = converted, converted != path
+            if not is_converted and may_have_footnotes(path, options.footnotes):
+                copy = Path(
+                    stack.enter_context(TemporaryDirectory(prefix="roost-table-")), path.name
+                )
+                text = copy if _copy_without_footnotes(path, options, footnotes, copy) else path
+            yield TableSource(
+                text,
+                options,
+                is_converted,
+                notes,
+                footnotes.skipped,
+                labels.applied,
+                footnotes.blank,
+            )
+
+
+def _copy_without_footnotes(
+    path: Path, options: ReadOptions, footnotes: FootnoteFilter, target: Path
+) -> bool:
+    with suppress(TableError, csv.Error, UnicodeError):  # Reading the rows reports the error.
+        source, layout = locate_cells(path, options)
+        if len(layout.names) > 1 and layout.separator != " ":
+            with naming_full_disk(target):
+                return footnotes.copy_without_footnotes(source, layout, target)
+    return False
 
 
 def verbatim_options(options: ReadOptions) -> ReadOptions:

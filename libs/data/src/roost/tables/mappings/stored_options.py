@@ -12,7 +12,8 @@ from roost.tables.files.value_labels import ValueLabels
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_layout
 from roost.tables.inference.table_source import TableInput, TableSource, open_table
 from roost.tables.mappings.stored_mapping import OPTIONS, TableMapping
-from roost.tables.parsing.categories import CategoryLookup, normalize_nfc
+from roost.tables.parsing.categories import CategoryLookup, normalize_nfc, respell
+from roost.tables.parsing.numbers import NONE
 
 _CELL_OPTIONS: Final = ("others_missing", "drop_marks", "limits")
 
@@ -55,6 +56,24 @@ def open_with_mapping(
                 options, stored, {*stored.columns} if stored.reference else names
             )
         yield source
+
+
+def expect_headings(options: ReadOptions, headings: Collection[str]) -> ReadOptions:
+    """Return options that match the headings regardless of case, in the file and in the options."""
+
+    def scoped(entries: frozenset[str]) -> frozenset[str]:
+        parts = (entry.rpartition("=") for entry in entries)
+        return frozenset(f"{respell(name, headings)}{sign}{value}" for name, sign, value in parts)
+
+    return replace(
+        options,
+        headings=frozenset(headings),
+        id=respell(options.id, headings),
+        leave_out=frozenset(respell(name, headings) for name in options.leave_out),
+        missing=scoped(options.missing),
+        not_missing=scoped(options.not_missing),
+        century=scoped(options.century),
+    )
 
 
 def match_headings(options: ReadOptions, names: Collection[str]) -> ReadOptions:
@@ -193,6 +212,8 @@ def record_options(source: TableSource, form: TableFormat, **others: Any) -> dic
         values["decimal"] = form.decimal or None
     if source.value_labels:
         values["value_labels"] = source.value_labels
+    categorical = {column.name for column in form.columns if column.kind == "words"}
+    values["not_missing"] |= {f"{name}={NONE}" for name in options.keep_none & categorical}
     values["words"] -= {options.id}
     values["leave_out"] -= {options.id}
     return {

@@ -94,6 +94,12 @@ def _escaped(text: str) -> str:
     return "".join(char if char.isalnum() else f"\\x{{{ord(char):x}}}" for char in text)
 
 
+def respell(name: str, known: Collection[str]) -> str:
+    """Return the only known name that equals a name regardless of case, or else the name."""
+    matches = [] if name in known else [k for k in known if k.casefold() == name.casefold()]
+    return matches[0] if len(matches) == 1 else name
+
+
 def canonical_spellings(tables: Sequence[Collection[str]], exact: Sequence[bool]) -> dict[str, str]:
     """Map each category in the tables to its canonical spelling, the one that most tables use.
 

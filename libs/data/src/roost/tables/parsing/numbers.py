@@ -20,6 +20,8 @@ MISSING_MARKERS: Final = frozenset(
 """Common markers for a missing value, in lower case."""
 KEEPABLE_MARKERS: Final = MISSING_MARKERS - {"", "."}
 """The markers that can be categories. A point cannot, since it would match empty cells."""
+NONE: Final = "none"
+"""The marker that a first import reads as a category among other categories."""
 _SPREADSHEET_ERROR: Final = re.compile(r"#[^#\s]{1,12}[!?]")
 """Matches a spreadsheet error in any language: #VALUE!, #WERT!, #NAME?."""
 _SPACES: Final = "'\u2019\u00a0\u202f\u2009 "

@@ -13,14 +13,20 @@ from roost.tables.inference.reader import (
     apply_missing_markers,
     detect_format,
 )
+from roost.tables.input_gaps import InputGaps
 from roost.tables.parsing.categories import CategoryLookup, normalize_nfc
 from roost.tables.parsing.columns import TYPE_FAMILIES, Column, make_cell_parser
 from roost.tables.parsing.numbers import is_missing
+from roost.tables.schemas.record_encoding import find_category
 from roost.tables.schemas.schema import InputColumn, Schema
 
 
 def encode_table(
-    path: Path, schema: Schema, answers: ReadOptions, unknown: dict[str, str] | None = None
+    path: Path,
+    schema: Schema,
+    answers: ReadOptions,
+    unknown: dict[str, str] | None = None,
+    gaps: InputGaps | None = None,
 ) -> tuple[TableFormat, Iterator[tuple[Block, list[list[float]]]]]:
     """Read a table and encode its rows for a model.
 
@@ -29,6 +35,7 @@ def encode_table(
         schema: The model's schema.
         answers: The user's options for reading the file.
         unknown: Receives, as rows are read, an example of an unknown category for each column.
+        gaps: Receives, likewise, the cells that give no input.
 
     Returns:
         The detected format, and an iterator over blocks of a few thousand rows. Each item has the
@@ -53,7 +60,9 @@ def encode_table(
         raise AmbiguousTableError(path.name, form.questions)
     columns = [_check_column(form, names.index(feature.name), feature) for feature in schema.inputs]
     taken = list(zip(schema.inputs, columns, strict=True))
-    return form, _encode_blocks(form, answers, taken, {} if unknown is None else unknown)
+    return form, _encode_blocks(
+        form, answers, taken, {} if unknown is None else unknown, gaps or InputGaps()
+    )
 
 
 def _check_column(form: TableFormat, at: int, wanted: InputColumn) -> tuple[int, Column]:
@@ -77,35 +86,38 @@ def _encode_blocks(
     answers: ReadOptions,
     columns: Sequence[tuple[InputColumn, tuple[int, Column]]],
     unknown: dict[str, str],
+    gaps: InputGaps,
 ) -> Iterator[tuple[Block, list[list[float]]]]:
     for block in form.source.iter_row_blocks(form.layout):
         cells = apply_missing_markers(block, form.layout.names, answers)
         inputs: list[list[float]] = []
         for wanted, (at, column) in columns:
             if wanted.kind == "words":
-                inputs += _one_hot(wanted, cells[at], unknown)
+                inputs += _one_hot(wanted, cells[at], unknown, gaps)
             else:
-                inputs.append(_scale_numbers(wanted, column, form, cells[at]))
+                inputs.append(_scale_numbers(wanted, column, form, cells[at], gaps))
         yield block, inputs
 
 
 def _one_hot(
-    wanted: InputColumn, cells: Sequence[str], unknown: dict[str, str]
+    wanted: InputColumn, cells: Sequence[str], unknown: dict[str, str], gaps: InputGaps
 ) -> list[list[float]]:
     """One-hot encode a categorical column."""
     known = CategoryLookup(wanted.words)
-    code_by_cell = {cell: known.index_of(normalize_nfc(cell.strip())) for cell in {*cells}}
+    code_by_cell = {cell: find_category(wanted, known, cell) for cell in {*cells}}
     new = (cell.strip() for cell, code in sorted(code_by_cell.items()) if code is None)
     if (word := next(filterfalse(is_missing, new), None)) is not None:
         unknown.setdefault(wanted.name, normalize_nfc(word))
     codes = [code_by_cell[cell] for cell in cells]
+    gaps.observe(wanted, cells, [code is None for code in codes])
     return [[float(code == row_code) for row_code in codes] for code in range(len(wanted.words))]
 
 
 def _scale_numbers(
-    wanted: InputColumn, column: Column, form: TableFormat, cells: Sequence[str]
+    wanted: InputColumn, column: Column, form: TableFormat, cells: Sequence[str], gaps: InputGaps
 ) -> list[float]:
     values = make_cell_parser(column, form.decimal, form.dates)(cells)
     if values is None:
         raise TableError(f"{form.source.path.name} changed while it was being read")
+    gaps.observe(wanted, cells, [*map(math.isnan, values)])
     return [0.0 if math.isnan(v) else (v - wanted.mean) / wanted.scale for v in values]

@@ -1,0 +1,39 @@
+"""Building a model from a data dictionary's names and codes, and the data's numbers (DICT-046)."""
+
+import json
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from roost.client.modeling.default_hyperparams import HYPERPARAMS_KEY
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.state.service_faults import Notify
+from roost.client.tabular.model_builder import model_from_sample
+from roost.protocol.round.model import Model
+from roost.tables import PublicColumns, Schema
+from roost.tables.public_columns import DataDictionary
+
+MeasureScaling = Callable[
+    [BrokerConnection, Schema, DataDictionary, Notify, str | None, Sequence[str]], Schema
+]
+"""The type of `roost.stats.scaling.measure_scaling`, which is built on this package."""
+
+MIDPOINTS_NOTICE: Final = (
+    "the model is scaled by the dictionary's ranges, so a blank counts as the middle of the "
+    "allowed range, which can distort risks"
+)
+_HYPERPARAMS: Final = {"epochs": 10, "batch_size": 128}
+"""A batch of 32 has too few rare outcomes, so that the mean risk swings between rounds."""
+
+
+def model_from_dictionary(
+    dictionary: DataDictionary,
+    columns: PublicColumns,
+    schema: Schema,
+    hidden: Sequence[int],
+    seed: int,
+) -> Model:
+    """Build an untrained model. `schema` is that of `columns`, with any measured scaling."""
+    model = model_from_sample(columns, hidden, seed, dictionary)
+    metadata = {"schema": schema.to_json(), HYPERPARAMS_KEY: json.dumps(_HYPERPARAMS)}
+    return replace(model, metadata={**model.metadata, **metadata})

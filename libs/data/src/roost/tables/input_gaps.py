@@ -1,0 +1,59 @@
+"""The rows that a model cannot predict, and the inputs that are blank in every row (DICT-044)."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from roost.tables.input_ranges import format_input
+from roost.tables.parsing.numbers import is_missing
+from roost.tables.schemas.schema import InputColumn
+from roost.wire.name_lists import abbreviate_names
+
+_SHOWN: Final = 8
+
+
+class InputGaps:
+    """A record of the cells that give a model no input.
+
+    Attributes:
+        strict: The columns in which an unknown category fails its row.
+        failed: The index of each row without a prediction.
+    """
+
+    def __init__(self, strict: Collection[str] = ()) -> None:
+        self.strict = strict
+        self.failed: set[int] = set()
+        self._rows = defaultdict[InputColumn, int](int)
+        self._filled: set[str] = set()
+        self._problems = defaultdict[str, list[int]](list)
+
+    def observe(self, column: InputColumn, cells: Sequence[str], is_gap: Sequence[bool]) -> None:
+        """Record a column's next cells, and whether each is missing or an unknown category."""
+        name, start = column.name, self._rows[column]
+        self._rows[column] += len(cells)
+        is_categorical = column.kind == "words"
+        if not all(is_gap) or (is_categorical and not all(map(is_missing, cells))):
+            self._filled.add(name)
+        if not (column.required or name in self.strict):
+            return
+        for row, (cell, gap) in enumerate(zip(cells, is_gap, strict=True), start):
+            is_unknown = gap and is_categorical and not is_missing(cell)
+            if is_unknown or (gap and column.required):
+                shown = repr(cell.strip()[:80])
+                problem = f"does not know {shown} in" if is_unknown else "needs a value in"
+                self._problems[f"the model {problem} {name!r}"].append(row + 1)
+                self.failed.add(row)
+
+    def notes(self, filled: Collection[str] = ()) -> Iterator[str]:
+        """Yield a warning for each cause of failed rows, and each blank column but `filled`."""
+        for problem, rows in list(self._problems.items())[: 2 * _SHOWN]:
+            plural, shown = "s" * (len(rows) > 1), abbreviate_names([*map(str, rows)], _SHOWN)
+            fix = "" if "needs a value" in problem else "; train a new model that has this category"
+            yield (
+                f"warning: no prediction for {len(rows):,} row{plural} (row{plural} {shown}), "
+                f"because {problem}{fix}"
+            )
+        for column in self._rows:
+            if column.name not in {*self._filled, *filled} and not column.required:
+                fill = "no category" if column.kind == "words" else format_input(column, 0)
+                yield f"warning: {column.name!r} is blank in every row; the model assumes {fill}"
