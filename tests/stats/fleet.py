@@ -128,7 +128,7 @@ class LocalFleet(Stats):
         return f"fl/models/{name}_v0"
 
     def _classifier(self, name, _which):
-        return Classifier.from_metadata(f"fl/models/{name}_v0", self.model.metadata, 0)
+        return Classifier.from_metadata(f"fl/models/{name}_v0", self.model.metadata)
 
 
 def patients(rows: int, seed: int, wards=("east", "north", "west")):

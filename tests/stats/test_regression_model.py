@@ -10,6 +10,7 @@ import statsmodels.api as sm
 import statsmodels.formula.api as smf
 from roost.client.errors import UsageError
 from roost.client.modeling.inference import predict, predict_one, predict_record, predict_rows
+from roost.client.modeling.onnx_export import export_onnx
 from roost.stats.errors import AnalysisRefusedError
 from roost.tables import ReadOptions, TableError
 from roost.tables.dictionary.table_schema import parse_table_schema
@@ -112,6 +113,25 @@ def test_incomplete_rows_get_no_prediction(fleet, table, tmp_path):
         for function in (predict_record, predict_one):
             with pytest.raises(TableError, match=name):
                 function(model, row)
+
+
+def test_an_onnx_export_imputes_nothing(fleet):
+    runtime = pytest.importorskip("onnxruntime")
+    model, rows = publish(fleet, RISK), pd.DataFrame([*INCOMPLETE, ROW])
+    inputs = {name: rows[name].to_numpy(float) for name in ("age", "weight")}
+    session = runtime.InferenceSession(export_onnx(model, "risk"))
+    classes, shares = session.run(None, inputs | {"ward": rows.ward.fillna("").to_numpy(object)})
+    expected = predict_one(model, ROW)
+    assert list(classes) == ["", "", "", expected.value]
+    np.testing.assert_allclose(shares[:, 1], [*[np.nan] * 3, expected.probabilities["1"]], 1e-5)
+
+
+def test_a_numeric_factor_accepts_its_levels_as_decimals(fleet, tmp_path):
+    model = publish(fleet, "died ~ factor(stage)")
+    (tmp_path / "new.csv").write_text("stage,x\n2.0,a\n2,b\n2.5,c\n")
+    risk = predict_one(model, {"stage": 2.0}).probabilities["1"]
+    predictions = predict(model, tmp_path / "new.csv", ReadOptions())
+    assert [p.probability for p in predictions] == pytest.approx([risk, risk, None])
 
 
 def test_roc_leaves_out_a_category_that_the_fit_did_not_see(fleet, table):

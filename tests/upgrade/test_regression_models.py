@@ -18,7 +18,7 @@ LOG_ODDS = 0.2103842
 def test_recorded_model_gives_the_fitted_probability():
     risk = predict_one(MODEL, ROW).probabilities["1"]
     assert math.log(risk / (1 - risk)) == pytest.approx(LOG_ODDS, abs=1e-5)
-    assert Classifier.from_metadata("fl/models/risk_v0", MODEL.metadata, 0).is_regression
+    assert Classifier.from_metadata("fl/models/risk_v0", MODEL.metadata).is_regression
 
 
 @pytest.mark.parametrize("name", ROW)

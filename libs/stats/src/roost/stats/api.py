@@ -307,7 +307,7 @@ class Stats:
         if "schema" not in metadata:
             raise UsageError(f"{name} is not a model for tables (`roost model init --dataset`)")
         return Classifier.from_metadata(
-            version.topic, metadata, version.version, is_private=version.privacy is not None
+            version.topic, metadata, is_private=version.privacy is not None
         )
 
 

@@ -32,7 +32,7 @@ class Classifier:
         topic: The version's topic.
         schema: Its columns.
         is_private: Whether it was trained with DP-SGD, which holds out other rows.
-        is_regression: Whether it is a published `glm`, which holds out no rows.
+        is_regression: Whether it began as a published `glm`, which holds out no rows.
         rule: Its stored positive class and threshold; None means the last class and 0.5.
     """
 
@@ -44,12 +44,12 @@ class Classifier:
 
     @classmethod
     def from_metadata(
-        cls, topic: str, metadata: Mapping[str, Any], version: int, *, is_private: bool = False
+        cls, topic: str, metadata: Mapping[str, Any], *, is_private: bool = False
     ) -> Self:
-        """Describe a version. Those after version 0 of a published `glm` were trained."""
+        """Describe a version by its metadata, which must have a schema."""
         schema = schema_from_json(metadata["schema"])
         rule = DecisionRule.of(schema.output.classes, metadata)
-        return cls(topic, schema, is_private, METADATA_KEY in metadata and version == 0, rule)
+        return cls(topic, schema, is_private, METADATA_KEY in metadata, rule)
 
 
 @dataclass(frozen=True)

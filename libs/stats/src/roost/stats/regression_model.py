@@ -125,7 +125,7 @@ def _input_column(study: Study, term: Term) -> InputColumn:
         kind = NUMBER if column.kind == WORDS else column.kind
         return InputColumn(column.name, kind, column.unit, required=True)
     # A factor's reference has no term, and a category that the fit never saw has no prediction.
-    words = study.fitted_levels.get(column.name)
+    words: Sequence[str] | None = study.fitted_levels.get(column.name)
     if words is None:
         if column.kind != WORDS:
             refuse_publishing(

@@ -7,7 +7,7 @@ from roost.client.modeling.inference import read_decision_rule, require_schema
 from roost.client.modeling.onnx_writer import ElementType, Graph
 from roost.client.modeling.trainable_models import Layer, dense_layers
 from roost.protocol.round.model import Model
-from roost.tables import InputColumn, OutputColumn
+from roost.tables import InputColumn, Schema
 from roost.tables.decision_rule import DecisionRule
 from roost.tables.parsing.categories import CategoryLookup
 
@@ -17,7 +17,8 @@ def export_onnx(model: Model, name: str) -> bytes:
 
     A tabular model takes each raw column as a named input and outputs `predicted COLUMN`, plus
     `probabilities` for a classifier, whose stored threshold it obeys. Other models take `inputs`
-    and output `scores` and `probabilities`.
+    and output `scores` and `probabilities`. A row that lacks a required input has NaN as its
+    numbers, and an empty class.
 
     Raises:
         RoostError: If the model belongs to a script, which alone defines its architecture.
@@ -48,7 +49,7 @@ def export_onnx(model: Model, name: str) -> bytes:
     _add_outputs(
         graph,
         _add_layers(graph, graph.add_operator("Concat", *encoded, axis=1), layers),
-        schema.output,
+        schema,
         rule,
     )
     metadata = {"schema": schema.to_json()}
@@ -69,12 +70,19 @@ def _encode_column(graph: Graph, column: str, wanted: InputColumn) -> str:
             graph.add_regex_match(values, pattern)
             for pattern in CategoryLookup(wanted.words).patterns()
         ]
-        return graph.add_operator(
+        one_hot = graph.add_operator(
             "Cast", graph.add_operator("Concat", *matches, axis=1), to=ElementType.FLOAT
         )
+        if not wanted.required:
+            return one_hot
+        ones = graph.constant(np.ones((wanted.width, 1)), ElementType.FLOAT)
+        # Without a match, this divides 0 by 0.
+        return graph.add_operator("Div", one_hot, graph.add_operator("MatMul", one_hot, ones))
     centred = graph.add_operator("Sub", values, graph.constant(wanted.mean, ElementType.DOUBLE))
     scaled = graph.add_operator("Div", centred, graph.constant(wanted.scale, ElementType.DOUBLE))
     single = graph.add_operator("Cast", scaled, to=ElementType.FLOAT)
+    if wanted.required:
+        return single
     return graph.add_operator(
         "Where", graph.add_operator("IsNaN", single), graph.constant(0, ElementType.FLOAT), single
     )
@@ -103,19 +111,21 @@ def _apply_threshold(graph: Graph, scores: str, probabilities: str, rule: Decisi
     return graph.add_operator("Add", scores, graph.add_operator("Where", is_below, *shifts))
 
 
-def _add_outputs(
-    graph: Graph, scores: str, output: OutputColumn, rule: DecisionRule | None
-) -> None:
+def _add_outputs(graph: Graph, scores: str, schema: Schema, rule: DecisionRule | None) -> None:
+    output = schema.output
     name = f"predicted {output.name}"
     if rule is not None:
         probabilities = graph.add_operator("Softmax", scores, axis=1)
         ranked = _apply_threshold(graph, scores, probabilities, rule)
         class_index = graph.add_operator("ArgMax", ranked, axis=1, keepdims=0)
-        graph.output(
-            name,
-            graph.add_operator("Gather", graph.string_constant(output.classes), class_index),
-            ElementType.STRING,
-        )
+        classes = graph.add_operator("Gather", graph.string_constant(output.classes), class_index)
+        if any(column.required for column in schema.inputs):
+            is_nan = graph.add_operator("IsNaN", scores)
+            probabilities = graph.add_operator("Where", is_nan, scores, probabilities)
+            first = graph.constant(0, ElementType.INT64)
+            has_failed = graph.add_operator("Gather", is_nan, first, axis=1)
+            classes = graph.add_operator("Where", has_failed, graph.string_constant([""]), classes)
+        graph.output(name, classes, ElementType.STRING)
         graph.output("probabilities", probabilities, ElementType.FLOAT, len(output.classes))
         return
     flat = graph.add_operator("Squeeze", scores, graph.constant([1], ElementType.INT64))
