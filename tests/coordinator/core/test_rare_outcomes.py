@@ -1,8 +1,14 @@
 """The best version and the notice of a classifier that predicts only the majority class."""
 
+from dataclasses import replace
+
 import pytest
+from roost.coordinator.core.effects import Average, FetchModel
+from roost.coordinator.core.events import RollbackRequested
+from roost.protocol.round.messages import Rollback
 
 from tests.coordinator.core.test_pooling import run_experiment
+from tests.coordinator.world import World, version
 
 LOSSES = [0.7, 0.10, 0.08, 0.09]
 
@@ -47,3 +53,18 @@ def test_a_model_that_predicts_only_the_majority_class_gets_advice():
     (text,) = advice(finish(0.02))
     assert "configure" not in text
     assert not advice(finish(0.02, [0.99] * 4))
+
+
+def test_a_configured_version_is_not_confused_with_its_cached_source():
+    """MODEL-122. Both have the same tensors, but only one has the threshold."""
+    world = World()
+    world.connect()
+    world.index()
+    configured = version(1, publish_id="configure-1").model_copy(update={"sha256": "22" * 32})
+    world.versions.append(configured)
+    world.open(model_uri=configured.topic)
+    for name in "ab":
+        world.deliver_update(replace(world.make_update(name), base_model_uri=configured.topic))
+    assert world.effects_of(Average)[-1].base_sha256 == configured.sha256
+    world.handle(RollbackRequested(world.now, Rollback(version=1)))
+    assert world.effects_of(FetchModel)[-1].sha256 == configured.sha256

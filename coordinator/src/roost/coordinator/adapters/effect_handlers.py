@@ -88,7 +88,7 @@ class EffectHandlers:
     def fetch_model(self, effect: FetchModel) -> Iterable[Any]:
         """Fetch a model unless it is cached, and report its tensor names and shapes."""
         try:
-            self._ensure_cached(effect.for_id, effect.model_uri, effect.digest)
+            self._ensure_cached(effect.for_id, effect.model_uri, effect.digest, effect.sha256)
             model = self._models.describe(effect.digest)
         except (ChassisError, RejectedError, OSError) as error:
             return [BaseModelUnavailable(self._clock(), effect.for_id, str(error))]

@@ -15,11 +15,15 @@ from roost.wire.blob import Manifest
 
 @dataclass(frozen=True, slots=True)
 class FetchModel:
-    """Fetch a model unless it is cached. Results in `BaseModelRead` or `BaseModelUnavailable`."""
+    """Fetch a model unless it is cached. Results in `BaseModelRead` or `BaseModelUnavailable`.
+
+    With ``sha256``, the whole cached file must match, not only its tensors.
+    """
 
     for_id: str
     model_uri: str
     digest: str
+    sha256: str | None = None
 
     lane = "fetch"  # One model at a time, to bound memory use.
     ahead = True
@@ -118,7 +122,7 @@ class Average:
 
     Results in `AggregationSucceeded` or `AggregationFailed`. ``clients`` holds the sender of each
     update for a strategy, and is empty under secure aggregation. ``base_sha256`` is the digest of
-    the base model's file if that is a version 0, whose tensors other models may share.
+    the base model's file if a file with other metadata may have the same tensors.
     """
 
     round_id: str

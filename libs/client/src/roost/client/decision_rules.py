@@ -7,7 +7,7 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.ids import generate_id
 from roost.client.modeling.inference import read_decision_rule, with_decision_rule
 from roost.client.modeling.trainable_models import open_for_inference
-from roost.client.models import find_version, publish_next_version
+from roost.client.models import find_version, promotion_history, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.client.state.queries import experiment_states
@@ -16,7 +16,7 @@ from roost.client.state.serving_status import follows_model
 from roost.protocol.round.majority_baseline import POSITIVE_SHARE
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model import Model
-from roost.protocol.round.model_label import read_label
+from roost.protocol.round.model_label import CONFIGURE, read_label
 from roost.protocol.round.objective import metric_of, rare_outcome_objective, sign_of
 from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskState
@@ -58,8 +58,10 @@ def store_decision_rule(
         update={"parent": source.version, "metrics": source.metrics, "parent_evaluation": {}}
     )
     version = publish_next_version(
-        connection, name, model, generate_id("configure"), timeout_s, inherited=label
+        connection, name, model, generate_id(CONFIGURE), timeout_s, inherited=label
     )
+    if promotion_history(connection, name):
+        note(f"to put it in production, run `roost model promote {version.version} --name {name}`")
     if any(
         follows_model(task, name) and not task.state.final and task.image in earlier_guest_images()
         for task in list_retained(connection, STATE, TaskState)

@@ -14,7 +14,7 @@ from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.messages import Rollback as RollbackRequest
 from roost.protocol.round.model import ModelFormat
-from roost.protocol.round.model_label import rollback_publish_id
+from roost.protocol.round.model_label import has_configured_copy, rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION
 from roost.protocol.round.topics import model_name
 
@@ -65,7 +65,8 @@ def on_rollback_requested(
     changes.put(
         kinds.ROLLBACK, rollback_id, replace(rollback, redirects_experiment=not is_automatic)
     )
-    changes.emit(FetchModel(rollback_id, old.topic, old.digest))
+    sha256 = old.sha256 if has_configured_copy(line, old.digest) else None
+    changes.emit(FetchModel(rollback_id, old.topic, old.digest, sha256))
     changes.emit(note("rollback.started", rollback_id=rollback_id, version=old.version))
 
 

@@ -32,6 +32,8 @@ from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.states import BaseModelVersion, Round
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.model import ModelFormat
+from roost.protocol.round.model_label import has_configured_copy
+from roost.protocol.round.topics import model_name
 
 
 def fetch_base_model(context: RoundContext, base: BaseModelVersion) -> None:
@@ -86,7 +88,9 @@ def _aggregating(context: RoundContext) -> None:
     senders = (name for name, participant in context.participants() if participant.accepted)
     clients = tuple(senders) if averaging and share is None else ()
     listed = context.index.find(round_.model_uri) if context.index else None
-    sha256 = listed.sha256 if listed and listed.version == 0 else None
+    line = context.index.models.get(model_name(round_.model_uri)) if context.index else None
+    is_copied = line is not None and has_configured_copy(line, round_.base.digest)
+    sha256 = listed.sha256 if listed and (listed.version == 0 or is_copied) else None
     inputs = (round_.model_uri, round_.base.digest, updates, averaging, clients, sha256)
     context.emit(Average(round_.round_id, *inputs))
     _close(context)

@@ -75,6 +75,8 @@ def _check_class_settings(
             else "class_weight cannot be combined with differential privacy; store a threshold "
             "with `roost model configure` instead"
         )
+    if has_auc and request.sum_encoding == "compatible":
+        raise UsageError("--sum-encoding compatible has no room for an AUC; leave it out")
     if base is None:
         return
     schema = model_schema(wire, base.topic)

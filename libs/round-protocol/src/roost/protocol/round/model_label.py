@@ -14,6 +14,7 @@ from roost.protocol.round.messages import (
     MAX_VERSION,
     Evaluation,
     Metrics,
+    ModelLine,
     ModelName,
 )
 from roost.protocol.round.model import ModelFormat
@@ -28,6 +29,8 @@ _INTEGER_FIELDS: Final = ("version", "parent")
 _MAPS: Final = ("metrics", "parent_evaluation")
 _SPENT: Final = "dp_spent"
 _ROLLBACK: Final = "rollback"
+CONFIGURE: Final = "configure"
+"""The prefix of the publish_id of a version that changes only metadata (MODEL-122)."""
 SCORES_PROPERTY: Final = "scores"
 """The MQTT user property of a publish request that holds its `ModelScores`."""
 
@@ -86,6 +89,14 @@ def rollback_publish_id(rollback_id: str) -> str:
 def is_rollback_publish_id(publish_id: str) -> bool:
     """Return whether the version with this publish_id was created by a rollback."""
     return publish_id.startswith(derive_id(_ROLLBACK, ""))
+
+
+def has_configured_copy(line: ModelLine, digest: str) -> bool:
+    """Return whether versions with these tensors may differ in metadata beyond their label."""
+    return any(
+        version.digest == digest and version.publish_id.startswith(f"{CONFIGURE}-")
+        for version in line.versions
+    )
 
 
 def read_label(form: ModelFormat, metadata: Mapping[str, Any]) -> ModelLabel:

@@ -1,0 +1,50 @@
+"""Requests with an AUC or class weights that the built-in guest cannot fulfill (ROUND-064)."""
+
+import pytest
+from roost.client.errors import UsageError
+from roost.client.requests import guest_checks
+from roost.client.requests.defaults import default_image
+from roost.protocol.round.messages import RoundStart
+from roost.tables import InputColumn, OutputColumn, Schema
+
+from tests.coordinator.world import version
+from tests.upgrade.test_guests import EARLIER, card, images
+
+PRIVATE = {"dp_sgd": {"noise": 1, "rate": 0.1, "steps": 1, "clip": 1, "count_noise": 1}}
+
+
+def test_only_the_built_in_guest_is_asked_for_an_auc():
+    request = {"task_wasm_image": default_image(), "objective": "max:auc"}
+    assert guest_checks.request_objective_metric(request)["hyperparams"] == {"auc": True}
+    for other in ({"task_wasm_image": "program:train"}, {"objective": "min:loss"}):
+        assert guest_checks.request_objective_metric(request | other) == request | other
+
+
+@pytest.mark.parametrize("name", ["auc", "class_weight"])
+def test_an_earlier_guest_is_never_asked(name):
+    with pytest.raises(UsageError, match=f"does not support the hyperparameter {name}"):
+        images(card("b", EARLIER[0]), hyperparams={name: True})
+
+
+@pytest.mark.parametrize(
+    ("classes", "fields", "message"),
+    [
+        ("abc", {"hyperparams": {"auc": True}}, "AUC needs two classes, but .* has 3"),
+        ("ab", {"hyperparams": {"auc": True, **PRIVATE}}, "use --objective min:loss"),
+        ("ab", {"hyperparams": {"class_weight": "balanced", **PRIVATE}}, "store a threshold"),
+        ("ab", {"hyperparams": {"class_weight": {"c": 2}}}, "names 'c', but .* are a, b"),
+        ("", {"hyperparams": {"class_weight": "balanced"}}, "that predicts classes"),
+        (
+            "ab",
+            {"hyperparams": {"auc": True}, "update_type": "sum", "sum_encoding": "compatible"},
+            "no room for an AUC",
+        ),
+    ],
+)
+def test_a_request_that_must_fail_is_rejected(monkeypatch, classes, fields, message):
+    schema = Schema((InputColumn("x"),), OutputColumn("y", tuple(classes)))
+    monkeypatch.setattr(guest_checks, "model_schema", lambda *_: schema)
+    monkeypatch.setattr(guest_checks, "find_hyperparams_error", lambda _: None)
+    request = RoundStart.model_construct(task_wasm_image=default_image(), **fields)
+    with pytest.raises(UsageError, match=message):
+        guest_checks.check_guest_request(None, request, version(0))
