@@ -64,7 +64,8 @@ def test_a_second_up_on_the_same_port_is_refused(
     answer = roost("up", "--port", instance.port, "--state", tmp_path / "other")
     assert answer.code == 3
     assert f"port {instance.port} is in use by the Roost in {running.state.root}" in answer.err
-    assert f"`kill {instance.pid}`" in answer.err  # not its broker, which would come back
+    assert f"(pid {instance.pid})" in answer.err  # not its broker, which would come back
+    assert f"`roost down{running.state.option}`" in answer.err
     assert "--broker" not in answer.err
 
 
