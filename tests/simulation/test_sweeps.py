@@ -42,7 +42,7 @@ LIBRARY = "open({log!r}, 'a').write('x')\nVERSION, calls = {version}, 0\n"
 
 @pytest.mark.system
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not fork")
-def test_runs_share_installed_libraries_but_no_state(tmp_path, monkeypatch):
+def test_runs_share_installed_libraries_but_no_state(tmp_path, tmp_path_factory, monkeypatch):
     """PROG-098."""
     packages, own = tmp_path / "site-packages", tmp_path / "own"
     for folder in (packages, own):
@@ -58,7 +58,7 @@ def test_runs_share_installed_libraries_but_no_state(tmp_path, monkeypatch):
             (own / "mine.py").write_text(f"VALUE = {value}")
         return simulate("train.py", devices=1, rounds=1).model["w"].tolist(), len(log.read_text())
 
-    log = tmp_path / "imports"
+    log = tmp_path_factory.mktemp("log") / "imports"
     assert run(1, 10) == ([1, 1, 10], 1)
     assert run(value=20) == ([1, 1, 20], 1)
     assert run(version=2)[0] == [2, 1, 20]

@@ -11,7 +11,6 @@ from typing import Any
 import numpy as np
 import psutil
 import pytest
-from roost.proplet.runtimes.program.overlay_filesystem import unsupported_overlays
 from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.site.state_dir import StateDir
 from roost.train.weights.model_files import read_model
@@ -93,8 +92,7 @@ def test_variables_persist_only_in_a_small_simulation(
     roost_try(tmp_path, COUNTER, "--devices", 3, "--workers", 1, "--rounds", 3, "-o", "m", *options)
     variables, files = read_model(tmp_path / "m")["w"]
     assert np.allclose(variables, variable)
-    if not unsupported_overlays([tmp_path], tmp_path):
-        assert np.allclose(files, 3)
+    assert np.allclose(files, 3)
 
 
 THREADED = """

@@ -1,5 +1,6 @@
-"""The PyTorch tutorial as printed, from the installed package."""
+"""The PyTorch tutorial as printed, from the installed package, as an ordinary user."""
 
+from dataclasses import replace
 from importlib.metadata import version
 from importlib.util import find_spec
 
@@ -7,11 +8,12 @@ import pytest
 
 from tests.support.package_index import serve_index
 from tests.support.ports import free_port
+from tests.support.restricted_user import as_ordinary_user
 from tests.support.tutorial import Page, Tutorial
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.thorough,
+    pytest.mark.slow,
     pytest.mark.skipif(find_spec("torch") is None, reason="SKIPPED LOUDLY: PyTorch is missing"),
 ]
 
@@ -29,7 +31,10 @@ def tutorial(learner, tmp_path):
         yield Tutorial(Page("pytorch.md"), learner, ports, tolerance=0.03)
 
 
-def test_project_is_simulated_then_approved_and_trained_at_two_sites(tutorial, learner):
+@pytest.mark.parametrize("until", ["simulation", pytest.param("end", marks=pytest.mark.thorough)])
+def test_project_is_simulated_then_approved_and_trained_at_two_sites(tutorial, learner, until):
+    """The author has a stock Ubuntu 24.04; the devices also have its profile for bubblewrap."""
+    tutorial.user = replace(learner, prefix=as_ordinary_user(learner.home))
     with tutorial:
         original = tutorial.run("project", "standalone")
         tutorial.edit("two lines", "digits/train.py")
@@ -37,6 +42,10 @@ def test_project_is_simulated_then_approved_and_trained_at_two_sites(tutorial, l
         tutorial.run("simulate")
         tutorial.edit("data and evaluation", "digits/train.py")
         tutorial.run("simulate partitions")
+        if until == "simulation":
+            return
+        prefix = as_ordinary_user(learner.home, mounts="bubblewrap")
+        tutorial.user = learner = replace(learner, prefix=prefix)
         with tutorial.running("server", "round start"), tutorial.running_jobs("devices"):
             learner.run_until("roost proplet list | grep -c online", "2")
             tutorial.run("data")

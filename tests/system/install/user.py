@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -30,6 +30,7 @@ class User:
         uid: The user to run commands as; None for the current one.
         settings: Additional environment variables.
         timeout_s: The time limit of each call to `run`.
+        prefix: The command that runs the shell, such as that of `as_ordinary_user`.
     """
 
     venv: Path
@@ -37,6 +38,7 @@ class User:
     uid: int | None
     settings: dict[str, str] = field(default_factory=dict)
     timeout_s: float = DEADLINE_S
+    prefix: Sequence[str] = ()
 
     @classmethod
     def install(cls, wheel: Path, place: Path) -> "User":
@@ -76,8 +78,9 @@ class User:
         A traceback in the output fails the test, unless `traceback` is set.
         """
         result = subprocess.run(
-            ["bash", "-euo", "pipefail", "-c", script], input=stdin, stdout=subprocess.PIPE,
-            encoding="utf-8", timeout=self.timeout_s, check=False, **self._options(),
+            [*self.prefix, "bash", "-euo", "pipefail", "-c", script], input=stdin,
+            stdout=subprocess.PIPE, encoding="utf-8", timeout=self.timeout_s, check=False,
+            **self._options(),
         )  # fmt: skip
         assert code in (None, result.returncode), f"{script}\n{result.stdout[-4000:]}"
         assert traceback or "Traceback" not in result.stdout, result.stdout
@@ -97,7 +100,10 @@ class User:
         log = self.home.with_name(f"{time.monotonic_ns()}.log")
         with log.open("wb") as out:
             process = subprocess.Popen(
-                ["bash", "-ec", script], stdout=out, start_new_session=True, **self._options()
+                [*self.prefix, "bash", "-ec", script],
+                stdout=out,
+                start_new_session=True,
+                **self._options(),
             )
         try:
             deadline = time.monotonic() + DEADLINE_S

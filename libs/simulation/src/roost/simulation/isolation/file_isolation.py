@@ -2,6 +2,7 @@
 
 import json
 import os
+import sys
 from collections.abc import Callable, Iterable
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -79,7 +80,8 @@ class FileIsolation:
             self.watch = ChangeWatch(work / "writes", plan.data, self._absolute_files(), note)
             layout = {"folder": self._cwd, "copied": [*plan.copied, *self._origins]}
             self.env[LAYOUT_VARIABLE] = json.dumps(layout, default=str)
-        if plan is not None or os.geteuid():  # Root's overlays cover all but the system's folders.
+        # Root's overlays cover all but the system's folders.
+        if plan is not None or (sys.platform == "linux" and os.geteuid()):
             self.env[RULES_VARIABLE] = self._describe(rules)
 
     def _choose(

@@ -114,10 +114,10 @@ class FolderCopy:
                 else:
                     _link(self._path(name), stored)
 
-    @property
-    def has_changes(self) -> bool:
-        """Whether the last scan found a file that was written or deleted."""
-        return bool(self._deleted) or not set(self._changed.values()) <= {_FOLDER_STAMP}
+    def has_changes(self, *, folders: bool) -> bool:
+        """Return whether the last scan found a change. New folders count only with `folders`."""
+        stamps = self._changed.values()
+        return bool(self._deleted) or any(folders or stamp is not _FOLDER_STAMP for stamp in stamps)
 
     def _path(self, name: str) -> Path:
         return Path(f"{self.root}{name}")

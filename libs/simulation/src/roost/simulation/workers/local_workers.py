@@ -260,9 +260,9 @@ class LocalWorkers:
         self._is_measured = True
         common_s, load_s = json.loads(times)
         sources = self._simulation.sources
-        # A fork inherits the paths of its parent's copy, so it needs overlays.
         self._should_fork = (
-            self.scripts.isolation.copies is None
+            sys.platform == "linux"
+            and not (self.scripts.isolation.copies and self.scripts.stays)
             and common_s > _SLOW_LOAD_S
             and not sources.mention(rb"ROOST_")
         )

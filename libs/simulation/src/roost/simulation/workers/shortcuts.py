@@ -92,7 +92,11 @@ class ReusedWorkers:
 
 
 class LoadedForks:
-    """A process that has run the script up to its first device-specific call (PROG-079)."""
+    """A process that has run the script up to its first device-specific call (PROG-079).
+
+    Without overlays, a fork inherits the paths of its parent's copy. Each worker then has such a
+    process, which serves only tasks that write no files.
+    """
 
     def __init__(self, scripts: ScriptWorkers) -> None:
         self._scripts = scripts
@@ -115,18 +119,29 @@ class LoadedForks:
         Raises:
             UnsafeShortcutError: If forks would not behave like fresh processes.
         """
+        if self._scripts.isolation.copies:
+            return self.execute_read_only(device, run, limits, on_progress)
+        self._template = self._load(device, run, limits, on_progress)
+        return self._scripts.run_once(device, run, limits, on_progress, self.request_fork)
+
+    def _load(
+        self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
+    ) -> ScriptWorker:
+        """Start a process, and wait until it serves forks."""
         scripts = self._scripts
         env = scripts.device_environment(device, stage_task(run))
-        self._template = template = scripts.start({**env, TEMPLATE_VARIABLE: "1"}, stay=True)
+        template = scripts.start({**env, TEMPLATE_VARIABLE: "1"}, stay=True)
         scripts.supervise(template, run, limits, on_progress)
-        if not self.request_fork or _has_written(template, folders=True):
-            raise UnsafeShortcutError("it starts threads, or opens or writes files, while loading")
-        return scripts.run_once(device, run, limits, on_progress, self.request_fork)
+        if template.process.is_running:
+            if template.process.poll() and not _has_written(template, folders=True):
+                return template
+            template.stop()
+        raise UnsafeShortcutError("it starts threads, or opens or writes files, while loading")
 
     def execute_read_only(
         self, device: str, run: RunRequest, limits: WorkerLimits, on_progress: OnProgress
     ) -> GuestOutcome:
-        """Run a task in a fork that inherits empty overlays, since mounting new ones is slow.
+        """Run a task in a fork that inherits empty overlays or an unchanged copy.
 
         Raises:
             UnsafeShortcutError: If the task left a file or was killed, and so must run again.
@@ -136,12 +151,17 @@ class LoadedForks:
         try:
             relay = self._relays.pop()
         except IndexError:
-            if (request_fork := self.request_fork) is None:
+            if scripts.isolation.copies:
+                relay = self._load(device, run, limits, on_progress)
+            elif (request_fork := self.request_fork) is None:
                 raise UnsafeShortcutError("its loaded process was killed") from None
-            relay = scripts.start({RELAY_VARIABLE: "1"}, None, request_fork, stay=True)
+            else:
+                relay = scripts.start({RELAY_VARIABLE: "1"}, None, request_fork, stay=True)
         process = ScriptProcess(relay.process.request_fork, {"env": env}, stay=False)
         worker = ScriptWorker(process, DeviceView())
         outcome = scripts.supervise(worker, run, limits, on_progress)
+        if relay.view.copy:
+            relay.view.copy.save()
         if (
             outcome.killed
             or outcome.reason is FailureReason.INTERNAL
@@ -165,7 +185,7 @@ class LoadedForks:
 def _has_written(worker: ScriptWorker, *, folders: bool = False) -> bool:
     """Return whether a worker's view has changes. See `changed_paths`."""
     if worker.view.copy:
-        return worker.view.copy.has_changes
+        return worker.view.copy.has_changes(folders=folders)
     return any(
         os.listdir(upper) and any(changed_paths(upper, folders=folders))  # noqa: PTH208 - after every task
         for _, upper, *_ in worker.view.overlays.mounts
