@@ -7,6 +7,7 @@ import json
 
 import pandas as pd
 import pytest
+from roost.client import connect
 
 from tests.stats.test_scaling import assert_matches_pooled_regression, number
 from tests.support.ports import free_port
@@ -80,7 +81,8 @@ def test_sites_append_reproduce_r_and_predict_from_their_own_format(learner):
         effect = result["tables"]["coefficients"][1]
         assert (effect["coef"], effect["std_err"]) == pytest.approx(R_EFFECT, abs=1e-7)
 
-        assert "trial_v2" in learner.run(GUIDE["train"].replace("--rounds 10", "--rounds 2"))
+        output = learner.run(GUIDE["train"].replace("--rounds 10", "--rounds 2"))
+        assert ("trial_v2" in output, "middle of the allowed range" in output) == (True, False)
         new = trial.drop(columns="good").head(50)
         new.to_csv(home / "new.csv", index=False)
         learner.run(GUIDE["predict"])
@@ -99,11 +101,12 @@ def test_the_guide_gives_the_risks_of_pooled_regression(learner):
     """DICT-046. In `survival`'s cohort `nafld1`, 8% died, and 28% have no body mass index."""
     cohort, home = r_dataset("survival", "nafld1"), learner.home
     ranges = {"age": (0, 120), "weight": (20, 300), "height": (100, 250), "bmi": (5, 100)}
-    flags = [{"name": name, "type": "boolean"} for name in ("male", "good")]
+    flags = [{"name": name, "type": "boolean"} for name in ("male", "died")]
     fields = [*(number(name, *ends) for name, ends in ranges.items()), *flags]
     (home / "trial.json").write_text(json.dumps({"fields": fields}))
-    cohort = cohort[[*ranges, "male"]].assign(good=cohort.status).sample(frac=1, random_state=0)
-    test, training = cohort[:7000], cohort[7000:]
+    cohort = cohort[[*ranges, "male"]].assign(died=cohort.status).sample(frac=1, random_state=0)
+    test = cohort.groupby("died").sample(frac=0.4, random_state=0)  # A stratified split.
+    training = cohort.drop(test.index)
     sites = {"north": training[:5800], "south": training[5800:9200], "west": training[9200:]}
     ports = {"127.0.0.1": f"127.0.0.1:{free_port(others=2)} --port {free_port()}"}
     setup = Tutorial(Page("statistics.md"), learner, ports)
@@ -111,19 +114,22 @@ def test_the_guide_gives_the_risks_of_pooled_regression(learner):
     with setup.running("server", "round start"), setup.running_jobs("devices"):
         wait_for_presences(b'"sums"', 3)
         learner.run("roost data dictionary publish trial.json --name trial")
-        early = learner.run("roost model init --dictionary trial --label good --name early")
+        early = learner.run("roost model init --dictionary trial --label died --name early")
         assert "warning: the model is scaled by the dictionary's ranges" in early
         for site, rows in sites.items():
             rows[::2].to_csv(home / site / "january.csv", index=False)
             rows[1::2].to_csv(home / site / "february.csv", index=False)
-            first = "roost data import january.csv --dictionary trial --label good --yes\n"
+            first = "roost data import january.csv --dictionary trial --label died --yes\n"
             learner.run(f"cd {site}\n" + (first + GUIDE["append"]).replace("\n", " --dir .\n"))
         wait_for_presences(b"trial@0", 3)
-        output = learner.run(GUIDE["train"])
-        print(output)
+        output = learner.run(GUIDE["train"].replace("good", "died"))
         assert "computing means and scales" in output
         assert "middle of the allowed range" not in output
-        test.drop(columns="good").to_csv(home / "new.csv", index=False)
+        models = connect(state=home).models
+        models.init_from_dictionary("trial", label="died", name="twin")
+        schemas = (models.pull(name=name).model.metadata["schema"] for name in ("trial", "twin"))
+        assert len(set(schemas)) == 1
+        test.drop(columns="died").to_csv(home / "new.csv", index=False)
         learner.run(GUIDE["predict"])
-    risks = pd.read_csv(home / "predictions.csv")["probability of good = yes"]
-    assert_matches_pooled_regression(risks, training, test, "good")
+    risks = pd.read_csv(home / "predictions.csv")["probability of died = yes"]
+    assert_matches_pooled_regression(risks, training, test, "died")

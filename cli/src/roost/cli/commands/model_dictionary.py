@@ -66,7 +66,7 @@ def init(  # noqa: PLR0913 - an option each
             call.out.note(MIDPOINTS_NOTICE)
         else:
             schema = measure_scaling(
-                connection, schema, dictionary, call.out.note, dataset, devices
+                call.connect, schema, dictionary, call.out.note, dataset, devices
             )
         model = model_from_dictionary(dictionary, public, schema, hidden, seed)
         version = publish_new_model(connection, name, model, call.timeout_s)

@@ -223,7 +223,9 @@ class Models:
             if midpoints or self._measure_scaling is None:
                 log_notice(MIDPOINTS_NOTICE)
             else:
-                schema = self._measure_scaling(wire, schema, study, log_notice, data, participants)
+                schema = self._measure_scaling(
+                    self._connect, schema, study, log_notice, data, participants
+                )
             model = model_from_dictionary(study, columns, schema, hidden, seed)
             return publish_new_model(wire, name, model, RESPONSE_TIMEOUT_S)
 

@@ -2,12 +2,13 @@
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import Final, TypeVar
 
 from roost.client.errors import RoostError
-from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
+from roost.client.mqtt.connection import image_reference, list_retained
+from roost.client.rounds import ConnectionFactory
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.dictionary_model import MIDPOINTS_NOTICE
 from roost.client_wasm import stats_guest_digest
@@ -33,7 +34,7 @@ _BINARY_LEVELS: Final = {"no": 0, "0": 0, "yes": 1, "1": 1}
 
 
 def measure_scaling(
-    wire: BrokerConnection,
+    connect: ConnectionFactory,
     schema: Schema,
     dictionary: DataDictionary,
     tell: Notify,
@@ -43,7 +44,7 @@ def measure_scaling(
     """Return a schema with the tables' means and scales, as far as the owners' terms allow them.
 
     Args:
-        wire: The connection.
+        connect: Opens a connection. Each analysis needs its own, since it leaves subscriptions.
         schema: The schema with the midpoints of the dictionary's ranges.
         dictionary: The dictionary, to which the tables must conform.
         tell: Receives what is asked of the devices, and which columns keep their midpoints.
@@ -52,18 +53,23 @@ def measure_scaling(
     """
     if not _numeric_columns(schema):
         return schema
-    presences = list_retained(wire, PRESENCE, Presence)
+    with connect() as wire:
+        presences, user = list_retained(wire, PRESENCE, Presence), name_of(wire.requester)
     try:
         options = select_tables(
             (p for p in presences if not devices or p.proplet_id in devices),
             dictionary,
             dataset,
-            name_of(wire.requester),
+            user,
             tell,
         )
-        return scale_schema(
-            schema, lambda names: open_study(wire, "describe", " ".join(names), options), tell
-        )
+        with ExitStack() as stack:
+
+            def start(names: Sequence[str]) -> Study:
+                connection = stack.enter_context(connect())
+                return open_study(connection, "describe", " ".join(names), options)
+
+            return scale_schema(schema, start, tell)
     except RoostError as error:
         tell(
             f"warning: {MIDPOINTS_NOTICE}. For the means of the data, build it again once "
