@@ -28,7 +28,7 @@ void add_residual(intercept *a, const design *d, double residual, double weight)
     for (size_t i = 0; i < d->p; i++) a->weighted_sums[i] += weight * (d->x[i] - a->origin[i]);
 }
 
-/* At the solution, the fitted values average to the mean response, so some lie on each side. */
+/* At the solution, the fitted values average to the mean response, which bounds it. */
 static void start_search(intercept *a, enum family family) {
     a->is_infinite =
         family != GAUSSIAN && (a->successes == 0 || (family == BINOMIAL && a->failures == 0));
