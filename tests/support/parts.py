@@ -33,6 +33,7 @@ _RELEASE_PATHS = {
     "cluster": ("system/cluster/",),
     "faults": ("system/faults/", "system/hostile/", "system/simulation/"),
     "systemd": ("system/systemd/",),
+    "wrappers": ("system/wrappers/",),
     "deploy": ("deploy/",),
     "examples": ("examples/", "streaming/", "system/docs/"),
     "planted": ("planted/",),
