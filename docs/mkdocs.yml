@@ -79,6 +79,7 @@ nav:
           - guides/training/images-text-series.md
           - guides/training/scripts.md
           - guides/training/projects.md
+          - guides/training/slurm-and-containers.md
           - guides/training/converting.md
           - guides/training/simulation.md
           - guides/training/runs.md

@@ -12,6 +12,7 @@ from roost.dashboard.core.overview import build_overview
 from roost.dashboard.core.response_builders import build_entity_response
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, RoundState, RoundStatus
 from roost.protocol.round.topics import ROUND_STATE
+from roost.protocol.task.queue_time import queue_progress
 from roost.protocol.task.state import Durations, TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
 
@@ -53,6 +54,13 @@ def test_round_estimate_uses_the_fastest_tasks_needed_for_quorum(
 ) -> None:
     """The timeout caps the estimate, and is used if tasks report no progress."""
     assert estimate_time_left(state, tasks) == left
+
+
+def test_round_status_shows_the_time_in_a_job_queue() -> None:
+    """PROJ-083."""
+    queued = task("a", 0).model_copy(update={"progress": queue_progress(40, has_started=False)})
+    status = format_round_state(round_(missing=("a", "b")), tasks=[queued, task("b", 0)])
+    assert "waiting for a (queued for 40 s), b" in status
 
 
 def test_dashboard_and_cli_show_the_same_time_left() -> None:

@@ -197,6 +197,8 @@ def test_wait_reason_change_notifies_both_device_and_task() -> None:
         ("running", {"step": 12, "steps": 12}, 1.0, "step 12 of 12"),
         ("running", {"epoch": 5, "epochs": 4, "step": "x", "of": 0}, None, "is evaluating"),
         ("running", {"epoch": 1, "epochs": 10**300}, None, "is evaluating"),
+        ("running", {"queue": "waiting for 40 s"}, None, "is queued for 40 s"),
+        ("running", {"queue": "left after 40 s"}, None, "is evaluating"),
         ("queued", None, 0.0, "is waiting: never seen"),
         ("succeeded", None, 1.0, "sent"),
         ("cancelled", None, 0.0, "was stopped"),

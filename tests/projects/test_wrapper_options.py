@@ -3,12 +3,14 @@
 from pathlib import Path
 
 import pytest
-from roost.proplet.__main__ import create_program_runtime
+from roost.proplet.__main__ import create_mounts, create_program_runtime
+from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.proplet.errors import ImageRefusedError
 from roost.proplet.runtimes.program.wrapper_commands import complete_wrapper
 from roost.proplet.settings import PropletSettings
 
 from tests.projects.test_owner_decisions import trusted_key
+from tests.support.package_index import write_files
 from tests.support.platforms import linux_only
 
 pytestmark = linux_only
@@ -44,6 +46,26 @@ def test_signers_wrapper_spares_approvals_and_needs_the_sandbox_for_guarded_data
     assert roost("program", "approve", reviewed).code == 0
     assert wrapper_of(reviewed) is None
     assert (wrapper_of(signed).protected, wrapper_of(signed, ("x",)).protected) == ((), ("x",))
+
+
+def test_budgets_and_secure_sums_protect_a_device(roost, device):
+    """PROJ-082."""
+    limits = {"open": (), "summed": ("--sum-of", 3), "budgeted": ("--epsilon", 1)}
+    data = write_files(device.root / "device/data", {f"{name}/rows": "" for name in limits})
+    reader = (
+        "--image",
+        f"sha256:{'a' * 64}",
+        "--topic",
+        "results",
+        "--file",
+        data / RULES_FILE_NAME,
+    )
+    for name, options in limits.items():
+        allowed = roost("data", "allow", "--dataset", name, *reader, *options)
+        assert allowed.code == 0, allowed
+    assert create_mounts(PropletSettings()).protected() == ("budgeted", "summed")
+    (data / RULES_FILE_NAME).write_text("[")
+    assert create_mounts(PropletSettings()).protected() == tuple(sorted(limits))
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,17 @@ def test_shown_plan_and_public_seeds_are_read() -> None:
     assert (approval.public_seeds, decisions.shown_plans) == (True, {digest: approval.plan})
 
 
+def test_stored_wrappers_are_read():
+    """PROJ-080."""
+    decisions = ProjectStore(Path(__file__).parent / "project_wrappers").decisions()
+    record = ProjectRecord(name="s", signers=("site",))
+    assert [decisions.approval_of(digit * 64, record).wrapper for digit in "abc"] == [
+        ("/usr/bin/srun", "--gres=gpu:1"),
+        (),
+        ("/usr/bin/podman", "run", "cuda"),
+    ]
+
+
 def test_a_stored_extension_still_covers_its_datasets():
     decisions = ProjectStore(Path(__file__).parent / "project_extensions").decisions()
     records = (ProjectRecord(name="s", code="c" * 64, datasets=(n,)) for n in ("follow-up", "x"))

@@ -198,3 +198,17 @@ def test_run_time_prefers_device_usage_and_is_unknown_if_interrupted(
     event = message_decoding._task_state(received, 0.0, "r:a")
     assert event is not None
     assert event.task.run_time_s == seconds
+
+
+@pytest.mark.parametrize(
+    ("queue", "activity"),
+    [("waiting for 9 s", "waiting in a job queue"), ("left after 9 s", "running")],
+)
+def test_status_tells_a_queued_job_from_a_running_one(queue: str, activity: str) -> None:
+    """PROJ-083."""
+    launch = Launch(topic=START, sha256="0" * 64, key="r")
+    state = TaskState(
+        task_id="r:a", state=TaskStatus.RUNNING, progress={"queue": queue}, launch=launch
+    )
+    received = ReceivedMessage("tasks/r:a/state", state.encode())
+    assert message_decoding._task_state(received, 0.0, "r:a").task.activity == activity

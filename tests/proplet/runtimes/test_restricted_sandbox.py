@@ -149,7 +149,7 @@ def test_a_program_is_in_the_groups_of_its_devices(
         (tmp_path / "dri" / name).touch()
         os.chown(tmp_path / "dri" / name, 0, group)
     monkeypatch.setattr(
-        "roost.proplet.runtimes.program.run_as_user._GPUS", (str(tmp_path / "dr*"),)
+        "roost.proplet.runtimes.program.run_as_user.GPU_FILES", (str(tmp_path / "dr*"),)
     )
     for name, own in ((None, ()), ("nobody", (65534,))):
         user = resolve_user("x", entry(tmp_path, ["/bin/true"], devices=["gpu"], user=name))
