@@ -2,15 +2,14 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from datetime import date, timedelta
 from math import copysign, isinf
 from typing import Any, Final
 
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary, PublicColumns
+from roost.tables.schemas.input_gaps import format_input
 from roost.tables.schemas.schema import InputColumn, Schema
 
 MAX_DEVIATIONS: Final = 10
-_EPOCH: Final = date(1970, 1, 1)
 
 
 class RangeCheck:
@@ -65,11 +64,3 @@ def _scaled(column: InputColumn, bounds: tuple[float, float] | None) -> tuple[fl
         return ()
     ends = ((bound - column.mean) / column.scale for bound in bounds)
     return tuple(copysign(MAX_DEVIATIONS, end) if isinf(end) else end for end in ends)
-
-
-def format_input(column: InputColumn, scaled: float) -> str:
-    """Format an encoded number or date in its column's own unit."""
-    value = scaled * column.scale + column.mean
-    if column.kind == "date":
-        return str(_EPOCH + timedelta(days=value + 1e-6))
-    return f"{value:g} {column.unit}".strip()

@@ -14,13 +14,13 @@ from roost.tables.dictionary.table_schema import coding_digest
 from roost.tables.dictionary.units import IDENTITY
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_layout
 from roost.tables.inference.table_source import TableInput
-from roost.tables.input_gaps import InputGaps
 from roost.tables.input_ranges import RangeCheck
 from roost.tables.mapped_table import MappedTable, open_mapped_table, stored_dictionary
 from roost.tables.mappings.stored_mapping import ColumnMapping, TableMapping, load_mapping
 from roost.tables.mappings.stored_options import expect_headings, open_with_mapping
 from roost.tables.model_dictionary import read_model_dictionary
 from roost.tables.public_columns import DataDictionary, PublicColumn
+from roost.tables.schemas.input_gaps import InputGaps
 from roost.tables.schemas.schema import Schema
 from roost.tables.schemas.table_encoding import encode_table
 from roost.tables.stored_checks import format_names

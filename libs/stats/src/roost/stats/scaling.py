@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final, TypeVar, cast
 
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import image_reference, list_retained
@@ -113,10 +113,11 @@ def select_tables(
             policies.check_requester(user)
             policies.check("describe", [], options)
         except AnalysisRefusedError as error:
-            chosen = [p for p in chosen if p.proplet_id not in error.details["devices"]]
+            refusing = cast("list[str]", error.details["devices"])
+            chosen = [p for p in chosen if p.proplet_id not in refusing]
             if len(chosen) < MIN_SUM_DEVICES:
                 raise
-            tell(f"the means leave out {list_devices(error.details['devices'])}: {error}")
+            tell(f"the means leave out {list_devices(refusing)}: {error}")
         else:
             return replace(options, devices=policies.devices)
 

@@ -2,19 +2,21 @@
 
 import json
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Final
 
 from roost.client.modeling.default_hyperparams import HYPERPARAMS_KEY
-from roost.client.rounds import ConnectionFactory
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_builder import model_from_sample
 from roost.protocol.round.model import Model
 from roost.tables import PublicColumns, Schema
 from roost.tables.public_columns import DataDictionary
 
+_Connect = Callable[[], AbstractContextManager[BrokerConnection]]
 MeasureScaling = Callable[
-    [ConnectionFactory, Schema, DataDictionary, Notify, str | None, Sequence[str]], Schema
+    [_Connect, Schema, DataDictionary, Notify, str | None, Sequence[str]], Schema
 ]
 """The type of `roost.stats.scaling.measure_scaling`, which is built on this package."""
 

@@ -13,10 +13,10 @@ from roost.tables.inference.reader import (
     apply_missing_markers,
     detect_format,
 )
-from roost.tables.input_gaps import InputGaps
 from roost.tables.parsing.categories import CategoryLookup, normalize_nfc
 from roost.tables.parsing.columns import TYPE_FAMILIES, Column, make_cell_parser
 from roost.tables.parsing.numbers import is_missing
+from roost.tables.schemas.input_gaps import InputGaps
 from roost.tables.schemas.record_encoding import find_category
 from roost.tables.schemas.schema import InputColumn, Schema
 

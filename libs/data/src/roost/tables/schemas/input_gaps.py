@@ -2,14 +2,15 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from datetime import date, timedelta
 from typing import Final
 
-from roost.tables.input_ranges import format_input
 from roost.tables.parsing.numbers import is_missing
 from roost.tables.schemas.schema import InputColumn
 from roost.wire.name_lists import abbreviate_names
 
 _SHOWN: Final = 8
+_EPOCH: Final = date(1970, 1, 1)
 
 
 class InputGaps:
@@ -57,3 +58,11 @@ class InputGaps:
             if column.name not in {*self._filled, *filled} and not column.required:
                 fill = "no category" if column.kind == "words" else format_input(column, 0)
                 yield f"warning: {column.name!r} is blank in every row; the model assumes {fill}"
+
+
+def format_input(column: InputColumn, scaled: float) -> str:
+    """Format an encoded number or date in its column's own unit."""
+    value = scaled * column.scale + column.mean
+    if column.kind == "date":
+        return str(_EPOCH + timedelta(days=value + 1e-6))
+    return f"{value:g} {column.unit}".strip()
