@@ -1,7 +1,9 @@
-"""What is copied for a simulated device without overlays, and its limits (PROG-099, PROG-100)."""
+"""The copies that simulated devices get without overlays, and their limits (PROG-099, PROG-100)."""
 
+import json
 import os
 import shutil
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +15,7 @@ from roost.simulation.isolation.copy_plan import CopyPlan, EntryKind
 from roost.simulation.isolation.declared_data import declared_folders
 from roost.simulation.isolation.folder_copies import CopyPool
 from roost.simulation.sources import Sources
+from roost.train.simulated.private_copy import COPY_VARIABLE, LAYOUT_VARIABLE, enter_copy
 from roost.train.simulated.write_guard import WriteGuard
 
 
@@ -73,6 +76,21 @@ def test_one_copy_serves_devices_in_turn(tmp_path: Path) -> None:
     pool.close()
     assert (project / "best.pt").read_text() == "best.pt"
     assert [path.name for path in (project / ".git").iterdir()] == ["HEAD"]
+
+
+def test_a_process_moves_into_its_copy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    project = create(tmp_path / "project", "src/train.py")
+    copy = CopyPool(tmp_path / "copies", plan_of(project).entries).acquire(None, is_pinned=False)
+    layout = json.dumps({"folder": str(project), "copied": [str(project)]})
+    monkeypatch.setattr(os, "environ", {COPY_VARIABLE: str(copy.root), LAYOUT_VARIABLE: layout})
+    monkeypatch.setattr(sys, "argv", ["train.py", f"--out={project}/ckpt", "/elsewhere"])
+    monkeypatch.setattr(sys, "path", ["", str(project), *sys.path])
+    monkeypatch.chdir(project)
+    own = Path(f"{copy.root}{project}")
+    assert enter_copy(project / "src/train.py") == own / "src/train.py"
+    assert Path.cwd() == own
+    assert sys.argv[1:] == [f"--out={own}/ckpt", "/elsewhere"]
+    assert sys.path[:2] == [f"{own}/src", str(own)]
 
 
 @pytest.mark.parametrize(

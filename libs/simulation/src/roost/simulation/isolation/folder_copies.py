@@ -13,7 +13,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import count
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Final, TypeAlias
 
 from roost.chassis.transfer.blobs import hard_link
@@ -159,9 +159,7 @@ class CopyPool:
 
     def __init__(self, folder: Path, layout: Mapping[Path, Entry]) -> None:
         self._folder, self._numbers, self._lock = folder, count(1), threading.Lock()
-        self._layout = {
-            str(path): entry for path, entry in layout.items() if path != PurePosixPath("/")
-        }
+        self._layout = {str(path): entry for path, entry in layout.items() if path.name}
         self._idle: list[FolderCopy] = []
 
     def acquire(self, changes: Path | None, *, is_pinned: bool) -> FolderCopy:
