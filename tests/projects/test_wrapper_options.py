@@ -63,9 +63,10 @@ def test_budgets_and_secure_sums_protect_a_device(roost, device):
     for name, options in limits.items():
         allowed = roost("data", "allow", "--dataset", name, *reader, *options)
         assert allowed.code == 0, allowed
-    assert create_mounts(PropletSettings()).protected() == ("budgeted", "summed")
+    mounts = create_mounts(PropletSettings())
+    assert mounts.protected() == ("budgeted", "summed")
     (data / RULES_FILE_NAME).write_text("[")
-    assert create_mounts(PropletSettings()).protected() == tuple(sorted(limits))
+    assert mounts.protected() == tuple(sorted(limits))
 
 
 @pytest.mark.parametrize(

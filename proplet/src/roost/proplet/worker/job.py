@@ -19,7 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from roost.proplet.worker.heartbeat import INTERVAL_S, HeartbeatReader
-from roost.proplet.worker.subreaper import run_job
+
+if sys.platform == "linux":
+    from roost.proplet.worker.subreaper import run_job
 
 assert sys.platform == "linux"
 
