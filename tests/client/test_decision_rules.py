@@ -1,4 +1,4 @@
-"""A classifier's probability column, positive class and threshold (MODEL-120 to MODEL-122)."""
+"""A classifier's probability column, positive class and threshold (MODEL-120, MODEL-121)."""
 
 import csv
 import io

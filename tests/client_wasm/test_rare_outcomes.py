@@ -65,7 +65,7 @@ def test_the_pooled_auc_is_that_of_all_samples():
 def test_an_update_has_a_histogram_only_on_request(model):
     job = Job(model, mount(*sample(40_000)), {"holdout": 0.5})
     asked = replace(job, hyperparams={"holdout": 0.5, "auc": True})
-    plain, update = (parse_update(run(each).files["update"]) for each in (job, asked))
+    plain, update = (parse_update(run(task).files["update"]) for task in (job, asked))
     assert (plain.pooled, plain.base, bytes(plain.file)) == ({}, update.base, bytes(update.file))
     assert auc([update.pooled["auc"]]) == pytest.approx(0.77, abs=0.04)
 

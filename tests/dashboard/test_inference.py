@@ -110,8 +110,8 @@ def test_prediction_matches_manual_computation_and_notes_unknown_categories(
     assert said["probabilities"]["1"] == pytest.approx(1 / (1 + np.exp(2 * w[4] - w[0] - b)))
     assert said["certainty"] == max(said["probabilities"].values())
     assert said["probability"] is None
-    said = predict(harness, "kind", row=ROWS[1]).json()
-    assert said["probability"] == said["probabilities"][said["positive_class"]]
+    answer = predict(harness, "kind", row=ROWS[1]).json()
+    assert answer["probability"] == answer["probabilities"][answer["positive_class"]]
     said = predict(harness, "price", row=ROWS[1]).json()
     assert (said["unit"], said["certainty"], "'mauve'" in said["notes"][0]) == ("€", None, True)
 

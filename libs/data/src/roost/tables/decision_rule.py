@@ -84,7 +84,7 @@ class DecisionRule:
         return f"probability of {label} = {self.positive}"
 
     def store_in(self, metadata: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a model's metadata with this rule instead of its own."""
+        """Return a model's metadata with this rule replacing the stored one."""
         others = {key: value for key, value in metadata.items() if key != THRESHOLD_KEY}
         threshold = {} if self.threshold is None else {THRESHOLD_KEY: repr(self.threshold)}
         return {**others, POSITIVE_CLASS_KEY: self.positive, **threshold}
