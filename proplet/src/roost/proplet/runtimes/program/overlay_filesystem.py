@@ -125,10 +125,8 @@ def overlay_problem(disk: Path, folder: Path | None = None) -> str | None:
     """
     if sys.platform != "linux":
         return "overlays are supported only on Linux"
-    from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
-
     lower = folder or Path(__file__).parent
-    if mounted_in([str(lower.resolve())]):
+    if _contains_mounts(lower):
         return (
             "an overlay would hide the file system that is mounted inside it; its owner can offer "
             "that one as a separate dataset with `roost data add`"
@@ -146,6 +144,14 @@ def overlay_problem(disk: Path, folder: Path | None = None) -> str | None:
         f"the kernel refused an overlay ({cause}); the device's owner can put the proplet's state "
         "on a local ext4, XFS or Btrfs disk, with Linux 5.11 or later"
     )
+
+
+def _contains_mounts(folder: Path) -> bool:
+    if sys.platform == "linux":
+        from roost.proplet.worker.overlays import mounted_in  # noqa: PLC0415 - Linux only
+
+        return bool(mounted_in([str(folder.resolve())]))
+    return False
 
 
 def _namespace_fix() -> str:
