@@ -77,7 +77,7 @@ def start(
             raise PreparationError(f"timed out after a week of {message}")
         return
     if failures:
-        context.notify(explain_next_creator(failures[-1].device, failures[-1].text, device))
+        context.notify(explain_next_creator(failures[-1].device, failures[-1].text or "", device))
     creation = ModelCreation(
         context.derive_request_id(CREATION_PREFIX), device, name, context.at, replaces
     )
