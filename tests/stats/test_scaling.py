@@ -1,13 +1,15 @@
 """A dictionary's model takes its means from secure sums, and trains to calibrated risks."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
 
 import numpy as np
 import pandas as pd
 import pytest
 import statsmodels.api as sm
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
 from roost.client.modeling.inference import predict
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.tabular.dictionary_model import model_from_dictionary
@@ -15,6 +17,7 @@ from roost.client_wasm import stats_guest_digest
 from roost.protocol.round.model import encode_model
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
+from roost.stats import scaling
 from roost.stats.scaling import scale_schema, select_tables
 from roost.tables import ReadOptions
 from roost.tables.dictionary.importer import conformance_tag
@@ -161,3 +164,15 @@ def test_only_devices_whose_terms_allow_it_are_asked(terms):
     assert (options.data, options.devices, options.epsilon) == (DATA, ("a", "b", "c"), None)
     with pytest.raises(RoostError):
         select_tables(devices[1:], STUDY, None, "alice", print)
+
+
+@pytest.mark.parametrize(
+    ("dataset", "devices", "message"),
+    [(None, (), "several datasets"), ("typo", (), "'typo'"), ("a", ("typo",), "unknown device")],
+)
+def test_a_mistaken_selection_publishes_no_midpoints(monkeypatch, dataset, devices, message):
+    tags = dict.fromkeys("ab", conformance_tag(STUDY))
+    monkeypatch.setattr(scaling, "list_retained", lambda *_: [presence("x", mount_tags=tags)])
+    connect = partial(nullcontext, SimpleNamespace(requester=None))
+    with pytest.raises(UsageError, match=message):
+        scaling.measure_scaling(connect, COLUMNS.schema(), STUDY, print, dataset, devices)

@@ -117,6 +117,15 @@ def test_a_file_that_starts_with_any_earlier_one_is_refused(tmp_path):
         append(tmp_path, FIRST + "5,1,a,,2\n6,1,a,,2\n")
 
 
+def test_a_cumulative_file_with_a_source_line_is_refused(tmp_path):
+    """TABLE-033."""
+    store(tmp_path, f"{FIRST}\nSource: January\n", "y", id="id")
+    assert append(tmp_path, f"{FIRST}\nSource: February\n").is_repeat
+    with pytest.raises(TableError, match="starts with the whole file"):
+        append(tmp_path, f"{FIRST}5,1,a,,2\n\nSource: March\n")
+    assert append(tmp_path, f"{HEADER}5,1,a,,2\n\nSource: March\n").added == 1
+
+
 def test_the_dictionary_mapping_and_its_tag_still_apply(tmp_path):
     store_export(tmp_path, IN_MONTHS)
     tags = read_tags(find_mounts(tmp_path))

@@ -99,6 +99,16 @@ def test_skipped_rows_are_added_once_when_the_file_is_repeated(site):
     assert analysis_columns(site)["age"] == [50, 51, 40, 42, 41]
 
 
+@pytest.mark.parametrize("edit", ["492,west,yes\n", ""], ids=["corrected", "deleted"])
+def test_edited_copy_of_a_partly_stored_file_is_refused(site, edit):
+    """TABLE-033."""
+    append(site, FEBRUARY, confirm=lambda _: True)
+    with pytest.raises(TableError, match="append only the corrected rows"):
+        append(site, FEBRUARY.replace("492,icu,yes\n", edit), confirm=lambda _: True)
+    assert append(site, "age,ward,died\n492,west,yes\n").rows == 5
+    assert append(site, FEBRUARY.replace("icu", "west").replace("480", "468")).added == 3
+
+
 def test_visits_wait_for_a_skipped_row_with_their_once_only_values(tmp_path):
     """DICT-044."""
     keys = {"primaryKey": ["id", "visit"], "roost:once": ["age"]}

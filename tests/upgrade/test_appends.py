@@ -78,6 +78,8 @@ def test_a_recorded_digest_of_rows_identifies_their_file(tmp_path):
 def test_a_recorded_history_knows_the_skipped_rows_of_a_file(tmp_path):
     """DICT-044."""
     shutil.copytree(RECORDED / "appends/3", tmp_path, dirs_exist_ok=True)
+    with pytest.raises(TableError, match="only the corrected rows"):
+        growth.append(tmp_path / "data", growth.FEBRUARY.replace("icu", "west"))
     (tmp_path / "new.csv").write_bytes(growth.FEBRUARY.encode())
     assert append_table(tmp_path / "new.csv", tmp_path / "data", dictionary=growth.NEW).added == 1
 

@@ -1,12 +1,12 @@
 """Means and scales for a dictionary's model, from the sums of `describe` (DICT-046)."""
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from typing import Final, TypeVar, cast
 
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import image_reference, list_retained
 from roost.client.rounds import ConnectionFactory
 from roost.client.state.service_faults import Notify
@@ -33,6 +33,10 @@ ColumnT = TypeVar("ColumnT", InputColumn, OutputColumn)
 _BINARY_LEVELS: Final = {"no": 0, "0": 0, "yes": 1, "1": 1}
 
 
+class _SelectionError(UsageError):
+    """A missing or mistyped dataset name, which is no reason to publish midpoints."""
+
+
 def measure_scaling(
     connect: ConnectionFactory,
     schema: Schema,
@@ -50,11 +54,16 @@ def measure_scaling(
         tell: Receives what is asked of the devices, and which columns keep their midpoints.
         dataset: The tables' name; None selects the dataset that was imported with the dictionary.
         devices: The devices that may be asked; empty for all.
+
+    Raises:
+        UsageError: If a device is unknown, or the dataset is ambiguous or uses another dictionary.
     """
     if not _numeric_columns(schema):
         return schema
     with connect() as wire:
         presences, user = list_retained(wire, PRESENCE, Presence), name_of(wire.requester)
+    if unknown := sorted({*devices} - {presence.proplet_id for presence in presences}):
+        raise UsageError(f"unknown device {format_names(unknown)}; see `roost proplet list`")
     try:
         options = select_tables(
             (p for p in presences if not devices or p.proplet_id in devices),
@@ -70,6 +79,8 @@ def measure_scaling(
                 return open_study(connection, "describe", " ".join(names), options)
 
             return scale_schema(schema, start, tell)
+    except _SelectionError:
+        raise
     except RoostError as error:
         tell(
             f"warning: {MIDPOINTS_NOTICE}. For the means of the data, build it again once "
@@ -98,11 +109,7 @@ def select_tables(
         for mount, tag in (presence.mount_tags or {}).items() if is_available else ():
             if tag.endswith(digest) or tag.startswith(f"{name}@"):
                 holders.setdefault(mount, []).append(presence)
-    if dataset is None and len(holders) > 1 and name not in holders:
-        raise RoostError(f"select one of {format_names(sorted(holders))} with --dataset")
-    dataset = dataset or (name if name in holders else next(iter(holders), ""))
-    if dataset not in holders:
-        raise RoostError("no online device has a table that was imported with this dictionary")
+    dataset = _choose_dataset(holders, name, dataset)
     options = Options.build(dataset)
     chosen = holders[dataset]
     while True:  # A smaller sum can break another owner's minimum number of devices.
@@ -120,6 +127,24 @@ def select_tables(
             tell(f"the means leave out {list_devices(refusing)}: {error}")
         else:
             return replace(options, devices=policies.devices)
+
+
+def _choose_dataset(holders: Collection[str], name: str, dataset: str | None) -> str:
+    """Return the requested dataset, or else the only conforming one or that with the name."""
+    if dataset is None and len(holders) > 1 and name not in holders:
+        raise _SelectionError(
+            f"several datasets use this dictionary; select one of {format_names(sorted(holders))} "
+            "with --dataset, or use --midpoints"
+        )
+    if dataset is not None and holders and dataset not in holders:
+        raise _SelectionError(
+            f"no online device has a dataset {dataset!r} that uses this dictionary; select one of "
+            f"{format_names(sorted(holders))}, or use --midpoints"
+        )
+    dataset = dataset or (name if name in holders else next(iter(holders), ""))
+    if dataset not in holders:
+        raise RoostError("no online device has a table that was imported with this dictionary")
+    return dataset
 
 
 def scale_schema(schema: Schema, start: Callable[[Sequence[str]], Study], tell: Notify) -> Schema:

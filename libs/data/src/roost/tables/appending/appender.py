@@ -13,7 +13,12 @@ from roost.tables import folder as files
 from roost.tables.appending import dictionary_growth, reading, schema_growth, versions
 from roost.tables.appending.keys import check_key, drop_repeats
 from roost.tables.appending.new_rows import NewRows
-from roost.tables.appending.original_rows import count_original_rows, digest_stored_rows
+from roost.tables.appending.original_rows import (
+    count_original_rows,
+    digest_partial_file,
+    digest_stored_rows,
+    is_edited_copy,
+)
 from roost.tables.appending.row_plan import RowPlan, plan_rows, record_arrivals
 from roost.tables.appending.settings import AppendSettings
 from roost.tables.appending.stored_rows import StoredRows
@@ -33,8 +38,8 @@ from roost.tables.public_columns import DataDictionary
 _MAX_DIGESTS: Final = 10_000
 _BLOCK_BYTES: Final = 1 << 20
 _RETRY: Final = (
-    "to add them, append this file again with --recode COLUMN:OLD=NEW, or with a --dictionary that "
-    "has the category"
+    "to add them, append this file again, unedited, with --recode COLUMN:OLD=NEW, or with a "
+    "--dictionary that has the category"
 )
 _SKIPPED: Final = "skipped:"
 """The start of an entry `skipped:DIGEST:LINE,LINE` among a history's digests (DICT-044)."""
@@ -177,7 +182,8 @@ class _Append:
         self.settings = AppendSettings(**mapping.append).resolve(stored, mapping.id)
         self._options = ReadOptions()
         self._new = NewRows(stored, self.history, self._options)
-        self._is_drop = False
+        self._is_drop = self._has_footnotes = False
+        self._skipped: Collection[int] = ()
         self.unkeyed_file: Path | None = None
 
     @property
@@ -222,6 +228,7 @@ class _Append:
             new = self._new = NewRows(stored, self.history, mapped.options)
             new.restated, new.ineligible = earlier.restated, earlier.ineligible
             proposals, skipped = [*mapped.proposals], mapped.skipped
+            self._skipped, self._has_footnotes = skipped.lines, bool(mapped.source.footnotes)
             if skipped.lines:
                 proposals.append(f"skip {skipped}")
                 self._notes.append(ImportNote(f"warning: skipped {skipped}; {_RETRY}"))
@@ -274,10 +281,8 @@ class _Append:
             history.digests.insert(0, digest_stored_rows(stored))
         notes += schema_growth.add_categories(stored, new, self._options)
         schema_growth.match_precision(stored, new, history, scratch)
-        if self.unkeyed_file and (count := count_original_rows(new, history.digests)):
-            if count < len(new):
-                raise _grown_file_error(self.unkeyed_file)
-            new.keep([False] * count)
+        if self.unkeyed_file and self._repeats_stored_rows(self.unkeyed_file):
+            new.keep([False] * len(new))
             is_repeat = True
         corrections = drop_repeats(stored, new, key, self._mapping.id) if key and new else {}
         if key and self._is_new_key:
@@ -308,6 +313,29 @@ class _Append:
             is_repeat=is_repeat,
             notes=(*notes, *writer.notes),
         )
+
+    def _repeats_stored_rows(self, file: Path) -> bool:
+        """Return whether all rows of a file without a key are stored, and record any skipped ones.
+
+        Raises:
+            TableError: If the file is a longer or an edited copy of an earlier one.
+        """
+        stored, new, digests = self._stored, self._new, self.history.digests
+        if is_edited_copy(new, self._skipped, digests):
+            raise TableError(
+                f"{file.name} repeats the rows that were stored when an earlier append skipped "
+                "others; append only the corrected rows, or the unedited file with --recode"
+            )
+        # Footnotes move when a file grows, so it does not start with the earlier file's bytes.
+        may_have_grown = self._has_footnotes and len(new) >= stored.rows
+        count = count_original_rows(
+            new, [*digests, digest_stored_rows(stored)] if may_have_grown else digests
+        )
+        if 0 < count < len(new):
+            raise _grown_file_error(file)
+        if self._skipped and not count:
+            digests.append(digest_partial_file(new, self._skipped))
+        return count > 0
 
     def _plan_notes(self, plan: RowPlan) -> Iterator[ImportNote]:
         people = self._stored.people

@@ -79,7 +79,7 @@ def _update_rules(
         added = [level for level in after.levels if level not in before.levels]
         yield ImportNote(
             f"the dictionary adds {format_names(added) or 'codes'} to {after.name!r}; models "
-            "built from an earlier version give no prediction for rows with a new category"
+            "built from an earlier version do not know the new categories"
         )
         meanings = {code: level for code, level in after.codes if level in added}
         meanings |= {normalized_spelling_key(level): level for level in added}

@@ -1,10 +1,11 @@
-"""Recognizing the file of a table whose import stored no digest of it (rule TABLE-033).
+"""Recognizing an earlier file by its rows, where its digest is unknown or differs (TABLE-033).
 
-The first append records `rows:COUNT:DIGEST` of the table's rows in its place.
+If an import stored no digest, the first append records `rows:COUNT:DIGEST` of the table's rows.
+An append that skips rows records `partial:INDEX,INDEX:rows:COUNT:DIGEST` of the others.
 """
 
 from array import array
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import blake2b
 from itertools import chain, islice
 from typing import Final
@@ -14,6 +15,7 @@ from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.stored_rows import StoredRows
 
 _PREFIX: Final = "rows:"
+_PARTIAL: Final = "partial:"
 _FLOAT32_INTEGERS: Final = 2**24
 
 
@@ -29,6 +31,25 @@ def count_original_rows(new: NewRows, digests: Iterable[str]) -> int:
         if 0 < count <= len(new) and _digest(_rows(new.values), count) == entry:
             return count
     return 0
+
+
+def digest_partial_file(new: NewRows, skipped: Collection[int]) -> str:
+    """Return the history's entry for a file's rows, given the indexes of the skipped ones."""
+    return f"{_PARTIAL}{','.join(map(str, skipped))}:{_digest(_rows(new.values), len(new))}"
+
+
+def is_edited_copy(new: NewRows, skipped: Collection[int], digests: Iterable[str]) -> bool:
+    """Return whether a file is a partly stored one whose skipped rows were corrected or deleted."""
+    for entry in (entry for entry in digests if entry.startswith(_PARTIAL)):
+        _, listed, digest = entry.split(":", 2)
+        earlier, count = set(map(int, listed.split(","))), int(digest.split(":")[1])
+        if count <= len(new) <= count + len(earlier):
+            indexes = (i for i in range(len(new) + len(skipped)) if i not in skipped)
+            rows = zip(indexes, _rows(new.values), strict=False)
+            others = (row for index, row in rows if index not in earlier)
+            if digest in (_digest(others, count), _digest(_rows(new.values), count)):
+                return True
+    return False
 
 
 def _rows(values: Mapping[str, Values]) -> Iterator[tuple[object, ...]]:
