@@ -1,9 +1,10 @@
 """Requests with an AUC or class weights that the built-in guest cannot fulfill (ROUND-064)."""
 
 import pytest
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.requests import guest_checks
 from roost.client.requests.defaults import default_image
+from roost.client.requests.idempotency import reject_conflicting_request
 from roost.protocol.round.messages import RoundStart
 from roost.tables import InputColumn, OutputColumn, Schema
 
@@ -18,6 +19,16 @@ def test_only_the_built_in_guest_is_asked_for_an_auc():
     assert guest_checks.request_objective_metric(request)["hyperparams"] == {"auc": True}
     for other in ({"task_wasm_image": "program:train"}, {"objective": "min:loss"}):
         assert guest_checks.request_objective_metric(request | other) == request | other
+
+
+def test_a_request_for_the_best_auc_can_be_repeated():
+    given = {"task_wasm_image": default_image(), "objective": "max:auc", "hyperparams": {"lr": 1}}
+    sent = guest_checks.request_objective_metric(given)
+    reject_conflicting_request("experiment", "e", given, sent)
+    with pytest.raises(RoostError, match="hyperparams was"):
+        reject_conflicting_request(
+            "experiment", "e", {"hyperparams": {"lr": 1}}, sent | {"objective": None}
+        )
 
 
 @pytest.mark.parametrize("name", ["auc", "class_weight"])

@@ -4,11 +4,13 @@ import csv
 import io
 import pickle
 from dataclasses import replace
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
+from roost.client import decision_rules
 from roost.client.decision_rules import advise_on_version
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.modeling.inference import (
     predict,
     predict_one,
@@ -18,11 +20,18 @@ from roost.client.modeling.inference import (
     with_decision_rule,
 )
 from roost.client.modeling.onnx_export import export_onnx
+from roost.client.requests.defaults import default_image
 from roost.client.tabular.model_builder import model_from_schema
-from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
+from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.objective import Population, VersionRank
+from roost.protocol.round.topics import PRODUCTION_MODEL
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.tables import InputColumn, OutputColumn, ReadOptions, Schema
 
 from tests.client_wasm.test_serving import serve
+from tests.coordinator.core.test_result_table import run_rounds, start_experiment
+from tests.coordinator.world import version
+from tests.upgrade.test_guests import EARLIER
 
 AGES = [-2.0, 0.0, 1.0, 2.0, 5.0]
 
@@ -141,27 +150,107 @@ def test_a_file_in_which_nobody_is_flagged_gets_advice(tmp_path):
     assert note.startswith("all 60 rows are predicted as 'survived'")
     assert "roost model configure" in note
     assert not notes(classifier(), AGES * 15)
-    assert not notes(with_decision_rule(classifier(), None, 0.4), AGES[:4] * 15)
+    assert not notes(with_decision_rule(classifier(), None, 0.1), AGES[:4] * 15)
+    (note,) = notes(with_decision_rule(classifier(), None, 0.4), AGES[:4] * 15)
+    assert note.endswith("no probability of 'died' reaches the threshold 0.4")
+    for threshold in (None, 0.02):
+        (note,) = notes(with_decision_rule(classifier(), "survived", threshold), AGES[:4] * 15)
+        assert "which is the positive class" in note
+        assert "--positive died" in note
 
 
-def test_a_better_version_and_a_common_positive_class_are_mentioned():
-    def version(number, loss):
-        metrics = {"accuracy": 0.98, "loss": loss, "positive_label_share": 0.98, "num_samples": 500}
-        return ModelVersion(
-            version=number,
-            topic=f"fl/models/m_v{number}",
-            digest=str(number) * 64,
-            sha256="0" * 64,
-            size=1,
-            form="safetensors",
-            publish_id=f"r{number}",
-            evaluation=metrics,
-        )
+def scored(number, loss=0.1, **fields):
+    """Return a version whose second class, `survived`, has 98% of the samples."""
+    metrics = {"accuracy": 0.98, "loss": loss, "positive_label_share": 0.98, "num_samples": 500}
+    entry = version(number, str(number) * 64, f"r{number}", "m")
+    return entry.model_copy(update={"evaluation": metrics, **fields})
 
-    best, latest = version(1, 0.08), version(2, 0.09)
+
+def test_a_better_version_is_mentioned():
+    population = Population(split="held_out", devices=2, digest="")
+    rank = VersionRank(experiment_id="e", objective="min:loss", population=population)
+    best, latest = scored(1, 0.08, rank=rank), scored(2, 0.09, rank=rank)
     index = ModelIndex(models={"m": ModelLine(latest=2, versions=(best, latest))})
     (note,) = advise_on_version(index, latest, classifier())
     assert note.startswith("fl/models/m_v1 has a better loss than fl/models/m_v2 (0.08 against")
     assert not list(advise_on_version(index, best, classifier()))
-    (note,) = advise_on_version(index, best, with_decision_rule(classifier(), "survived", None))
-    assert note.endswith("`roost model configure --name m --positive 'died'`")
+
+
+@pytest.mark.parametrize(
+    ("threshold", "options"),
+    [(None, "--positive died"), (0.02, "--positive died --threshold 0.02"), (0.98, None)],
+)
+def test_a_common_positive_class_is_mentioned(threshold, options):
+    model = with_decision_rule(classifier(), "survived", threshold)
+    commands = [note.split("`")[1] for note in advise_on_version(None, scored(1), model)]
+    assert commands == ([f"roost model configure 1 --name m {options}"] if options else [])
+
+
+@pytest.fixture
+def site(monkeypatch):
+    """Return a site whose model reports the common class, as those of release 0.4.0 do."""
+    model = with_decision_rule(classifier(), "survived", None)
+    site = SimpleNamespace(source=scored(1), experiments=[], tasks=[], published=[], notes=[])
+
+    def publish(_connection, _name, model, *_, **__):
+        site.published.append(read_decision_rule(model))
+        return scored(2)
+
+    def configure(threshold, positive=None):
+        options = {"positive": positive, "threshold": threshold, "note": site.notes.append}
+        decision_rules.store_decision_rule(None, "m", "best", timeout_s=1, **options)
+
+    for name, replacement in {
+        "find_version": lambda *_: site.source,
+        "open_for_inference": lambda *_: model,
+        "experiment_states": lambda _: site.experiments,
+        "list_retained": lambda *_: site.tasks,
+        "promotion_history": lambda *_: (),
+        "publish_next_version": publish,
+    }.items():
+        monkeypatch.setattr(decision_rules, name, replacement)
+    site.configure = configure
+    return site
+
+
+@pytest.mark.parametrize("fields", [{}, {"evaluation": {}, "metrics": scored(1).evaluation}])
+def test_a_low_threshold_is_not_stored_for_the_common_class_unless_it_is_named(site, fields):
+    """MODEL-122. It would flag nobody."""
+    site.source = scored(1, **fields)
+    with pytest.raises(UsageError, match=r"add --positive died .* or --positive survived"):
+        site.configure(0.02)
+    for threshold, positive in [(0.02, "died"), (0.02, "survived"), (0.98, None)]:
+        site.configure(threshold, positive)
+    assert [rule.positive for rule in site.published] == ["died", "survived", "survived"]
+
+
+def test_a_model_is_not_configured_while_an_experiment_trains_it(site):
+    """MODEL-122."""
+    world = start_experiment(rounds=1)
+    running = world.experiment("e")
+    site.experiments = [running.model_copy(update={"model_topic": "fl/models/m_v1"})]
+    site.source = version(0)
+    site.configure(0.02, "died")
+    site.experiments = [running]
+    with pytest.raises(RoostError, match="`roost experiment stop e`"):
+        site.configure(0.02, "died")
+    site.experiments = [run_rounds(world).experiment("e")]
+    site.configure(0.02, "died")
+    assert len(site.published) == 2
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_warned"),
+    [
+        ({}, True),
+        ({"image": default_image()}, False),
+        ({"state": TaskStatus.CANCELLED}, False),
+        ({"followed_inputs": None}, False),
+    ],
+)
+def test_a_service_with_an_earlier_guest_is_mentioned(site, fields, is_warned):
+    alias = SimpleNamespace(topic=PRODUCTION_MODEL.template.format(name="m"))
+    service = {"image": EARLIER[0], "state": TaskStatus.RUNNING, "followed_inputs": [alias]}
+    site.tasks = [TaskState.model_construct(**service | fields)]
+    site.configure(0.02, "died")
+    assert ["ignores the threshold" in note for note in site.notes] == [True] * is_warned

@@ -39,3 +39,19 @@ def test_notice_warns_if_held_out_metrics_may_come_from_a_single_device(
 )
 def test_notice_warns_if_one_version_is_scored_in_several_sums(fields, is_disclosed):
     assert ("several secure sums" in " ".join(disclosure_notices(fields, None))) is is_disclosed
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_disclosed"),
+    [
+        ({**SUM, "objective": "max:auc"}, True),
+        ({**SUM, "hyperparams": {"auc": True}}, True),
+        ({**SUM, "objective": "max:auc", "task_wasm_image": "program:mine"}, True),
+        ({**SUM, "objective": "min:loss", "hyperparams": {"auc": False}}, False),
+        ({**SUM, "objective": "max:auc", "epsilon": 3}, False),
+        (SUM, False),
+    ],
+)
+def test_notice_warns_that_an_auc_reveals_single_rows(fields, is_disclosed):
+    notices = " ".join(disclosure_notices(fields, None))
+    assert ("each evaluated row's class and nearly exact score" in notices) is is_disclosed

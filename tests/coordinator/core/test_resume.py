@@ -201,6 +201,16 @@ def test_rollback_since_the_end_becomes_the_base():
     assert fleet.starts["e:0004"].model_uri == fleet.versions[3].topic
 
 
+def test_threshold_stored_since_the_end_is_inherited():
+    """EXP-081."""
+    fleet = time_out(play(started(), 2))
+    copy = version(3, fleet.versions[2].digest, "configure-a").model_copy(update={"parent": 2})
+    fleet.versions.append(copy)
+    fleet.index()
+    resume(fleet)
+    assert fleet.starts["e:0004"].model_uri == copy.topic
+
+
 def test_versions_of_another_run_do_not_become_the_base():
     """EXP-081."""
     fleet = time_out(play(started()))

@@ -71,6 +71,12 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
         assert flagged[RISK].equals(risks[RISK])
         assert_flagged_from(0.05, flagged)
 
+        for version, has_threshold in ((10, False), (11, True)):
+            assert "has the content" in run(f"roost model rollback {version} --name patients").out
+            advice = run(GUIDE["threshold"].splitlines()[1]).err
+            assert ("rows are predicted as" not in advice) is has_threshold
+        assert "already has that content" in run("roost model rollback 11 --name patients").out
+
         run(GUIDE["weights"])
         run(GUIDE["threshold"].splitlines()[1])
         weighted = pd.read_csv("flagged.csv")

@@ -52,6 +52,7 @@ from roost.client.models import (
     delegate_versioning_to_coordinator,
     describe_affected_experiments,
     find_version,
+    latest_with_content,
     publish_initial_version,
     publish_new_model,
     roll_back,
@@ -506,8 +507,7 @@ def rollback(call: CommandContext, version: str, name: str) -> int:
     with call.connect() as connection:
         old = find_version(connection, name, version)
         name = (MODEL.match(old.topic) or {}).get("name", name)
-        newest = find_version(connection, name, "latest")
-        if newest.digest == old.digest:
+        if newest := latest_with_content(connection, old):
             message = f"{newest.topic} already has that content"
             call.out.result(newest.model_dump(mode="json"), message)
             return 0

@@ -108,7 +108,9 @@ class Results:
     """An experiment's objective and scores.
 
     Attributes:
-        objective: The objective that the request or the script declared; None for the default.
+        objective: The objective that the request or the script declared, or that was chosen for
+            a rare outcome; None for the default.
+        may_prefer_loss: Whether the first evaluation has yet to show if the outcome is rare.
         is_complete: False if an earlier release started the experiment, so scores are missing.
         needs_baseline: Whether the test device has yet to evaluate the initial version.
         best: The score of the best version.
@@ -127,6 +129,7 @@ class Results:
     """
 
     objective: str | None = None
+    may_prefer_loss: bool = False
     is_complete: bool = False
     needs_baseline: bool = False
     best: Score | None = None

@@ -1,6 +1,7 @@
 """Storing a table classifier's positive class and threshold, and advice on its predictions."""
 
 from collections.abc import Iterator
+from shlex import quote
 from typing import Final
 
 from roost.client.errors import RoostError, UsageError
@@ -13,14 +14,15 @@ from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import follows_model
-from roost.protocol.round.majority_baseline import POSITIVE_SHARE
+from roost.protocol.round.majority_baseline import IMBALANCED_SHARE, rare_class
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model import Model
 from roost.protocol.round.model_label import CONFIGURE, read_label
-from roost.protocol.round.objective import metric_of, rare_outcome_objective, sign_of
+from roost.protocol.round.objective import metric_of, sign_of
 from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import STATE
+from roost.tables.decision_rule import DecisionRule
 
 _HALF: Final = 0.5
 
@@ -38,7 +40,8 @@ def store_decision_rule(
     """Publish a version again with another positive class or threshold, as the latest version.
 
     Raises:
-        UsageError: If the model is not a table classifier, or a value is missing or invalid.
+        UsageError: If the model is not a table classifier, a value is missing or invalid, or a
+            low threshold would apply to the common class although `positive` does not name it.
         RoostError: If an experiment is training the model.
     """
     if positive is None and threshold is None:
@@ -47,6 +50,13 @@ def store_decision_rule(
     name = model_name(source.topic)
     model = open_for_inference(connection, source, timeout_s)
     model = with_decision_rule(model, positive, threshold)
+    if positive is None and (misplaced := _find_misplaced_rule(source, model)):
+        rule, rare = misplaced
+        raise UsageError(
+            f"the threshold {threshold:g} would apply to the common class {rule.positive!r}, so "
+            f"hardly any row would be predicted as {rare!r}; add --positive {quote(rare)} to flag "
+            f"the rare class, or --positive {quote(rule.positive)} to confirm"
+        )
     for state in experiment_states(connection):
         if not state.state.final and model_name(state.model_topic or "") == name:
             raise RoostError(
@@ -75,7 +85,7 @@ def store_decision_rule(
 
 def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model) -> Iterator[str]:
     """Yield notes on a version that predicts: a better version, or an unlikely positive class."""
-    name, metrics = model_name(used.topic), used.test or used.evaluation
+    name = model_name(used.topic)
     line = index.models.get(name) if index else None
     if line and (best := line.best) and line.objective and best.digest != used.digest:
         metric = metric_of(line.objective)
@@ -86,11 +96,23 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
                 f"{best.topic} has a better {metric} than {used.topic} ({other:.4g} against "
                 f"{own:.4g}); to use it, select the version `best` (--model best)"
             )
+    if misplaced := _find_misplaced_rule(used, model):
+        rule, rare = misplaced
+        threshold = "" if rule.threshold is None else f" --threshold {rule.threshold:g}"
+        yield (
+            f"the probability is that of the common class {rule.positive!r}; for the rare one, run "
+            f"`roost model configure {used.version} --name {name} --positive {quote(rare)}"
+            f"{threshold}`"
+        )
+
+
+def _find_misplaced_rule(version: ModelVersion, model: Model) -> tuple[DecisionRule, str] | None:
+    """Return a model's rule and rare class if the rule is about the common class; otherwise None.
+
+    A threshold above one half on the common class does flag the rare one, so it is accepted.
+    """
     rule = read_decision_rule(model) if "schema" in model.metadata else None
-    if rule and rule.threshold is None and rare_outcome_objective(metrics):
-        rare = rule.classes[metrics[POSITIVE_SHARE] < _HALF]
-        if rare != rule.positive:
-            yield (
-                f"the probability is that of the common class {rule.positive!r}; for the rare one, "
-                f"run `roost model configure --name {name} --positive {rare!r}`"
-            )
+    rare = rare_class(version.test or version.evaluation or version.metrics, IMBALANCED_SHARE)
+    if rule is None or rare in (None, rule.index) or (rule.threshold or 0) > _HALF:
+        return None
+    return rule, rule.classes[1 - rule.index]

@@ -26,6 +26,7 @@ from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import (
     check_model_name,
     find_version,
+    latest_with_content,
     list_serving_devices,
     promotion_history,
     publish_new_model,
@@ -435,12 +436,8 @@ class Models:
             WaitTimeoutError: If the coordinator or the model server does not respond.
         """
         with self._connect() as wire:
-            old, newest = (find_version(wire, name, which) for which in (str(version), "latest"))
-            return (
-                newest
-                if newest.digest == old.digest
-                else roll_back(wire, old, name, RESPONSE_TIMEOUT_S)
-            )
+            old = find_version(wire, name, str(version))
+            return latest_with_content(wire, old) or roll_back(wire, old, name, RESPONSE_TIMEOUT_S)
 
     def promote(
         self, which: str | int, name: str = DEFAULT_MODEL_NAME, *, reason: str | None = None

@@ -31,7 +31,12 @@ from roost.protocol.round.messages import (
     Rollback,
 )
 from roost.protocol.round.model import Model, ModelFormat, digest
-from roost.protocol.round.model_label import ModelLabel, read_label, rollback_publish_id
+from roost.protocol.round.model_label import (
+    ModelLabel,
+    has_same_content,
+    read_label,
+    rollback_publish_id,
+)
 from roost.protocol.round.objective import objective_hint
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.promotion import PRODUCTION, Promotion
@@ -345,6 +350,13 @@ def delegate_versioning_to_coordinator(
     wire.publish(MODEL_ADOPT.template, Adopt(name=name, version=newest.version))
     wire.await_message(answered, timeout_s, "no coordinator responded; is it running?")
     return True
+
+
+def latest_with_content(connection: BrokerConnection, old: ModelVersion) -> ModelVersion | None:
+    """Return a model's latest version if it has the content of `old`, and otherwise None."""
+    index, name = model_index(connection) or ModelIndex(), model_name(old.topic)
+    latest = select_version(index, name, "latest")
+    return latest if has_same_content(index.models[name], latest, old) else None
 
 
 def roll_back(

@@ -9,7 +9,13 @@ from roost.coordinator.core.experiment_state import Ended, Experiment, FailedRou
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import device_faults
 from roost.coordinator.core.scores import Score
-from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, is_at_baseline
+from roost.protocol.round.majority_baseline import (
+    BASELINE,
+    IMBALANCED_SHARE,
+    MEAN_PROBABILITY,
+    is_at_baseline,
+    rare_class,
+)
 from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundStatus
 from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
 from roost.protocol.round.refusals import LATE
@@ -107,12 +113,13 @@ def list_notices(experiment: Experiment) -> Iterator[Notice]:
 def _majority_class_notice(best: Score) -> Notice:
     """Explain what to do about a model that predicts only the majority class (NOTICE-007)."""
     advice = "Check the inputs, and train longer or with another learning rate"
-    if MEAN_PROBABILITY in best.metrics:
+    if MEAN_PROBABILITY in best.metrics and rare_class(best.metrics, IMBALANCED_SHARE) is not None:
         advice = (
             "That is usual for a rare outcome, and its probabilities can still rank the samples: "
             "judge it with --objective max:auc or `roost stats roc`. A table model flags rows once "
             f"it has a threshold: `roost model configure best --name {model_name(best.topic)} "
-            f"--threshold {max(1 - best.metrics[BASELINE], _MIN_THRESHOLD):.2g}`"
+            f"--positive CLASS --threshold {max(1 - best.metrics[BASELINE], _MIN_THRESHOLD):.2g}`, "
+            "where CLASS is the rarer class"
         )
     text = (
         f"{best.topic} is about as accurate as predicting only the majority class "

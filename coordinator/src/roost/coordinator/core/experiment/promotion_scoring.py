@@ -25,7 +25,7 @@ from roost.protocol.round.evaluation_rounds import (
     evaluation_round_id,
 )
 from roost.protocol.round.messages import RoundStatus
-from roost.protocol.round.objective import applicable_objective, metric_of, rare_outcome_objective
+from roost.protocol.round.objective import applicable_objective, metric_of
 from roost.protocol.round.promotion import VersionScore
 from roost.protocol.round.update import NUM_SAMPLES
 
@@ -70,7 +70,7 @@ def measure(context: RoundContext, declared: str | None) -> Measurement | None:
         return None
     assert round_.base is not None
     mean = base_evaluation(context)
-    objective = applicable_objective(declared or rare_outcome_objective(mean), mean)
+    objective = applicable_objective(declared, mean)
     if objective is None:
         return None
     name = metric_of(objective)

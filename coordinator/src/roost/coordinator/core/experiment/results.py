@@ -10,6 +10,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import base_evaluation, starting_model_evaluation
 from roost.coordinator.core.scores import DeviceScore, LocalBaselines, Results, Score, improvement
 from roost.protocol.round.evaluation_rounds import EvaluationKind, evaluation_kind_of
+from roost.protocol.round.majority_baseline import rare_class
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.objective import (
@@ -20,11 +21,11 @@ from roost.protocol.round.objective import (
     applicable_objective,
     metric_of,
     objective_hint,
-    rare_outcome_objective,
 )
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import model_name
 from roost.protocol.round.update import NUM_SAMPLES
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.name_lists import abbreviate_names
 
@@ -37,8 +38,11 @@ def initial_results(request: ExperimentStart) -> Results:
     """Return the results of an experiment that has yet to run a round."""
     is_trained = not request.model_uri.endswith("_v0")
     needs_baseline = is_trained and bool(request.test_on) and DP_SGD not in request.hyperparams
+    has_target = request.until is not None and request.until.target is not None  # An accuracy.
+    is_script = PROGRAM_SCHEME in request.task_wasm_image
     return Results(
         request.objective,
+        may_prefer_loss=not (request.objective or has_target or is_script),
         is_complete=True,
         needs_baseline=needs_baseline,
         baselines=LocalBaselines() if request.local_baselines else None,
@@ -53,7 +57,10 @@ def record_round(
     if round_.status is not RoundStatus.COMPLETED:
         return experiment
     evaluation = base_evaluation(context)
-    objective = results.objective or round_.objective or default_objective(experiment, evaluation)
+    objective = results.objective or round_.objective
+    if results.may_prefer_loss and evaluation:  # EXP-028
+        results = replace(results, may_prefer_loss=False)
+        objective = objective or _rare_outcome_objective(evaluation)
     if objective != results.objective:
         results = replace(results, objective=objective, best=None)
         experiment = _forget_best(experiment)
@@ -79,11 +86,12 @@ def record_round(
     return replace(experiment, results=results)
 
 
-def default_objective(experiment: Experiment, evaluation: Mapping[str, float]) -> str | None:
-    """Return the objective that replaces accuracy for a rare outcome, or None (EXP-028)."""
-    until = experiment.request.until
-    has_target = until is not None and until.target is not None  # It is meant as an accuracy.
-    return None if has_target else rare_outcome_objective(evaluation)
+def _rare_outcome_objective(evaluation: Mapping[str, float]) -> str | None:
+    """Return the objective for a binary classifier of a rare outcome; None for other models.
+
+    Its accuracy stays near the majority class's share, however well it ranks the samples.
+    """
+    return "min:loss" if rare_class(evaluation) is not None and "loss" in evaluation else None
 
 
 def _forget_best(experiment: Experiment) -> Experiment:

@@ -35,7 +35,11 @@ from roost.protocol.round.messages import (
     ResumeOutcome,
     Until,
 )
-from roost.protocol.round.model_label import is_rollback_publish_id
+from roost.protocol.round.model_label import (
+    has_same_content,
+    is_configure_publish_id,
+    is_rollback_publish_id,
+)
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.promotion import PromotionOutcome
 from roost.protocol.round.refusals import NOT_RESUMABLE
@@ -174,16 +178,21 @@ def _choose_base(changes: StateChanges, experiment: Experiment, index: ModelInde
         index.models.get(model_name(experiment.model_uri)),
         index.find(experiment.model_uri),
     )
-    if line and last and (newest := line.versions[-1]).digest != last.digest:
+    if line and last and not has_same_content(line, newest := line.versions[-1], last):
         later = (version.publish_id for version in line.versions if version.version > last.version)
-        runs = {experiment_id_of(id_) for id_ in later if not is_rollback_publish_id(id_)}
-        # A user rolled the model back, and nothing else has trained it since.
-        if is_rollback_publish_id(newest.publish_id) and runs <= {experiment.experiment_id}:
+        runs = {experiment_id_of(id_) for id_ in later if not _is_copy(id_)}
+        # A user rolled the model back or configured it, and nothing else has trained it since.
+        if _is_copy(newest.publish_id) and runs <= {experiment.experiment_id}:
             return replace(experiment, restored_uri=newest.topic)
     decision = experiment.promotion.decision
     if experiment.schedule and decision and decision.round == experiment.rounds_ended:
         return promotion.continue_from_incumbent(changes, experiment)
     return experiment
+
+
+def _is_copy(publish_id: str) -> bool:
+    """Return whether a version repeats the tensors of an earlier one, at a user's request."""
+    return is_rollback_publish_id(publish_id) or is_configure_publish_id(publish_id)
 
 
 def _require_version(index: ModelIndex, topic: str) -> ModelVersion:

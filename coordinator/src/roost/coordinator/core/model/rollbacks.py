@@ -14,7 +14,11 @@ from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.messages import Rollback as RollbackRequest
 from roost.protocol.round.model import ModelFormat
-from roost.protocol.round.model_label import has_configured_copy, rollback_publish_id
+from roost.protocol.round.model_label import (
+    has_configured_copy,
+    has_same_content,
+    rollback_publish_id,
+)
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION
 from roost.protocol.round.topics import model_name
 
@@ -53,7 +57,7 @@ def on_rollback_requested(
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id))
         return
     done = any(version.publish_id == rollback_id for version in line.versions)
-    same = versions[line.latest].digest == old.digest if line.latest in versions else False
+    same = line.latest in versions and has_same_content(line, versions[line.latest], old)
     if done or not same:
         # Record it, since the index forgets the new version once that is evicted. Do not record a
         # no-op: the index may be stale, and a client that saw a newer one repeats its request.

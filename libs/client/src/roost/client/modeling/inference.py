@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from itertools import chain, islice
 from pathlib import Path
+from shlex import quote
 from typing import Any, BinaryIO, Final, NamedTuple, Self
 
 import numpy as np
@@ -300,17 +301,27 @@ def _predict_table(
 
 
 def _single_class_notes(rule: DecisionRule | None, counts: Counter[str | float]) -> list[str]:
-    """Explain what to do if a model without a threshold gave many rows the same class."""
-    if rule is None or rule.threshold is not None:
+    """Explain what to do if a classifier gave many rows the same class."""
+    if rule is None or len(counts) != 1 or counts.total() < _MIN_ROWS_FOR_ADVICE:
         return []
-    if len(counts) != 1 or counts.total() < _MIN_ROWS_FOR_ADVICE:
-        return []
-    note = (
-        f"all {counts.total():,} rows are predicted as {next(iter(counts))!r}, as is usual for a "
-        f"rare outcome; sort by the probability of {rule.positive!r}, or flag rows from a chosen "
-        "probability with --threshold, which `roost model configure` stores"
-    )
-    return [note]
+    (predicted,) = counts
+    if predicted == rule.positive:
+        other = next((name for name in rule.classes if name != predicted), rule.positive)
+        advice = (
+            f"which is the positive class; to flag a rarer one, use --positive {quote(other)} with "
+            "a --threshold, which `roost model configure` stores"
+        )
+    elif rule.threshold is None:
+        advice = (
+            f"as is usual for a rare outcome; sort by the probability of {rule.positive!r}, or "
+            "flag rows from a chosen probability with --threshold, which `roost model configure` "
+            "stores"
+        )
+    else:
+        advice = (
+            f"because no probability of {rule.positive!r} reaches the threshold {rule.threshold:g}"
+        )
+    return [f"all {counts.total():,} rows are predicted as {predicted!r}, {advice}"]
 
 
 def _write_predictions(

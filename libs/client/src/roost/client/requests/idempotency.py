@@ -18,6 +18,8 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStart,
 )
+from roost.protocol.round.objective import metric_of
+from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import (
     EXPERIMENT_STATE,
@@ -144,7 +146,8 @@ def _is_same(field: str, first: object, now: object, order: Mapping[str, object]
         return sorted(map(str, first)) == sorted(map(str, now))
     if field == "hyperparams" and order.get("epsilon") and isinstance(now, Mapping):
         return _is_subset(now, first)  # Calibrating for epsilon added hyperparameters.
-    return first == now
+    adds_auc = field == "hyperparams" and metric_of(str(order.get("objective"))) == AUC
+    return first == now or (adds_auc and isinstance(now, Mapping) and first == {**now, AUC: True})
 
 
 def _is_subset(part: object, whole: object) -> bool:

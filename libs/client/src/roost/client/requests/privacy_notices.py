@@ -12,6 +12,8 @@ from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.base_version import select_base_topic
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
+from roost.protocol.round.objective import metric_of
+from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import Presence
@@ -31,6 +33,12 @@ _REPEATED_SCORES: Final = (
     "one version may be scored in several secure sums; if their devices differ by one, the "
     "difference reveals that device's row count and scores. Use --test-on or --epsilon, or have "
     "the owners name their partners"
+)
+_AUC_HISTOGRAM: Final = (
+    "the AUC comes from a histogram without a minimum count, so even its total reveals each "
+    "evaluated row's class and nearly exact score. Someone who knows a person's inputs can then "
+    "find that person's outcome. Use --objective min:loss, without the hyperparameter `auc`, to "
+    "send no histogram"
 )
 _IN_MODEL: Final = {
     None: "the exact means, standard deviations and categories of the tables "
@@ -160,6 +168,10 @@ def disclosure_notices(request: Mapping[str, Any], schema: Schema | None) -> lis
     is_script = PROGRAM_SCHEME in str(request.get("task_wasm_image"))
     if not (protection.has_noise or has_holdout or is_script):
         lines.append(_HELD_OUT_METRICS)
+    asks_for_auc = isinstance(hyperparams, Mapping) and hyperparams.get(AUC)
+    ranks_by_auc = metric_of(str(request.get("objective"))) == AUC
+    if (asks_for_auc or ranks_by_auc) and not protection.has_noise:
+        lines.append(_AUC_HISTOGRAM)
     rescores = (request.get("promote") and test_device is None) or request.get("evaluate_every")
     if rescores and protection.sum_of is not None and not protection.has_noise:
         lines.append(_REPEATED_SCORES)

@@ -14,6 +14,9 @@ POSITIVE_SHARE: Final = "positive_label_share"
 """With two classes, the share of samples that belong to the second."""
 MEAN_PROBABILITY: Final = "mean_probability"
 """With two classes, the mean predicted probability of the second."""
+IMBALANCED_SHARE: Final = 1 / 3
+"""Below this share, a class may need a threshold to be predicted at all."""
+_RARE_SHARE: Final = 0.2
 _TOLERANCE: Final = 0.05
 """The share of the baseline's errors by which an accuracy may differ and still count as equal."""
 _CLASS_SHARE: Final = re.compile(r"class_share_\d+")
@@ -24,6 +27,14 @@ def is_at_baseline(metrics: Mapping[str, float]) -> bool:
     if "accuracy" not in metrics or BASELINE not in metrics:
         return False
     return abs(metrics["accuracy"] - metrics[BASELINE]) <= _TOLERANCE * (1 - metrics[BASELINE])
+
+
+def rare_class(metrics: Mapping[str, float], below: float = _RARE_SHARE) -> int | None:
+    """Return which of two classes has a share of the samples `below` a limit; None if neither."""
+    share = metrics.get(POSITIVE_SHARE)
+    if share is None or min(share, 1 - share) >= below:
+        return None
+    return int(share < below)
 
 
 def tie_breaker(metrics: Mapping[str, float]) -> float:

@@ -16,6 +16,7 @@ from roost.protocol.round.messages import (
     Metrics,
     ModelLine,
     ModelName,
+    ModelVersion,
 )
 from roost.protocol.round.model import ModelFormat
 from roost.protocol.round.privacy import Spent
@@ -91,10 +92,34 @@ def is_rollback_publish_id(publish_id: str) -> bool:
     return publish_id.startswith(derive_id(_ROLLBACK, ""))
 
 
+def is_configure_publish_id(publish_id: str) -> bool:
+    """Return whether the version with this publish_id changed only its parent's metadata."""
+    return publish_id.startswith(f"{CONFIGURE}-")
+
+
+def has_same_content(line: ModelLine, first: ModelVersion, second: ModelVersion) -> bool:
+    """Return whether two versions of a model have the same tensors and metadata (MODEL-040)."""
+    return first.digest == second.digest and (
+        _metadata_source(line, first) == _metadata_source(line, second)
+    )
+
+
+def _metadata_source(line: ModelLine, version: ModelVersion) -> int | None:
+    """Return the version or ancestor that was last configured; None if none was.
+
+    The search also ends at an ancestor that is no longer stored, which may have been configured.
+    """
+    number: int | None = version.version
+    for listed in reversed(line.versions):
+        if listed.version == number and not is_configure_publish_id(listed.publish_id):
+            number = listed.parent
+    return number
+
+
 def has_configured_copy(line: ModelLine, digest: str) -> bool:
     """Return whether versions with these tensors may differ in metadata beyond their label."""
     return any(
-        version.digest == digest and version.publish_id.startswith(f"{CONFIGURE}-")
+        version.digest == digest and is_configure_publish_id(version.publish_id)
         for version in line.versions
     )
 

@@ -10,7 +10,6 @@ from roost.protocol.round.objective import (
     VersionRank,
     applicable_objective,
     metric_of,
-    rare_outcome_objective,
     sign_of,
 )
 
@@ -59,8 +58,6 @@ def select_best(
             if not (v.rank and v.rank.is_best is False and v.rank.objective == objective)
         ] or peers
     candidates = _with_enough_samples(candidates)
-    if objective is None and candidates:
-        objective = rare_outcome_objective(candidates[-1].metrics)
     chosen = applicable_objective(objective, {name for v in candidates for name in v.metrics})
     if chosen is None:
         return None, None

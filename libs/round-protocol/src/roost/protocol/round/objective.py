@@ -1,18 +1,15 @@
 """An experiment's objective, such as ``max:val/dice``, and its result (EXP-025 ff.)."""
 
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Container
 from enum import StrEnum
 from typing import Annotated, Final
 
 from pydantic import AfterValidator, Field
-from roost.protocol.round.majority_baseline import POSITIVE_SHARE
 from roost.wire.message import Count, MessagePart
 
 DEFAULT_OBJECTIVES: Final = ("max:accuracy", "min:loss")
 """The objectives that apply if none is declared, in order of preference."""
-RARE_SHARE: Final = 0.2
-"""An outcome is rare if its class has less than this share of the evaluated samples."""
 MAX_SAMPLE_RATIO: Final = 10
 """A score is not ranked against one from more than this many times as many samples."""
 
@@ -45,16 +42,6 @@ def applicable_objective(declared: str | None, metrics: Container[str]) -> str |
     """Return the declared or default objective; None if `metrics` lacks its metric."""
     candidates = (declared,) if declared else DEFAULT_OBJECTIVES
     return next((objective for objective in candidates if metric_of(objective) in metrics), None)
-
-
-def rare_outcome_objective(metrics: Mapping[str, float]) -> str | None:
-    """Return the default objective for a binary classifier of a rare outcome; else None (EXP-028).
-
-    Its accuracy stays near the majority class's share, however well it ranks the samples.
-    """
-    share = metrics.get(POSITIVE_SHARE)
-    is_rare = share is not None and min(share, 1 - share) < RARE_SHARE
-    return "min:loss" if is_rare and "loss" in metrics else None
 
 
 def objective_hint(metric: str = "METRIC") -> str:
