@@ -26,6 +26,7 @@ export interface Proplet {
   arch: string | null;
   device_model: string | null;
   os: string | null;
+  limitations?: Record<string, string>;
   late?: number;
   recent_rounds?: number;
 }

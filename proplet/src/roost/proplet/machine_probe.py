@@ -34,7 +34,10 @@ def probe_machine(state: Path) -> Machine:
             f"{', and no program or project can run' if mode & stat.S_IWOTH else ''}; {STATE_FIX}"
         )
     if sandbox is not None:
-        limitations["sandbox"] = f"programs and projects run without a sandbox: {sandbox}"
+        limitations["sandbox"] = (
+            "programs and projects run without a sandbox, so a project that writes beside its data "
+            f"changes the original folder: {sandbox}"
+        )
     elif overlays is not None:  # Without a sandbox, a project uses the dataset's folder itself.
         limitations["overlays"] = f"projects cannot write beside their data: {overlays}"
     return Machine(

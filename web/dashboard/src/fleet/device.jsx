@@ -30,6 +30,7 @@ function BarChart({ values, label }) {
 /** @param {{ device: Proplet, load: DeviceHistory["load"] }} props */
 function StatusCard({ device, load: loads }) {
   const { waits, trouble, mounts, guarded, programs, load, cpus, arch, memory_free_mb: free, memory_mb: memory } = device;
+  const limitations = Object.values(device.limitations ?? {});
   const highest = `peak ${Math.max(...loads.map(([, value]) => value)).toFixed(1)} in the last ${formatDuration(60 * loads.length)}`;
   return (
     <div class="card">
@@ -43,6 +44,7 @@ function StatusCard({ device, load: loads }) {
           ["Roost release", device.release],
           ["Hardware", device.device_model],
           ["Operating system", device.os],
+          ["Limitations", limitations.length > 0 && <ul>{limitations.map((text) => <li key={text}><TextWithCode text={text} /></li>)}</ul>],
           ["CPU", [cpus && pluralize(cpus, "core"), arch].filter(Boolean).join(", ")],
           ["Free memory", free !== null && `${formatBytes(free * 2 ** 20)}${memory ? ` of ${formatBytes(memory * 2 ** 20)}` : ""}`],
           ["Load average", load !== null && <>{load.toFixed(1)}{loads.length > 2 && <>{`, ${highest}`}<BarChart values={loads.map(([, value]) => value)} label={`Load, ${highest}`} /></>}</>],

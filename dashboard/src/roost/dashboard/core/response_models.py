@@ -167,6 +167,9 @@ class PropletItem(ResponseModel):
     arch: str | None = None
     device_model: str | None = Field(default=None, description="hardware model, if reported")
     os: str | None = Field(default=None, description="operating system and version, if reported")
+    limitations: Mapping[str, str] = Field(
+        default={}, description="consequence and fix of each feature that its machine lacks"
+    )
     protocol: int = 1
     late: int = Field(default=0, description="number of recent rounds in which its update was late")
     recent_rounds: int = Field(
