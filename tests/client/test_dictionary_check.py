@@ -102,6 +102,24 @@ def test_categories_are_shared_only_if_all_tables_have_the_dictionary(other, exp
     assert bool(dictionary_check.fetch_shared_dictionary(Mock(), presences, "t", 1)) == expected
 
 
+@pytest.mark.parametrize(("levels", "is_shared"), [(("z", "a", "new"), True), (("z", "b"), False)])
+def test_version_with_added_categories_keeps_the_reference_levels(monkeypatch, levels, is_shared):
+    """DICT-045."""
+    versions = {
+        f"t@{n}": replace(
+            parse_table_schema({"fields": [{"name": "arm", "categories": [*names]}]}),
+            reference=f"t@{n}",
+        )
+        for n, names in enumerate([("z", "a"), levels])
+    }
+    presences = [
+        Mock(mounts=("t",), mount_tags={"t": conformance_tag(d)}) for d in versions.values()
+    ]
+    monkeypatch.setattr(dictionary_check, "fetch_dictionary", lambda _, name, __: versions[name])
+    shared = dictionary_check.fetch_shared_dictionary(Mock(), presences, "t", 1)
+    assert shared == (versions["t@1"] if is_shared else None)
+
+
 def test_criteria_that_an_earlier_release_ignored_are_reported(monkeypatch):
     """DICT-018."""
     study = DataDictionary((PublicColumn("age", "number"),), reference="trial@0")

@@ -83,7 +83,8 @@ def publish(
     call.out.result(
         {"dictionary": study.reference, "tag": conformance_tag(study)},
         f"published {conformance_tag(study)} with {format_count(len(study.columns), 'column')}; "
-        f"each owner runs `roost data import FILE --dictionary {study.reference}`",
+        f"each owner runs `roost data import FILE --dictionary {study.reference}`"
+        + ("" if study.reference.endswith("@0") else ", with --append if it only adds categories"),
     )
 
 

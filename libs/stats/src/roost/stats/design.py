@@ -17,6 +17,7 @@ from roost.stats.grids import Counts, Grid, count_rows
 from roost.stats.inference import Array
 from roost.stats.moments import Moments
 from roost.stats.study import Study
+from roost.tables.decision_rule import POSITIVE_CLASS_KEY, positive_class_metadata
 from roost.tables.parsing.categories import CategoryLookup
 
 INTERCEPT: Final = "Intercept"
@@ -154,7 +155,9 @@ def binary_term(study: Study, factor: Factor) -> Term:
             )
         return Term(factor.label, ({"column": column.name, "op": "==", "value": "yes"},))
     if factor.is_plain and column.kind == WORDS and levels != {"0", "1"}:
-        example = f"{column.name} == {max(column.levels or ('A',))!r}"
+        names = sorted(column.levels or ("A",))
+        event = positive_class_metadata(names).get(POSITIVE_CLASS_KEY, names[-1])
+        example = f"{column.name} == {event!r}"
         raise UsageError(
             f"{column.name!r} is categorical ({', '.join(column.levels or ())}), so name the "
             f'outcome: I({example}) in a formula, or --event "{example}"'

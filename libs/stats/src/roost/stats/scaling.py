@@ -83,9 +83,9 @@ def measure_scaling(
         raise
     except RoostError as error:
         tell(
-            f"warning: {MIDPOINTS_NOTICE}. For the means of the data, build it again once "
-            f"{MIN_SUM_DEVICES} devices have imported their tables and allow `describe` without a "
-            f"privacy budget. Reason: {error}"
+            f"warning: {MIDPOINTS_NOTICE}. For the means of the data, build it under a new name "
+            f"once {MIN_SUM_DEVICES} devices have imported their tables and allow `describe` "
+            f"without a privacy budget. Reason: {error}"
         )
         return schema
 

@@ -14,7 +14,7 @@ from roost.client.tabular.schema_builder import QueryContext
 from roost.protocol.task.presence import Presence
 from roost.tables import Schema
 from roost.tables.dictionary.importer import conformance_tag
-from roost.tables.dictionary.table_schema import columns_digest
+from roost.tables.dictionary.table_schema import columns_digest, only_adds_categories
 from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn
@@ -48,6 +48,8 @@ def fetch_shared_dictionary(
 ) -> DataDictionary | None:
     """Return the oldest published dictionary in use; None unless all tables have its digest.
 
+    If the versions in use differ only by added categories, return the newest instead.
+
     Raises:
         RoostError: If the model server does not respond, or the imports ignored some of its rules.
     """
@@ -55,8 +57,10 @@ def fetch_shared_dictionary(
     digests = {tag.partition(" ")[2] for tag in tags}
     matches = (REFERENCE.fullmatch(tag.partition(" ")[0]) for tag in tags)
     versions = [(int(match[2]), match[0]) for match in matches if match and match[2]]
-    if len(digests) != 1 or not versions:
+    if not versions:
         return None
+    if len(digests) != 1:
+        return _fetch_superset(wire, tags, max(versions)[1], timeout_s)
     with suppress(NotFound):
         dictionary = fetch_dictionary(wire, min(versions)[1], timeout_s)
         if conformance_tag(dictionary) in tags:
@@ -66,6 +70,17 @@ def fetch_shared_dictionary(
                 "the tables were imported without the eligibility criteria and once-only columns "
                 f"of {dictionary.reference}; their owners must upgrade Roost and import them again"
             )
+    return None
+
+
+def _fetch_superset(
+    wire: BrokerConnection, tags: Iterable[str], newest: str, timeout_s: float
+) -> DataDictionary | None:
+    """Return the dictionary `newest` if it only adds categories to those of all other tags."""
+    fetched = [_fetch_tagged(wire, tag, timeout_s) for tag in tags]
+    superset = next((d for d in fetched if d and d.reference == newest), None)
+    if superset and all(d and only_adds_categories(d, superset) for d in fetched):
+        return superset
     return None
 
 

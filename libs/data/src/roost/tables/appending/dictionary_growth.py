@@ -2,7 +2,6 @@
 
 import shutil
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 from roost.tables import folder as files
@@ -10,8 +9,8 @@ from roost.tables.diagnostics import ImportNote, TableError
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import (
     coding_digest,
-    dictionary_digest,
     format_table_schema,
+    only_adds_categories,
 )
 from roost.tables.history import copy_owner
 from roost.tables.mapped_table import stored_dictionary
@@ -34,7 +33,7 @@ def adopt_dictionary(
     if not dictionary or conformance_tag(dictionary).split()[-1:] == tag.split()[-1:]:
         return []
     old = stored_dictionary(mapping)
-    if not (file.exists() and old and _only_adds_categories(old, dictionary)):
+    if not (file.exists() and old and only_adds_categories(old, dictionary)):
         raise TableError(
             f"the table follows {tag}, not {conformance_tag(dictionary)}; to change its "
             "dictionary, import all rows with --replace. An append can only add categories"
@@ -52,18 +51,6 @@ def install_tag(folder: Path, dictionary: DataDictionary, scratch: Path) -> None
     copy_owner(file, staged)
     shutil.copystat(file, staged)
     files.install_file(staged, file)
-
-
-def _only_adds_categories(old: DataDictionary, new: DataDictionary) -> bool:
-    if len(old.columns) != len(new.columns):
-        return False
-    reduced = tuple(
-        replace(after, levels=before.levels, codes=before.codes)
-        if {*before.levels} <= {*after.levels} and {*before.codes} <= {*after.codes}
-        else after
-        for before, after in zip(old.columns, new.columns, strict=True)
-    )
-    return dictionary_digest(replace(new, columns=reduced)) == dictionary_digest(old)
 
 
 def _update_rules(

@@ -233,6 +233,19 @@ def columns_digest(*columns: PublicColumn) -> str:
     )
 
 
+def only_adds_categories(old: DataDictionary, new: DataDictionary) -> bool:
+    """Return whether a dictionary differs from an older one only by added categories and codes."""
+    if len(old.columns) != len(new.columns):
+        return False
+    reduced = tuple(
+        replace(after, levels=before.levels, codes=before.codes)
+        if {*before.levels} <= {*after.levels} and {*before.codes} <= {*after.codes}
+        else after
+        for before, after in zip(old.columns, new.columns, strict=True)
+    )
+    return dictionary_digest(replace(new, columns=reduced)) == dictionary_digest(old)
+
+
 def coding_digest(column: PublicColumn) -> str:
     """Return the digest of the name, type, unit and codes, on which a mapping's rules depend."""
     return columns_digest(PublicColumn(column.name, column.kind, column.unit, codes=column.codes))
