@@ -1,5 +1,6 @@
 """Simulated devices have their own files without privileges or mounts (PROG-099, PROG-100)."""
 
+import json
 import os
 import subprocess
 import sys
@@ -121,6 +122,11 @@ def test_script_saves_into_a_folder_of_another_group(tmp_path: Path) -> None:
     [
         ("open('ROOT/best.pt', 'w')", "may not change your own ROOT/best.pt; use a path that is"),
         pytest.param(
+            "from safetensors.numpy import save_file; save_file({}, 'ROOT/best.pt')",
+            "may not change your own ROOT/best.pt",
+            marks=pytest.mark.thorough,
+        ),
+        pytest.param(
             "open(data / 'x.csv', 'a')",
             "may not change ROOT/data/x.csv, since all devices share this data",
             marks=pytest.mark.thorough,
@@ -131,7 +137,7 @@ def test_script_saves_into_a_folder_of_another_group(tmp_path: Path) -> None:
             marks=pytest.mark.thorough,
         ),
     ],
-    ids=["original", "data", "subprocess"],
+    ids=["original", "safetensors", "data", "subprocess"],
 )
 def test_a_write_to_an_original_stops_the_run(tmp_path: Path, save: str, error: str) -> None:
     project = tmp_path / "project"
@@ -144,3 +150,38 @@ def test_a_write_to_an_original_stops_the_run(tmp_path: Path, save: str, error: 
     assert error.replace("ROOT", str(project)) in done.stderr
     assert (project / "best.pt").read_text() == "mine"
     assert "system" in save or (project / "data/x.csv").read_text() == "mine"
+
+
+NEIGHBORS = """
+import json, os
+import numpy as np
+import roost.train as fl
+
+mine = fl.shard(np.load(fl.data_folder("../sets/mnist") / "x.npy")).sum()
+settings = json.load(open("settings.json"))
+model = {"w": np.zeros(1)}
+with fl.round(model, samples=1):
+    for file in (settings["save"], "../large/best.npy"):
+        np.save(file, np.load(file) * 2 + mine)
+        model["w"] += np.load(file)
+    os.system(settings["command"])
+"""
+
+
+@pytest.mark.thorough
+def test_neighbors_stay_unchanged_and_a_native_write_is_reported(tmp_path: Path) -> None:
+    lab = tmp_path / "lab"
+    for name, value in (("sets/mnist/x", [1, 2]), ("ckpt/best", 1), ("large/best", 1), ("p/h", 0)):
+        (lab / name).parent.mkdir(parents=True)
+        np.save(lab / name, value)
+    os.truncate(lab / "large/best.npy", 500 * 10**6)
+    (lab / "p/train.py").write_text(NEIGHBORS)
+    settings = {"save": "../ckpt/best.npy", "command": f"echo >> {lab}/p/h.npy"}
+    (lab / "p/settings.json").write_text(json.dumps(settings))
+    before = stamps(lab)
+    done = roost_try(tmp_path, "lab/p", "-o", "../sets/mnist/model", "train.py")
+    assert done.returncode == 0, done.stderr
+    assert read_model(lab / "sets/mnist/model")["w"].tolist() == [3 + 4 + 7 + 10]
+    assert {file.name for file, _ in stamps(lab).items() ^ before.items()} == {"h.npy", "model"}
+    assert done.stderr.count("warning") == 1
+    assert f"warning: your {lab}/p/h.npy changed" in done.stderr

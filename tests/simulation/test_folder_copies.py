@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,12 +12,12 @@ import pytest
 from roost.client.errors import RoostError, UsageError
 from roost.simulation.isolation import copy_limits
 from roost.simulation.isolation.change_watch import ChangeWatch
-from roost.simulation.isolation.copy_plan import CopyPlan, EntryKind
+from roost.simulation.isolation.copy_plan import CopyPlan, EntryKind, walk
 from roost.simulation.isolation.declared_data import declared_folders
 from roost.simulation.isolation.folder_copies import CopyPool
 from roost.simulation.sources import Sources
 from roost.train.simulated.private_copy import COPY_VARIABLE, LAYOUT_VARIABLE, enter_copy
-from roost.train.simulated.write_guard import WriteGuard
+from roost.train.simulated.write_guard import RULES_VARIABLE, WriteGuard
 
 
 def create(folder: Path, *names: str) -> Path:
@@ -153,3 +154,89 @@ def test_shared_writes_are_reported_once_and_changed_data_stops_the_run(tmp_path
     (data / "x.csv").write_text("")
     with pytest.raises(RoostError, match=r"x\.csv changed, but all devices share the data"):
         watch.check(is_last=True)
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    """Return the content of each file below a folder."""
+    return {path: path.read_bytes() for path, _ in walk(folder) if path.is_file()}
+
+
+NEIGHBOR_WRITES = """
+import importlib.util, os, shutil
+from pathlib import Path
+import numpy as np
+import safetensors.numpy
+h5py = importlib.util.find_spec("h5py") and importlib.import_module("h5py")
+from roost.train.simulated.write_guard import guard_writes
+
+guard_writes()
+for file in (f"{os.pardir}/a/deep/best", Path("../b").resolve() / "best", "../c/latest", "../log"):
+    with open(file, "a") as stream:
+        stream.write("+")
+Path("../d/new").write_text("new")
+os.replace("../d/new", "../d/best")
+os.remove("../d/old")
+shutil.rmtree("../e", ignore_errors=True)
+safetensors.numpy.save_file({"w": np.zeros(1)}, "../f/best")
+if h5py:
+    h5py.File("../h/best", "w").close()
+os.chdir("../g")
+Path("best").write_text("g")
+"""
+
+
+def test_a_linked_neighbor_is_copied_on_its_first_write(tmp_path: Path) -> None:
+    """The plan knows none of these paths, as if a configuration file had named them."""
+    names = [f"{folder}/best" for folder in ("a/deep", *"bcdefgh")]
+    lab = create(tmp_path / "lab", "project/train.py", "a/other", "d/old", "log", *names)
+    (lab / "c/latest").symlink_to("best")
+    before, report = contents(lab), tmp_path / "writes"
+    pool = CopyPool(tmp_path / "copies", plan_of(lab / "project").entries)
+    for device, marks in (("one", "+"), ("two", "+"), ("one", "++")):
+        copy = pool.acquire(tmp_path / "changes" / device, is_pinned=True)
+        own, rules = Path(f"{copy.root}{lab}"), json.dumps({"rules": {}, "report": str(report)})
+        (own / "project/train.py").write_text(
+            NEIGHBOR_WRITES.replace("os.remove", "str") if marks == "++" else NEIGHBOR_WRITES
+        )
+        env = {**os.environ, COPY_VARIABLE: str(copy.root), RULES_VARIABLE: rules}
+        subprocess.run([sys.executable, "train.py"], cwd=own / "project", env=env, check=True)
+        assert contents(lab) == before
+        for name in ("a/deep/best", "b/best", "c/best", "log"):
+            assert (own / name).read_text() == name + marks
+        assert (own / "a/other").read_text() == "a/other"
+        assert [path.read_text() for path in (own / "d").iterdir()] == ["new"]
+        assert not (own / "e").exists()
+        assert b"F64" in (own / "f/best").read_bytes()
+        assert (own / "g/best").read_text() == "g"
+        copy.save()
+        pool.release(copy)
+    assert not report.exists()
+
+
+def test_declared_data_may_be_inside_a_copied_neighbor(tmp_path: Path) -> None:
+    lab = create(tmp_path / "lab", "project/train.py", "sets/mnist/raw/x", "sets/notes")
+    plan = CopyPlan([lab / "sets/mnist"], (), 99)
+    plan.copy_folder(lab / "project", ())
+    plan.finish([lab / "sets"], {})
+    copy = CopyPool(tmp_path / "copies", plan.entries).acquire(None, is_pinned=False)
+    assert copied(plan) == {"train.py", "notes"}
+    assert Path(f"{copy.root}{lab}/sets/mnist/raw/x").readlink() == lab / "sets/mnist/raw/x"
+
+
+def test_a_large_neighbor_is_not_data(tmp_path: Path) -> None:
+    lab = create(tmp_path, "project/train.py", "store/best.pt")
+    os.truncate(lab / "store/best.pt", 500 * 10**6)
+    (lab / "project/ckpt").symlink_to(lab / "store")
+    plan = plan_of(lab / "project")
+    assert (copied(plan), plan.data, plan.linked) == ({"train.py"}, [], [lab / "store"])
+
+
+def test_a_changed_original_is_reported_until_the_last_check(tmp_path: Path) -> None:
+    project, notes = create(tmp_path / "project", "best.h5", "data/x.csv"), list[str]()
+    originals = [project / "best.h5"]
+    watch = ChangeWatch(tmp_path / "writes", [project / "data"], (), notes.append, originals)
+    (project / "best.h5").write_text("")
+    watch.check(is_last=True)
+    assert [note.split(",")[0] for note in notes] == [f"warning: your {originals[0]} changed"]
+    create(project, "data/model.safetensors")
+    watch.check(is_last=True)

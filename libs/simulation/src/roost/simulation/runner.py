@@ -37,6 +37,7 @@ from roost.protocol.round.timeouts import default_timeout_s
 from roost.simulation.config import MODEL_FOLDER, ROUND_S, SimulationConfig
 from roost.simulation.custom_strategies import addresses_clients, fewest_updates
 from roost.simulation.disk_usage import MAX_HISTORY_BYTES, disk_space_warning, remove_model_copies
+from roost.simulation.isolation.change_watch import ChangeWatch
 from roost.simulation.runs.record import RESULTS_FILE, RunJournal, merge_metrics
 from roost.simulation.simulated_site import Connect, TaskObserver, simulated_site
 from roost.site.output_file import is_stream, open_output_file
@@ -63,8 +64,9 @@ class SimulationRun:
         connection: BrokerConnection,
         connect: Connect,
         journal: RunJournal,
+        watch: ChangeWatch | None = None,
     ) -> None:
-        self._out, self._site, self._journal = out, site, journal
+        self._out, self._site, self._journal, self._watch = out, site, journal, watch
         self.config, self.connection, self.connect = config, connection, connect
         self.experiment = Experiment(config.experiment_id, connect)
         self.resumed_after, self._saved_at = 0, 0.0
@@ -160,6 +162,12 @@ class SimulationRun:
         out, site, connection, simulation = self._out, self._site, self.connection, self.config
         version = find_version(connection, simulation.name, topic)
         self.save_metrics()
+        if self._watch:  # The model may be saved among the watched files.
+            try:
+                self._watch.check(is_last=True)
+            except RoostError:
+                self._journal.update(status="failed")
+                raise
         _save_model(out, connection, site, simulation, version)
         result = version.evaluation or version.metrics
         verdict = self.experiment.state().result or ExperimentResult()
@@ -196,8 +204,9 @@ def start_simulation(
     observer: TaskObserver | None = None,
 ) -> Iterator[SimulationRun]:
     """Start a simulation's site and devices. The arguments are those of `simulated_site`."""
+    observer = observer or TaskObserver()
     with simulated_site(out, site, config, journal, observer) as connect, connect() as connection:
-        run = SimulationRun(out, site, config, connection, connect, journal)
+        run = SimulationRun(out, site, config, connection, connect, journal, observer.watch)
         try:
             yield run
         except BaseException as error:

@@ -125,5 +125,9 @@ def _files_elsewhere(data: Path, changes: Path) -> list[str]:
         folders[:] = [
             sub for sub in folders if Path(parent, sub) not in skipped and sub != "__pycache__"
         ]
-        paths += [f"/{Path(parent, name).relative_to(data)}" for name in files]
+        for file in (Path(parent, name) for name in files):
+            path = f"/{file.relative_to(data)}"
+            # A folder that was copied on its first write has links to its other entries.
+            if not (file.is_symlink() and file.readlink() == Path(path)):
+                paths.append(path)
     return paths

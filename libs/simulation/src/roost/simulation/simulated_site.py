@@ -11,6 +11,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import SimulationConfig, code_folder
 from roost.simulation.driver.local_site import local_site
+from roost.simulation.isolation.change_watch import ChangeWatch
 from roost.simulation.runs.record import RunJournal
 from roost.simulation.script_output_files import report_written_files
 from roost.simulation.workers.interface import Workers
@@ -28,10 +29,12 @@ class TaskObserver:
     Attributes:
         workers: The script's processes, once the site has started.
         device: The device whose tasks should start first, or None.
+        watch: The checks of the user's files, or None if the script does not run locally.
     """
 
     workers: ScriptWorkers
     device: str | None = None
+    watch: ChangeWatch | None = None
 
     def wrap(self, workers: Workers) -> Workers:
         """Return the workers that the driver uses."""
@@ -73,7 +76,7 @@ def simulated_site(
         workers = stack.enter_context(closing(create_workers(out, site, simulation, journal)))
         scripts = workers.scripts if isinstance(workers, LocalWorkers) else None
         if scripts:
-            observer.workers = scripts
+            observer.workers, observer.watch = scripts, scripts.isolation.watch
             stack.callback(_warn_of_edits, out, scripts)
             workers = record(workers)
         driver = local_site(site, simulation, observer.wrap(workers), observer.device)

@@ -16,7 +16,7 @@ from roost.simulation.isolation.copy_plan import walk
 
 _MAX_FILES: Final = 20_000
 _PAUSE_FACTOR: Final = 20
-"""Data is checked at most a twentieth of the time."""
+"""Files are compared at most a twentieth of the time."""
 _MAX_WARNINGS: Final = 3
 
 
@@ -28,24 +28,35 @@ class ChangeWatch:
         data: The linked data. Only the first 20,000 entries of each folder are watched.
         named: The absolute paths in the code, which native libraries may write unobserved.
         note: Receives warnings.
+        originals: The user's files that devices have their own versions of.
     """
 
     def __init__(
-        self, report: Path, data: Iterable[Path], named: Iterable[Path], note: Callable[[str], None]
+        self,
+        report: Path,
+        data: Iterable[Path],
+        named: Iterable[Path],
+        note: Callable[[str], None],
+        originals: Iterable[Path] = (),
     ) -> None:
         self._report, self._note, self._lock = report, note, threading.Lock()
         self._data = {path: _stamp_tree(path) for path in data}
         self._named = {path: _stamp(path) for path in named}
+        self._originals = {path: _stamp(path) for path in islice(originals, _MAX_FILES)}
+        self._is_over = False
         self._reported, self._read_bytes, self._next_check = set[str](), 0, 0.0
         report.touch()
 
     def check(self, *, is_last: bool = False) -> None:
-        """Warn of new writes to shared paths.
+        """Warn of new writes to shared paths. Checks after the one with `is_last` do nothing.
 
         Raises:
             RoostError: If linked data has changed.
         """
         with self._lock:
+            if self._is_over:
+                return
+            self._is_over = is_last
             if self._report.stat().st_size > self._read_bytes:
                 text = self._report.read_bytes().rpartition(b"\n")[0]
                 for line in text[self._read_bytes :].splitlines():
@@ -59,15 +70,23 @@ class ChangeWatch:
                         "relative path, which gives each device its own file",
                     )
             if is_last or time.monotonic() >= self._next_check:
-                self._check_data()
+                self._compare_files()
 
     def _warn(self, path: str, text: str) -> None:
         if path not in self._reported and len(self._reported) < _MAX_WARNINGS:
             self._reported.add(path)
             self._note(f"warning: {text}")
 
-    def _check_data(self) -> None:
+    def _compare_files(self) -> None:
         began = time.monotonic()
+        for path, stamp in self._originals.items():
+            if _stamp(path) != stamp:
+                self._warn(
+                    str(path),
+                    f"your {path} changed, and later tasks may read the change. If the script's "
+                    "native code or subprocess wrote it, stop the run, and write to a relative "
+                    "path inside the working directory",
+                )
         for folder, before in self._data.items():
             if changed := before.items() ^ _stamp_tree(folder).items():
                 raise RoostError(

@@ -83,7 +83,8 @@ class CopyPlan:
     Attributes:
         entries: The layout.
         copied: The outermost paths that are copied.
-        data: The declared data folders, and large neighbors that are linked like them.
+        data: The declared data folders.
+        linked: The neighbors that are too large to copy before the script writes them.
         tools: The linked folders of tools.
         file_counts: The number of files to copy, by top-level entry.
         sizes: Their size in bytes, likewise.
@@ -93,6 +94,7 @@ class CopyPlan:
     def __init__(self, data: Collection[Path], shared: Collection[Path], max_files: int) -> None:
         self.entries: dict[Path, Entry] = {}
         self.copied, self.data, self.tools = list[Path](), list(data), list[Path]()
+        self.linked = list[Path]()
         self.file_counts, self.sizes = Counter[Path](), Counter[Path]()
         self.largest: tuple[int, Path] = 0, Path()
         self._shared, self._files_left = shared, max_files
@@ -140,15 +142,19 @@ class CopyPlan:
             neighbors: The paths outside the copied folders that the code names.
             frozen: The run's copy of each configuration file.
         """
-        for folder in list(self.data):
-            self._link_data(folder)
+        for folder in self.data:
+            self._link_tree(folder)
         self._neighbors += neighbors
         while self._neighbors:
             self._add_neighbor(self._neighbors.pop())
         for path, stored in frozen.items():
             if self.entries.get(path.parent) is _FOLDER and self.is_private(path):
                 self.entries[path] = Entry(EntryKind.FILE, str(stored))
-        self.entries = dict(sorted(self.entries.items(), key=lambda item: len(item[0].parts)))
+        planned, self.entries = self.entries, {}
+        for path in sorted(planned, key=lambda path: len(path.parts)):
+            # Creating an entry below a link would change the original.
+            if not path.name or self.entries.get(path.parent) is _FOLDER:
+                self.entries[path] = planned[path]
 
     def is_private(self, path: Path) -> bool:
         """Return whether a path is among those that are copied."""
@@ -166,7 +172,7 @@ class CopyPlan:
             path, status = pending.pop()
             self._files_left -= 1
             self.file_counts[top] += 1
-            self.entries[path] = Entry(EntryKind.LINK, str(path))
+            self.entries.setdefault(path, Entry(EntryKind.LINK, str(path)))
             if stat.S_ISLNK(status.st_mode):
                 self._copy_link(path)
             elif path in self.data or path in self._shared or not os.access(path, os.R_OK):
@@ -189,8 +195,8 @@ class CopyPlan:
             self._neighbors.append(target)
 
     def _add_neighbor(self, path: Path) -> None:
-        """Copy a small file or folder from elsewhere, and link a large one like data."""
-        if any(map(path.is_relative_to, (*self.copied, *self.data))):
+        """Copy a small file or folder from elsewhere, and link a large one."""
+        if any(map(path.is_relative_to, (*self.copied, *self.data, *self.linked))):
             return
         self.link_children(path.parent)
         self.entries.setdefault(path, Entry(EntryKind.LINK, str(path)))
@@ -206,14 +212,14 @@ class CopyPlan:
             return
         sizes = [inner.st_size for _, inner in islice(walk(path), _MAX_LINKS + 1)]
         if len(sizes) > _MAX_LINKS or status.st_size + sum(sizes) > _MAX_NEIGHBOR_BYTES:
-            self.data.append(path)
-            self._link_data(path)
+            self.linked.append(path)
+            self._link_tree(path)
         else:
             self.copied.append(path)
             self._copy(path, status)
 
-    def _link_data(self, folder: Path) -> None:
-        """Link a data folder: file by file if it has few, so that new files stay private."""
+    def _link_tree(self, folder: Path) -> None:
+        """Link a folder: file by file if it has few, so that new files stay private."""
         self.link_children(folder.parent)
         inner = list(islice(walk(folder), _MAX_LINKS + 1))
         if len(inner) > _MAX_LINKS or not folder.is_dir():
@@ -221,5 +227,7 @@ class CopyPlan:
             return
         self.entries[folder] = _FOLDER
         for path, status in inner:
-            is_folder = stat.S_ISDIR(status.st_mode)
-            self.entries[path] = _FOLDER if is_folder else Entry(EntryKind.LINK, str(path))
+            if stat.S_ISDIR(status.st_mode):
+                self.entries[path] = _FOLDER
+            elif folder in self.data or path not in self.entries:
+                self.entries[path] = Entry(EntryKind.LINK, str(path))

@@ -2,8 +2,11 @@
 
 import json
 import os
+import stat
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -15,7 +18,7 @@ from roost.simulation.config import SimulationConfig
 from roost.simulation.frozen_configuration import FrozenConfiguration
 from roost.simulation.isolation.change_watch import ChangeWatch
 from roost.simulation.isolation.copy_limits import FILES_PER_GB, find_excess, limit_gb
-from roost.simulation.isolation.copy_plan import CopyPlan
+from roost.simulation.isolation.copy_plan import CopyPlan, EntryKind, walk
 from roost.simulation.isolation.declared_data import declared_folders
 from roost.simulation.isolation.folder_copies import CopyPool
 from roost.simulation.isolation.overlay_checks import are_covered, find_obstacle, uncovered_mounts
@@ -24,6 +27,12 @@ from roost.train.simulated.write_guard import RULES_VARIABLE, WriteRule
 
 _DEVICE_FOLDERS: Final = ("/dev", "/proc", "/sys")
 _MAX_PATH_CHARS: Final = 1000
+_MAX_WATCHED_ENTRIES: Final = 2000
+_EDITED_SUFFIXES: Final = (
+    ".py", ".ipynb", ".md", ".txt", ".log", ".out", ".err", ".swp", ".DS_Store", "mlflow.db",
+    ".yaml", ".yml", ".json", ".toml", ".ini", ".cfg", ".lock",
+)  # fmt: skip
+"""The endings of code, configuration, notes and logs, which users and tools change during a run."""
 
 
 class FileIsolation:
@@ -77,7 +86,8 @@ class FileIsolation:
             configuration.protect(plan.is_private)
             self.copies = CopyPool(self._work / "copies", plan.entries)
             rules = self._rules_for_copies(plan)
-            self.watch = ChangeWatch(work / "writes", plan.data, self._absolute_files(), note)
+            named, originals = self._absolute_files(), self._originals(plan)
+            self.watch = ChangeWatch(work / "writes", plan.data, named, note, originals)
             layout = {"folder": self._cwd, "copied": [*plan.copied, *self._origins]}
             self.env[LAYOUT_VARIABLE] = json.dumps(layout, default=str)
         # Root's overlays cover all but the system's folders.
@@ -154,8 +164,27 @@ class FileIsolation:
             if not (os.path.isdir(path) or any(map(path.is_relative_to, self._shared)))  # noqa: PTH112 - never raises
         ]
 
+    def _originals(self, plan: CopyPlan) -> Iterator[Path]:
+        """Yield the copied or linked files that only a script's stray write is likely to change."""
+        outputs = list[os.stat_result]()
+        for descriptor in (1, 2):
+            with suppress(OSError):
+                outputs.append(os.fstat(descriptor))
+        paths = [path for path, entry in plan.entries.items() if entry.kind is EntryKind.FILE]
+        for top in (*plan.linked, *self._origins):
+            inner = (path for path, _ in islice(walk(top, skips_tools=True), _MAX_WATCHED_ENTRIES))
+            others = tuple(f"{folder}/" for folder in (*plan.data, *self._shared))
+            paths += [path for path in (top, *inner) if not str(path).startswith(others)]
+        for path in paths:
+            if not path.name.endswith(_EDITED_SUFFIXES):
+                with suppress(OSError):
+                    status = path.stat()
+                    is_output = any(os.path.samestat(status, output) for output in outputs)
+                    if stat.S_ISREG(status.st_mode) and not is_output:
+                        yield path
+
     def _rules_for_copies(self, plan: CopyPlan) -> dict[str, WriteRule]:
-        originals = *plan.copied, *self._origins, self._work / "copies"
+        originals = *plan.copied, *plan.linked, *self._origins, self._work / "copies"
         return {
             **dict.fromkeys(map(str, originals), WriteRule.ORIGINAL),
             **dict.fromkeys(map(str, plan.data), WriteRule.DATA),

@@ -5,6 +5,7 @@ are linked into whichever copy runs its next task. Disk use thus follows the wor
 """
 
 import ctypes
+import errno
 import os
 import shutil
 import stat
@@ -143,9 +144,11 @@ class FolderCopy:
         try:
             yield
         except OSError as error:
+            is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
+            fix = "free some disk space, lower --workers, or put" if is_full else "try putting"
             raise RoostError(
-                f"cannot give a device its own files in {self.root.parent}: {error}; free some "
-                "disk space, lower --workers, or put --state on another disk"
+                f"cannot give a device its own files in {self.root.parent}: {error}; {fix} "
+                "--state on another disk"
             ) from error
 
 
