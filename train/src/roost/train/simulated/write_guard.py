@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.train.project.project_sources import ORIGIN_VARIABLE
-from roost.train.simulated.client_access import ACCESS_LISTENERS
 from roost.train.simulated.copy_on_write import CopyOnWrite
 from roost.train.simulated.private_copy import COPY_VARIABLE
 
@@ -33,6 +32,7 @@ _EVENTS: Final = frozenset({
 })  # fmt: skip
 _NATIVE_WRITERS: Final = {
     "torch.serialization": ("_open_zipfile_writer", 0, None),
+    "safetensors": ("serialize_file", 1, None),
     "safetensors.torch": ("serialize_file", 1, None),
     "safetensors.numpy": ("serialize_file", 1, None),
     "h5py._hl.files": ("make_fid", 0, 1),
@@ -87,12 +87,13 @@ class WriteGuard:
         """Start observing. An audit hook remains for the life of the process."""
 
         def on_event(event: str, args: tuple[Any, ...]) -> None:
-            if event in _EVENTS and not isinstance(args[0], int):
+            if event == "exec":  # Each of these libraries runs another module after its writer's.
+                self._watch_libraries()
+            elif event in _EVENTS and not isinstance(args[0], int):
                 with suppress(TypeError, ValueError, FileNotFoundError):  # The call reports it.
                     self._check_event(event, args)
 
         sys.addaudithook(on_event)
-        ACCESS_LISTENERS.append(self._watch_libraries)
         self._watch_libraries()
         if self._links and ORIGIN_VARIABLE not in os.environ:  # A project has no neighbors.
             self._resolve_within_copy(self._links)
@@ -152,7 +153,6 @@ class WriteGuard:
             self._check_removal_or_mkdir(event, args[0])
 
     def _check_removal_or_mkdir(self, event: str, path: Any) -> None:
-        self._watch_libraries()  # Saving a model often starts with an import and a folder.
         if os.path.lexists(path) != (event == "os.mkdir"):  # Otherwise the call fails.
             if event in {"os.rmdir", "shutil.rmtree"}:  # These refuse a link.
                 self._detach(_absolute(path))

@@ -3,7 +3,7 @@
 import json
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
@@ -27,11 +27,13 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
     OverlayMounts,
     prepare_overlays,
 )
+from roost.proplet.runtimes.program.permission_hints import hub_hint
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.project_staging import import_path
 from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
 from roost.proplet.runtimes.program.workspace import describe_task
 from roost.protocol.task.report import FailureReason, Usage
+from roost.protocol.task.stderr_summary import find_error_line
 from roost.simulation.config import MAX_STAYING_DEVICES, SimulationConfig, code_folder
 from roost.simulation.file_sets import write_files
 from roost.simulation.frozen_configuration import FrozenConfiguration
@@ -286,6 +288,8 @@ class ScriptWorkers:
         outcome = OutcomeClassifier(
             self.entry, run.limits, run.wall_s, run.out, ended, output, disk_mb
         ).outcome()
+        if attached := self._simulation.sources.attachments:
+            outcome = add_hub_hint(outcome, [m.name for m in attached.manifest.repositories])
         if copy_root:  # A traceback should name the files that the user can edit.
             return replace(outcome, stderr_tail=outcome.stderr_tail.replace(f'"{copy_root}/', '"/'))
         return outcome
@@ -355,6 +359,14 @@ class ScriptWorkers:
                 restart_reason="its devices keep variables between rounds, which no checkpoint "
                 "holds (--no-stay avoids that)"
             )
+
+
+def add_hub_hint(outcome: GuestOutcome, models: Sequence[str]) -> GuestOutcome:
+    """End a failed task's traceback with the fix, if it did not find a listed base model."""
+    is_relevant = models and outcome.reason is FailureReason.EXIT_CODE
+    if is_relevant and (hint := hub_hint(find_error_line(outcome.stderr_tail), tuple(models))):
+        return replace(outcome, stderr_tail=f"{outcome.stderr_tail.rstrip()} ({hint})\n")
+    return outcome
 
 
 def stage_task(run: RunRequest) -> dict[str, str]:

@@ -107,6 +107,11 @@ def _program_hint(
 def _download_hint(error_line: str, entry: ProjectEntry, models: tuple[str, ...]) -> str | None:
     if entry.network and "Proxy Authentication Required" in error_line:
         return "the owner can grant the proxy's login with `roost program approve --proxy-password`"
+    return hub_hint(error_line, models)
+
+
+def hub_hint(error_line: str, models: tuple[str, ...]) -> str | None:
+    """Return a hint if a project that lists `models` failed to reach Hugging Face, else None."""
     if not _HUB_OFFLINE.search(error_line):
         return None
     if models:
