@@ -15,7 +15,7 @@ from roost.cli.tasks.follow import format_task
 from roost.client.formatting.timestamps import format_local_time
 from roost.client.state.device_rows import Row
 from roost.protocol.task.health import Health, ServiceStatus
-from roost.protocol.task.report import FailureReason
+from roost.protocol.task.report import FailureReason, Usage
 from roost.protocol.task.state import Durations, FailedAttempt, TaskState, TaskStatus
 
 
@@ -83,6 +83,8 @@ def test_task_details_show_image_timings_and_failed_attempts() -> None:
         "  energy about 10 J, estimated",
         "  attempt 1 failed on pi-1: 3",
     ]
+    queued = state.model_copy(update={"usage": Usage(wall_s=0.5, queue_s=1.5)})
+    assert "succeeded on pi-2, queued 1.50 s, ran 0.50 s" in format_task(queued)
 
 
 def test_running_task_duration_counts_from_its_last_start() -> None:

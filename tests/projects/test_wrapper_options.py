@@ -1,5 +1,6 @@
 """How an owner sets a wrapper, and the options that Roost adds for containers."""
 
+import json
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.proplet.errors import ImageRefusedError
 from roost.proplet.runtimes.program.wrapper_commands import complete_wrapper
 from roost.proplet.settings import PropletSettings
+from roost.site.device import project_approvals
 
 from tests.projects.test_owner_decisions import trusted_key
 from tests.support.package_index import write_files
@@ -34,6 +36,7 @@ def test_wrapper_belongs_to_an_approval_and_to_later_versions(roost, device):
     assert "runs through sh" in roost("program", "list").out
 
     later = device.send({"main.py": "print(3)"})
+    assert "Wrapper:      /bin/sh 'a b'" in roost("program", "review").out
     assert "Tasks run through: /bin/sh 'a b'" in roost("program", "approve", later).err
     assert roost("program", "approve", later, "--wrapper", "none").code == 0
     assert wrapper_of(later) is None
@@ -43,9 +46,38 @@ def test_signers_wrapper_spares_approvals_and_needs_the_sandbox_for_guarded_data
     """PROJ-080, PROJ-082."""
     key = trusted_key(roost, device, "--wrapper", "/bin/sh")
     signed, reviewed = device.send({}, key), device.send({"main.py": "print(2)"}, key)
-    assert roost("program", "approve", reviewed).code == 0
+    assert "specify --wrapper" in roost("program", "approve", reviewed).err
+    assert roost("program", "approve", reviewed, "--wrapper", "none").code == 0
     assert wrapper_of(reviewed) is None
     assert (wrapper_of(signed).protected, wrapper_of(signed, ("x",)).protected) == ((), ("x",))
+
+
+def test_renamed_project_does_not_lose_its_wrapper_silently(roost, device):
+    """PROJ-080."""
+    roost("program", "approve", device.send({}), "--wrapper", "/bin/sh -e")
+    renamed = device.send({"pyproject.toml": '[project]\nname = "other"'})
+    assert "Wrapper:      not chosen" in roost("program", "review").out
+    assert "/bin/sh -e" in roost("program", "approve").err
+    assert device.state(renamed) == "pending"
+    assert "without a wrapper" in roost("program", "approve", "--wrapper", "none").err
+
+
+def test_released_proplet_sees_no_wrapped_approval(roost, device, monkeypatch):
+    """PROJ-086: it reads only these three keys."""
+    plain = device.send({})
+    roost("program", "approve", plain)
+    trusted_key(roost, device, "--wrapper", "/bin/sh")
+    wrapped = device.send({"main.py": "print(2)"})
+    monkeypatch.setattr(device.installer, "poll", lambda: None)  # It never installs this one.
+    monkeypatch.setattr(project_approvals, "lock_holder_pid", lambda _: 1)
+    monkeypatch.setattr(project_approvals, "_RESPONSE_TIMEOUT_S", 0)
+    approved = roost("program", "approve", wrapped, "--wrapper", "/bin/sh")
+    assert "when clinic runs Roost 0.5.0 or later" in approved.out
+    stored = json.loads(device.store.decisions_file.read_bytes())
+    assert (list(stored["approved"]), stored["rejected"]) == ([plain], [wrapped])
+    assert not stored.get("signers")
+    decisions = device.store.decisions()
+    assert (list(decisions.approved), decisions.rejected) == ([plain, wrapped], ())
 
 
 def test_budgets_and_secure_sums_protect_a_device(roost, device):
@@ -73,6 +105,7 @@ def test_budgets_and_secure_sums_protect_a_device(roost, device):
     ("wrapper", "error"),
     [
         ("sbatch --wait", "use srun"),
+        ("podman run -dit image", "remove -dit"),
         ("no-such-scheduler", "not in PATH"),
         ("module load cuda && srun", 'exec "$@"'),
         ("srun 'open", "no closing quotation"),

@@ -3,19 +3,25 @@
 import os
 import re
 import signal
+import threading
 from dataclasses import replace
 from types import SimpleNamespace
 
 import psutil
 import pytest
+from roost.proplet.adapters.service_shutdown import ServiceShutdown
+from roost.proplet.core.effects import Execute
 from roost.proplet.errors import DataRefusedError
-from roost.proplet.guest import Stopper
+from roost.proplet.guest import ModuleCache, Stopper
+from roost.proplet.runtimes.interface import RuntimeRegistry
 from roost.proplet.runtimes.program import wrapped_job
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.layers import LayerStore
 from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.report import FailureReason
+from roost.protocol.task.request import TaskSpec
 
+from tests.proplet.adapters.test_executor import ExecutorHarness
 from tests.proplet.programs import run_request, runtime, sandboxed
 from tests.support.package_index import write_files
 
@@ -60,9 +66,9 @@ class Cluster:
         approved = self.roost("program", "approve", self.digest, "--wrapper", self.root / "submit")
         assert approved.code == 0, approved
 
-    def break_sandbox(self, monkeypatch):
+    def break_sandbox(self, monkeypatch, script="echo Permission denied >&2; exit 1"):
         """Give the job a bubblewrap that fails, and a user who can reach the test's folder."""
-        folder = write_files(self.root / "bin", {"bwrap": "#!/bin/sh\necho denied >&2; exit 1"})
+        folder = write_files(self.root / "bin", {"bwrap": f"#!/bin/sh\n{script}"})
         (folder / "bwrap").chmod(0o755)
         monkeypatch.setattr("roost.proplet.runtimes.program.runtime.resolve_user", lambda *_: None)
         return f'PATH={folder}:$PATH exec "$@"'
@@ -148,6 +154,17 @@ def test_protected_device_refuses_a_job_without_the_sandbox(cluster, monkeypatch
     assert not cluster.has_saved
 
 
+@pytest.mark.parametrize(
+    "script", ["echo 'fork: Resource temporarily unavailable' >&2; exit 1", "kill -9 $$"]
+)
+def test_transient_sandbox_failure_fails_the_task(cluster, monkeypatch, script):
+    """PROJ-082."""
+    cluster.approve(cluster.break_sandbox(monkeypatch, script))
+    outcome = cluster.run("Path.home().joinpath('saved').touch()")
+    assert (outcome.reason, cluster.has_saved) == (FailureReason.INTERNAL, False)
+    assert "cannot start the sandbox on" in outcome.message
+
+
 def test_queue_time_is_shown_and_does_not_count_as_run_time(cluster, monkeypatch):
     """PROJ-083."""
     clock, gate = SimpleNamespace(now=0.0), cluster.root / "gate"
@@ -163,7 +180,7 @@ def test_queue_time_is_shown_and_does_not_count_as_run_time(cluster, monkeypatch
     cluster.on_progress = leave_queue_after_an_hour
     cluster.approve(f"until [ -e {gate} ]; do sleep 0.02; done; {REMOTE}")
     outcome = cluster.run(wall_s=60)
-    assert (outcome.reason, outcome.usage.wall_s) == (None, 0)
+    assert (outcome.reason, outcome.usage.wall_s, outcome.usage.queue_s) == (None, 0, 3600)
     shown = list(map(describe_queueing, cluster.progress))
     assert shown == ["queued for 0 s", "queued for 3600 s", None, None]
     assert cluster.progress[2] == {"queue": "left after 3600 s"}
@@ -208,3 +225,57 @@ def test_job_exits_when_its_heartbeat_goes_stale(cluster, monkeypatch):
 
     cluster.on_progress = freeze
     assert "its proplet sent no heartbeat" in cluster.run("wait()").message
+
+
+def test_preempted_job_fails_even_if_its_project_exits_cleanly(cluster):
+    """PROJ-084."""
+    job = cluster.root / "job"
+    cluster.approve(f'echo $$ > {job}; exec "$@"')
+
+    def preempt():
+        if cluster.progress[-1] == {"step": 1}:
+            os.kill(int(job.read_text()), signal.SIGTERM)
+
+    cluster.on_progress = preempt
+    outcome = cluster.run("wait()")
+    assert (outcome.reason, cluster.has_saved) == (FailureReason.INTERNAL, True)
+    assert "it got SIGTERM" in outcome.message
+
+
+def test_job_that_outlives_its_wrapper_is_stopped_gracefully(cluster, monkeypatch):
+    """PROJ-084, PROJ-085: a killed container would never be removed."""
+    monkeypatch.setattr(wrapped_job, "memory_limit_mb", lambda _: 1)
+    client = cluster.root / "client"
+    cluster.approve(f'echo $$ > {client}; "$@" & wait')
+
+    def kill_client():
+        if cluster.progress[-1] == {"step": 1}:
+            os.kill(int(client.read_text()), signal.SIGKILL)
+
+    cluster.on_progress = kill_client
+    assert cluster.run("wait()").reason is not None
+    assert cluster.has_saved
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_shutdown_ends_jobs_and_leaves_their_tasks_for_the_next_start(cluster, is_revoked):
+    """PROJ-084: systemd kills the wrapper as soon as the proplet has exited."""
+    cluster.approve()
+    harness = ExecutorHarness(cluster.root, ModuleCache(cluster.root / "modules"))
+    executor = replace(harness.executor, runtimes=RuntimeRegistry(None, cluster.programs))
+    spec = TaskSpec(image=f"program:{cluster.digest}", args=("wait()",))
+    is_running, events = threading.Event(), []
+
+    def execute(task):
+        events.extend(executor.execute(Execute(task, 1, spec, harness.now + 60)))
+
+    harness.on_post = lambda e: getattr(e, "progress", None) == {"step": 1} and is_running.set()
+    threads = [threading.Thread(target=execute, args=(task,), daemon=True) for task in "ab"]
+    for thread in threads:  # The second task waits for the only slot.
+        thread.start()
+    assert is_running.wait(60)
+    ServiceShutdown(executor, lambda: is_revoked).stop()
+    assert cluster.has_saved
+    for thread in threads:
+        thread.join(60)
+    assert (events, cluster.processes()) == ([], [])

@@ -46,8 +46,10 @@ def test_shown_plan_and_public_seeds_are_read() -> None:
 
 
 def test_stored_wrappers_are_read():
-    """PROJ-080."""
-    decisions = ProjectStore(Path(__file__).parent / "project_wrappers").decisions()
+    """PROJ-080, PROJ-086."""
+    store = ProjectStore(Path(__file__).parent / "project_wrappers")
+    decisions = store.decisions()
+    assert json.loads(decisions.encode()) == json.loads(store.decisions_file.read_bytes())
     record = ProjectRecord(name="s", signers=("site",))
     assert [decisions.approval_of(digit * 64, record).wrapper for digit in "abc"] == [
         ("/usr/bin/srun", "--gres=gpu:1"),

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 from roost.agent.effects import SendOutputs
 from roost.agent.task import DataAccess
+from roost.proplet.adapters.data import budget_enforcement
 from roost.proplet.adapters.data.privacy_budget_watcher import PrivacyBudgetWatcher
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
@@ -23,6 +24,7 @@ from roost.proplet.core.data_guard import MountRules
 from roost.proplet.core.events import PrivacyBudgetsReported
 from roost.proplet.core.states import ConnectionState
 from roost.proplet.guest import ModuleCache, Stopper
+from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap
 from roost.protocol.task.accounting import gaussian
 from roost.protocol.task.health import HealthCheck
@@ -322,3 +324,18 @@ def test_presence_reports_the_spent_budget_after_a_charge(device: BudgetedDevice
     assert [after.allows(gaussian(2.905, 1, steps)) for steps in (1, 2)] == [True, False]
     (device.data / RULES_FILE_NAME).write_text("")
     assert device.executor.mounts.budgets() == {}
+
+
+def test_time_for_the_estimate_counts_toward_the_deadline(device, monkeypatch) -> None:
+    """PROJ-083: under a wrapper, that time includes a queue."""
+    clock = Mock(monotonic=Mock(side_effect=[0.0, 25.0]), time=lambda: NOW)
+    monkeypatch.setattr(budget_enforcement, "time", clock)
+    left_s, run = [], Program.run
+
+    def record(program, request, *args):
+        left_s.append(request.left_s)
+        return run(program, request, *args)
+
+    monkeypatch.setattr(Program, "run", record)
+    assert device.run().reason is None
+    assert left_s[0] - left_s[1] == 25

@@ -5,9 +5,10 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import psutil
 import pytest
 from roost.client import connect
 
@@ -67,9 +68,11 @@ def run(*args: object) -> str:
     return output
 
 
-def containers() -> list[str]:
-    listing = ["podman", "ps", "--all", "--quiet", "--filter", f"ancestor={IMAGE}"]
-    return subprocess.check_output(listing, text=True).split()
+def containers(root: Path) -> list[str]:
+    """Return the command of each container, running or not, whose job is in a folder."""
+    listing = ["podman", "ps", "--all", "--no-trunc", "--format={{.Command}}"]
+    commands = subprocess.check_output(listing, text=True).splitlines()
+    return [line for line in commands if str(root) in line]
 
 
 class Site:
@@ -141,6 +144,16 @@ def proplet(folder: Path, prefix: list[str], index: str) -> Iterator[subprocess.
             process.terminate()
 
 
+def stop_like_systemd(main: subprocess.Popen[bytes]) -> None:
+    """Stop a proplet, and kill its other processes once it has exited, as `KillMode=mixed` does."""
+    others = psutil.Process(main.pid).children(recursive=True)
+    main.terminate()
+    main.wait()
+    for process in others:
+        with suppress(psutil.NoSuchProcess):
+            process.kill()
+
+
 def test_project_trains_under_slurm_and_podman_and_leaves_nothing(tmp_path, monkeypatch):
     """PROJ-081, PROJ-083, PROJ-084, PROG-027."""
     context = write_files(tmp_path / "image", {"Containerfile": CONTAINERFILE})
@@ -157,7 +170,7 @@ def test_project_trains_under_slurm_and_podman_and_leaves_nothing(tmp_path, monk
         site = Site(tmp_path / "mixed", stack, index.url, is_plain=False)
 
         def is_clean() -> bool:
-            return not slurm.jobs() and not containers()
+            return not slurm.jobs() and not containers(tmp_path)
 
         tensors = site.train()
         assert "GPUs: 0 marker: True" in run("task", "logs", "first:0002:cluster", *site.at)
@@ -165,7 +178,7 @@ def test_project_trains_under_slurm_and_podman_and_leaves_nothing(tmp_path, monk
         assert "job.unsandboxed" in (site.root / "container/log").read_text()
 
         with site.hang("running", DEVICES):
-            assert (slurm.jobs(), len(containers())) == (["RUNNING"], 1)
+            assert (slurm.jobs(), len(containers(tmp_path))) == (["RUNNING"], 1)
             run("experiment", "stop", "running", "--now", *site.at)
             wait_until(is_clean)
 
@@ -190,7 +203,14 @@ def test_project_trains_under_slurm_and_podman_and_leaves_nothing(tmp_path, monk
         run("task", "cancel", "plain", *site.at)
         wait_until(is_clean)
 
-        with site.hang("killed", DEVICES):
+        with site.hang("restarted", DEVICES):
+            for name in WRAPPERS:
+                stop_like_systemd(site.proplets[name])
+            wait_until(is_clean)
+            for name in WRAPPERS:
+                next((site.root / name).glob("state/programs/homes/**/hanging")).unlink()
+                site.proplets[name] = stack.enter_context(proplet(site.root / name, [], index.url))
+            wait_until(lambda: len(list(site.root.glob("*/state/programs/homes/**/hanging"))) == 3)
             for name in WRAPPERS:
                 site.proplets[name].kill()
             wait_until(is_clean)

@@ -254,6 +254,11 @@ def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
     yield f"  Requested by: {record.requested_by or 'unknown (sent without a personal credential)'}"
     yield f"  Signed by:    {signers or 'no known signer'}"
     yield from describe_requests(bundle.manifest, before.manifest if before else None)
+    if (decisions := version.device.decisions()).wrappers:
+        approval = decisions.approval_of(version.digest, record)
+        wrapper = approval.wrapper if approval else version.find_inherited_wrapper()
+        text = "not chosen; approve with --wrapper" if wrapper is None else shlex.join(wrapper)
+        yield f"  Wrapper:      {text or 'none, so it runs on the device itself'}"
     yield f"  Compared to:  {f'approved version {approved}' if approved else 'nothing'}"
     yield from describe_changes(bundle, before)
 
@@ -305,7 +310,7 @@ def approve(
         earlier = version.find_last_options()
         approval = _build_approval(earlier, **options)
         runner = choose_runner(version, ranks, earlier.runner)
-        wrapper = _choose_wrapper(prefix, earlier.wrapper)
+        wrapper = _choose_wrapper(prefix, _inherit_wrapper(version) if prefix is None else ())
         plan = _show_plan(call, version, approval)
         changes = {"runner": runner, "wrapper": wrapper, "plan": plan}
         approvals.append(approval.model_copy(update=changes))
@@ -314,6 +319,9 @@ def approve(
         if same_policy and last is not None:
             grants = [grant for grant in read_rules(rules) if last.digest in grant.images]
             copy_grants(rules, grants, [f"sha256:{version.digest}"])
+        if version.device.decisions().wrappers and not approval.wrapper:
+            call.out.note(f"Tasks run on {version.device.proplet.name} without a wrapper.")
+        _note_wrapper(call, approval.wrapper)
         version.device.approve(version.digest, approval)
     failures = []
     for version, approval in zip(versions, approvals, strict=True):
@@ -326,19 +334,14 @@ def approve(
                 target = _format_target(version, proplet, folder)
                 failures.append(_format_build_hint(target, proposal.missing_wheels))
             continue
-        if result and (used := result.record.attempted) and used.wrapper != approval.wrapper:
-            failures.append(
-                f"{name} runs a Roost before 0.5.0, and would run {version} without the wrapper; "
-                "upgrade and restart it"
-            )
-            continue
         state = ProjectState.INSTALLING if result is None else result.state
         outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
+        if result is None and approval.wrapper:
+            outcome += " Roost 0.5.0 or later and is not busy"
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
             f"{version} is approved, and {outcome}",
         )
-        _note_wrapper(call, approval.wrapper)
         note_data_policy(call, version)
     _note_pending(
         call, "Still awaiting your review", project_approvals.find_versions(devices, None)
@@ -401,6 +404,18 @@ def trust(
     names = ", ".join(device.proplet.name for device in devices)
     call.out.result({"signer": name}, f"projects signed by {name} run without a review on {names}")
     _note_wrapper(call, wrapper)
+
+
+def _inherit_wrapper(version: Version) -> tuple[str, ...]:
+    """Return a project's earlier wrapper. Raise `UsageError` if the owner must choose one."""
+    if (wrapper := version.find_inherited_wrapper()) is None:
+        known = ", ".join(repr(shlex.join(other)) for other in version.device.decisions().wrappers)
+        raise UsageError(
+            f"cannot approve {version}: you have approved no project of this name on "
+            f"{version.device.proplet.name}, where others run through {known}; specify --wrapper "
+            "COMMAND, or --wrapper none"
+        )
+    return wrapper
 
 
 def _choose_wrapper(text: str | None, earlier: tuple[str, ...]) -> tuple[str, ...]:

@@ -278,6 +278,8 @@ def format_task(state: TaskState, *, with_history: bool = False) -> str:
     # A running task's duration dates from its last report and may be stale, so it is omitted.
     spent_s = state.durations.running_s
     ran = f", ran {spent_s:.2f} s" if state.state.final and spent_s else ""
+    if ran and state.usage and (queue_s := state.usage.queue_s):
+        ran = f", queued {queue_s:.2f} s, ran {state.usage.wall_s or 0:.2f} s"
     lines = [f"task {state.task_id} {state.condition}{where}{reason}{ran}"]
     if with_history:
         lines += [f"  {line}" for line in _history_lines(state)]

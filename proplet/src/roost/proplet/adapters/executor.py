@@ -170,6 +170,8 @@ class Executor:
     _deferred: set[Key] = field(default_factory=set)
     _services: set[Key] = field(default_factory=set)
     _graceful: set[Key] = field(default_factory=set)
+    _wrapped: set[Key] = field(default_factory=set)
+    _exiting: threading.Event = field(default_factory=threading.Event)
     _first_messages: dict[Key, FirstMessageWatch] = field(default_factory=dict)
     _stopped: OrderedDict[Key, None] = field(default_factory=OrderedDict)
 
@@ -211,6 +213,14 @@ class Executor:
                 self._running[key].terminate(grace_s)
             self._lock.wait_for(lambda: not self._graceful, grace_s)
 
+    def stop_jobs(self, timeout_s: float) -> None:
+        """Stop the tasks that have a wrapper, start no others, and wait up to `timeout_s`."""
+        with self._lock:
+            self._exiting.set()
+            for key in self._wrapped:
+                self._running[key].stop()
+            self._lock.wait_for(lambda: not self._wrapped, timeout_s)
+
     def defer(self, effect: PutOff) -> None:
         """Cancel the fetching of a task attempt's image and inputs, unless it has finished."""
         key = (effect.task_id, effect.attempt)
@@ -240,6 +250,7 @@ class Executor:
                 self._preparing.discard(key)
                 self._services.discard(key)
                 self._graceful.discard(key)
+                self._wrapped.discard(key)
                 self._lock.notify_all()
                 was_put_off = key in self._deferred
                 self._deferred.discard(key)
@@ -295,7 +306,7 @@ class Executor:
         try:
             self.startup_delay.wait(stopper)
             ready = run_interruptibly(partial(self._prepare, effect, killed_after), stopper)
-            self._end_preparation(effect, stopper)
+            self._end_preparation(effect, ready.runnable, stopper)
         except Exception as error:  # noqa: BLE001 - fail the task, not the proplet
             failed = self._failed(effect, error)
             shortage = self._shortage(effect, failed, error)
@@ -361,14 +372,19 @@ class Executor:
                 return replace(outcome, stdout_tail="", stderr_tail="")
         return outcome
 
-    def _end_preparation(self, effect: Execute, stopper: Stopper) -> None:
+    def _end_preparation(self, effect: Execute, runnable: RunnableImage, stopper: Stopper) -> None:
         """Mark a task attempt's image and inputs as fetched, so it can no longer be deferred.
 
         Raises:
             TaskStoppedError: If the attempt was just stopped or deferred.
         """
+        key = (effect.task_id, effect.attempt)
         with self._lock:
-            self._preparing.discard((effect.task_id, effect.attempt))
+            self._preparing.discard(key)
+            if isinstance(runnable, Program) and runnable.wrapper:
+                self._wrapped.add(key)
+                if self._exiting.is_set():
+                    stopper.stop()
             if stopper.stopped:
                 raise TaskStoppedError("stopped at the end of its preparation")
 
@@ -385,7 +401,8 @@ class Executor:
         try:
             yield
         finally:
-            self.slots.release()
+            if not self._exiting.is_set():  # A waiting task would start, only to be killed.
+                self.slots.release()
 
     def _failed(
         self, effect: Execute, error: Exception, *, quiet: bool = False, program: str | None = None

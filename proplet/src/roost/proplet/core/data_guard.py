@@ -243,7 +243,7 @@ class DataGuard:
             )
             if outcome.reason is FailureReason.OUTPUT_MISSING:  # the reason code reveals this
                 message = "the program exited successfully but printed no number"
-        wall_s = None if outcome.usage is None else outcome.usage.wall_s
+        usage = outcome.usage or Usage()
         return replace(
             outcome,
             message=message if failed else "",
@@ -251,7 +251,7 @@ class DataGuard:
             exit_code=None if failed else outcome.exit_code,
             stderr_tail="",
             stdout_tail="",
-            usage=Usage(wall_s=wall_s),
+            usage=Usage(wall_s=usage.wall_s, queue_s=usage.queue_s),
         )
 
 

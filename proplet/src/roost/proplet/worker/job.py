@@ -26,6 +26,12 @@ if sys.platform == "linux":
 assert sys.platform == "linux"
 
 _PROBE_S = 30.0
+# The errors with which a host rules out bubblewrap. Any other may be transient.
+_PERMANENT_ERRORS = (
+    "permission", "not permitted", "not allow", "not support", "not implemented", "unknown option",
+    "invalid argument", "no such file", "read-only file system", "uid map", "rtm_newaddr",
+)  # fmt: skip
+_SIGTERM_REASON = "it got SIGTERM, as after scancel, a preemption or the scheduler's time limit"
 _SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
 # With the scheduler's variables, libraries would take the job for one rank of several.
 _WITHHELD_PREFIXES = ("SLURM", "SRUN_", "PMI", "OMPI_", "PYTHON", "ROOST_", "TMPDIR")
@@ -67,6 +73,11 @@ def _run(spec: dict[str, Any], heartbeat: HeartbeatReader, stop: threading.Event
     """Run the program, in the sandbox if that works here, and return its result."""
     bubblewrap = shutil.which("bwrap") or shutil.which("bwrap", path=_SYSTEM_PATH)
     problem = _probe([bubblewrap, *spec["probe"]]) if bubblewrap else "bubblewrap is not installed"
+    if stop.is_set():
+        return {"kind": "abandoned", "message": _SIGTERM_REASON}
+    if bubblewrap and problem and not _is_permanent(problem):
+        message = f"cannot start the sandbox on {os.uname().nodename}: {problem}; try again"
+        return {"kind": "abandoned", "message": message}
     if problem and spec["needs_sandbox"]:
         return {"kind": "unsandboxed", "message": problem}
     command = [_find_interpreter(spec["command"][0], Path(spec["result"]).parent)]
@@ -99,6 +110,8 @@ def _run(spec: dict[str, Any], heartbeat: HeartbeatReader, stop: threading.Event
         "grace_s": spec["grace_s"],
     }
     result = run_job(job, threading.Thread(target=watch, daemon=True).start)
+    if stop.is_set():  # The project may have handled it, and exited with partial outputs.
+        reasons.append(_SIGTERM_REASON)
     return {"kind": "abandoned", "message": reasons[0]} if reasons else result
 
 
@@ -110,13 +123,27 @@ def _probe(command: list[str]) -> str:
             [*prefix, *command],
             stdin=subprocess.DEVNULL,
             capture_output=True,
+            env={**os.environ, "LC_ALL": "C"},
             timeout=_PROBE_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired) as error:
+    except subprocess.TimeoutExpired:
+        return f"bubblewrap timed out after {_PROBE_S:g} s"
+    except OSError as error:
         return f"bubblewrap does not work ({error!s:.200})"
     line = probe.stderr.decode(errors="replace").strip().partition("\n")[0]
-    return f"bubblewrap does not work ({line:.200})" if probe.returncode else ""
+    cause = line or f"exit code {probe.returncode}"
+    return f"bubblewrap does not work ({cause:.200})" if probe.returncode else ""
+
+
+def _is_permanent(problem: str) -> bool:
+    """Return whether a failed probe shows that this host or image never allows the sandbox."""
+    if any(phrase in problem.lower() for phrase in _PERMANENT_ERRORS):
+        return True
+    # The kernel reports disabled namespaces and exhausted ones with the same error.
+    limits = Path("/proc/sys/user").glob("max_*_namespaces")
+    is_limited = "ENOSPC" in problem or "No space left" in problem
+    return is_limited and any(limit.read_bytes().strip() == b"0" for limit in limits)
 
 
 def _find_interpreter(python: str, scratch: Path) -> str:

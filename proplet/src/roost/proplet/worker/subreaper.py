@@ -167,8 +167,7 @@ class _Supervisor:
                 self._processes.kill()
             if self._reap() and self._status is None:
                 self._measure()
-        while self._reap():
-            self._processes.kill()
+        self._stop_leftovers()
         usage = resource.getrusage(resource.RUSAGE_CHILDREN)
         if not self._peak:  # the program exited before the first measurement
             self._peak = usage.ru_maxrss * 1024
@@ -180,11 +179,18 @@ class _Supervisor:
             "cpu_s": max(0.0, usage.ru_utime + usage.ru_stime - self._cpu_reported),
         }
 
+    def _stop_leftovers(self) -> None:
+        """Stop the processes that outlived the program, as a container may outlive its client."""
+        if self._wrapper is not None and not self._ending:
+            self._stop_gracefully()
+        while self._reap():
+            self._processes.kill()
+
     def _stop_gracefully(self) -> None:
         """Ask the program to exit, and wait for it within the grace period."""
         if self._heartbeat is not None and self._wrapper is not None:
             self._heartbeat.request_stop()
-            # `srun` would turn SIGTERM into SIGKILL, and a container may outlive its client.
+            # `srun` would turn SIGTERM into SIGKILL, and a killed container is not removed.
             if not self._wrapper["has_queue"] or os.path.exists(self._wrapper["claim"]):  # noqa: PTH110
                 self._wait_for(lambda: self._status == 0, self._grace_s + _JOB_EXIT_S)
         if self._grace_s and self._status != 0:

@@ -62,6 +62,9 @@ class Usage(MessagePart):
         default=None,
         description="true if it resumed from a checkpoint; usage is counted from there",
     )
+    queue_s: Seconds | None = Field(
+        default=None, description="the time that its job spent in the queue of a wrapper"
+    )
 
 
 class ReportStatus(StrEnum):

@@ -33,6 +33,7 @@ from roost.site.state_dir import StateDir, lock_holder_pid
 
 _MAX_DECISIONS: Final = 1000
 _PLAN_TIMEOUT_S: Final = 300
+_RESPONSE_TIMEOUT_S: Final = 30
 _POLL_S: Final = 0.1
 _RESTART_S: Final = 3.0
 """How long an idle proplet may be without its lock while it wakes up."""
@@ -118,6 +119,15 @@ class Version:
         if request is None or (own and own.at >= request.at):
             return earlier
         return earlier.model_copy(update=request.package_options)
+
+    def find_inherited_wrapper(self) -> tuple[str, ...] | None:
+        """Return the wrapper that an approval retains, or None if the owner must choose one.
+
+        The author chooses the project's name, so a new name must not drop a wrapper unnoticed.
+        """
+        decisions = self.device.decisions()
+        is_new = self.digest not in decisions.approved and self.find_last_approved() is None
+        return None if is_new and decisions.wrappers else self.find_last_options().wrapper
 
 
 class DeviceProjects:
@@ -223,7 +233,15 @@ class DeviceProjects:
         return version.record.proposal if version else None
 
     def await_installation(self, digest: str) -> Version | None:
-        """Return a version after its installation, or None if the proplet is not running."""
+        """Return a version after its installation, or None if the proplet is not running.
+
+        Also return None if it does not confirm a wrapper, as one from before 0.5.0 never does.
+        """
+        wrapper = self.decisions().approved.get(digest, Approval()).wrapper
+        if wrapper and not self.await_version(
+            digest, lambda v: v.record.wrapper == wrapper, _RESPONSE_TIMEOUT_S
+        ):
+            return None
         return self.await_version(digest, lambda v: v.state is not ProjectState.INSTALLING)
 
     def await_version(
@@ -246,10 +264,7 @@ class DeviceProjects:
         require_usable_folder(self.store.decisions_file)
         with lock_for_edit(self.store.decisions_file) as file, _as_usage_error():
             old = self.store.decisions()
-            text = old.model_copy(update=changes(old)).model_dump_json(
-                indent=1, exclude_defaults=True
-            )
-            write_atomic(file, text.encode(), mode=0o644)
+            write_atomic(file, old.model_copy(update=changes(old)).encode(), mode=0o644)
 
 
 def find_devices(state: StateDir, name: str | None, folder: Path | None) -> list[DeviceProjects]:

@@ -1,12 +1,14 @@
 """The wrapper through which an owner runs an approved project, such as `srun` (PROJ-080)."""
 
 import os
+import re
 import shlex
 import shutil
 from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
+from roost.proplet.runtimes.program.wrapper_commands import starts_engine
 
 SANDBOX_WARNING: Final = (
     "warning: Roost's sandbox runs inside the wrapper only if bubblewrap works there. Otherwise "
@@ -15,6 +17,7 @@ SANDBOX_WARNING: Final = (
 )
 _FILE_SUFFIXES: Final = (".sif", ".simg", ".sqsh")
 _SHELL_OPERATORS: Final = frozenset({"&&", "||", ";", "|"})
+_DETACH: Final = re.compile(r"--detach(=true)?|-[it]*d[it]*")
 
 
 def parse_wrapper(text: str | None, earlier: tuple[str, ...]) -> tuple[str, ...]:
@@ -36,6 +39,8 @@ def parse_wrapper(text: str | None, earlier: tuple[str, ...]) -> tuple[str, ...]
         )
     if Path(words[0]).name in ("sbatch", "salloc"):
         raise UsageError(f"--wrapper cannot be {words[0]}; use srun with the same options")
+    if starts_engine(words) and (option := next(filter(_DETACH.fullmatch, words), None)):
+        raise UsageError(f"--wrapper must wait for its container; remove {option}")
     if (executable := shutil.which(words[0])) is None:
         raise UsageError(f"--wrapper: {words[0]} is not an executable, or is not in PATH")
     return str(Path(executable).absolute()), *map(_make_absolute, words[1:])

@@ -27,7 +27,7 @@ from roost.protocol.task.privacy_budgets import (
     REPORT_MODE,
     Cost,
 )
-from roost.protocol.task.report import FailureReason
+from roost.protocol.task.report import FailureReason, Usage
 from roost.protocol.task.stderr_summary import find_error_line
 
 _MAX_REASON_CHARS: Final = 500
@@ -62,7 +62,8 @@ class PrivacyBudgetedProgram:
             raise self._refusal("cannot be charged: this device has no ledger")
         if isinstance(self.runnable, Program) and self.runnable.entry.script:
             raise self._refusal("runs task-supplied scripts, so its reported cost is not trusted")
-        max_cost, estimate_s = self._estimate_cost(run, stopper)
+        started_at = time.monotonic()
+        max_cost, estimate = self._estimate_cost(run, stopper)
         entry = PrivacyLedgerEntry(
             id=uuid.uuid4().hex,
             at=round(time.time()),
@@ -75,9 +76,13 @@ class PrivacyBudgetedProgram:
         run = replace(
             run,
             env={**run.env, COST_MODE_VARIABLE: REPORT_MODE},
-            wall_s=max(0.001, run.wall_s - estimate_s),
+            wall_s=max(0.001, run.wall_s - (estimate.wall_s or 0.0)),
+            left_s=run.left_s - (time.monotonic() - started_at),  # includes a job's queue
         )
         outcome = self.runnable.run(run, stopper, None)
+        if estimate.queue_s:
+            queue_s = estimate.queue_s + (outcome.usage.queue_s or 0.0)
+            outcome = replace(outcome, usage=outcome.usage.model_copy(update={"queue_s": queue_s}))
         # Stdout substitutes for a missing output, and the budget does not cover what it reveals.
         os.truncate(run.stdout, 0)
         if not _exited_on_its_own(outcome):
@@ -97,8 +102,8 @@ class PrivacyBudgetedProgram:
                 )
         return outcome
 
-    def _estimate_cost(self, run: RunRequest, stopper: Stopper) -> tuple[Cost, float]:
-        """Run the program without data; return its maximum privacy cost and the seconds taken."""
+    def _estimate_cost(self, run: RunRequest, stopper: Stopper) -> tuple[Cost, Usage]:
+        """Run the program without data; return its maximum privacy cost and the run's usage."""
         folder = run.out.with_name("ask")
         remove_tree(folder)
         try:
@@ -116,7 +121,7 @@ class PrivacyBudgetedProgram:
             if outcome.stopped:
                 raise TaskStoppedError("stopped while estimating its privacy cost")
             raise_if_refused(outcome)
-            return self._read_estimate(outcome, dry_run.out), outcome.usage.wall_s or 0.0
+            return self._read_estimate(outcome, dry_run.out), outcome.usage
         finally:
             remove_tree(folder)
 

@@ -1,8 +1,9 @@
 """The stored state of projects: what a device has received, and what its owner has decided."""
 
+import json
 from typing import Final
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, model_validator
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.package_plans import PackagePlan
 from roost.protocol.task.projects import Digest, ProjectState
@@ -11,6 +12,7 @@ SITE_SIGNER: Final = "site"
 """The name of the signer that stands for the site's keys. Other signers are key fingerprints."""
 NO_PLAN: Final = "none"
 """The plan of an approval whose owner was shown none, so that it covers no new packages."""
+_WITH_WRAPPERS: Final = "with_wrappers"
 
 
 class _Stored(BaseModel):
@@ -99,6 +101,7 @@ class ProjectRecord(_Stored):
         proposal: The packages that its last review showed.
         plan: The installed packages; None if Roost 0.3.0 installed them.
         code: The digest of everything but its datasets; None if it arrived before 0.5.0.
+        wrapper: The wrapper that the proplet last read in its approval. Only 0.5.0 and later do.
     """
 
     name: str
@@ -116,6 +119,7 @@ class ProjectRecord(_Stored):
     proposal: Proposal | None = None
     plan: PackagePlan | None = None
     code: Digest | None = None
+    wrapper: tuple[str, ...] = ()
 
 
 class Extension(_Stored):
@@ -157,6 +161,43 @@ class Decisions(_Stored):
     shown_plans: dict[Digest, str] = {}
     extensions: dict[Digest, Extension] = {}
 
+    @model_validator(mode="before")
+    @classmethod
+    def _restore_wrapped(cls, stored: object) -> object:
+        if isinstance(stored, dict) and isinstance(stored.get(_WITH_WRAPPERS), dict):
+            return {**stored, **stored[_WITH_WRAPPERS]}
+        return stored
+
+    def encode(self) -> bytes:
+        """Return the file's content, in which wrapped approvals have a separate key (PROJ-086).
+
+        A proplet from before 0.5.0 would run them without the wrapper. It reads their digests as
+        rejected, so that no other signer's trust covers them either.
+        """
+        stored = self.model_dump(mode="json", exclude_defaults=True)
+        if self.wrappers:
+            approved, signers = stored.get("approved", {}), stored.get("signers", {})
+            wrapped = [digest for digest, approval in self.approved.items() if approval.wrapper]
+            stored |= {
+                "approved": {key: item for key, item in approved.items() if key not in wrapped},
+                "rejected": [*self.rejected, *wrapped],
+                "signers": {
+                    n: s for n, s in signers.items() if not self.signers[n].approval.wrapper
+                },
+                _WITH_WRAPPERS: {
+                    "approved": approved,
+                    "rejected": self.rejected,
+                    "signers": signers,
+                },
+            }
+        return json.dumps(stored, indent=1).encode()
+
+    @property
+    def wrappers(self) -> list[tuple[str, ...]]:
+        """The distinct wrappers of all approvals and signers."""
+        approvals = (*self.approved.values(), *(item.approval for item in self.signers.values()))
+        return list(dict.fromkeys(item.wrapper for item in approvals if item.wrapper))
+
     def approval_of(self, digest: str, record: ProjectRecord) -> Approval | None:
         """Return the approval under which a project may be installed and run, or None."""
         if digest in self.rejected:
@@ -175,8 +216,8 @@ class Decisions(_Stored):
         """Return a project's state."""
         if (approval := self.approval_of(digest, record)) is None:
             return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
-        # A proplet from before 0.5.0 records the approval without `public_seeds` and `wrapper`.
-        legacy = approval.model_copy(update={"public_seeds": False, "wrapper": ()})
+        # A proplet from before 0.5.0 records the approval without `public_seeds`.
+        legacy = approval.model_copy(update={"public_seeds": False})
         if record.attempted not in (approval, legacy):
             return ProjectState.INSTALLING
         return ProjectState.READY if record.failure is None else ProjectState.FAILED

@@ -371,7 +371,7 @@ class Program:
         outcome = OutcomeClassifier(
             self.entry, run.limits, limit_s, run.out, ended, output, disk_mb, setup
         ).outcome()
-        return failure or (job.explain(outcome) if job else outcome)
+        return job.complete(outcome, failure) if job else outcome
 
     def _describe_setup(self, place: Workspace, run: RunRequest) -> ProjectSetup:
         if not isinstance(self.entry, ProjectEntry):

@@ -42,6 +42,8 @@ GRACE_S: Final = 10.0
 FIRST_REPORT_S: Final = 2.0
 """The shortest wait that is reported as time in a queue."""
 _REPORT_INTERVAL_S: Final = 10.0
+_UNLIMITED_MB: Final = 2**32
+"""A wrapper's memory limit. This device's memory is no measure of the job's host (PROJ-085)."""
 _MAX_BYTES: Final = 16_384
 _CAUSE_LINES: Final = 3
 _CAUSE_CHARS: Final = 400
@@ -106,6 +108,7 @@ class WrappedJob:
         self._submitted_at = time.monotonic()
         self._started_at: float | None = None
         self._report_at = self._submitted_at + FIRST_REPORT_S
+        self._queue_s = 0.0
         self._stderr = b""
 
     def stage(self, entry: ProgramEntry, env: Mapping[str, str], hidden: Sequence[Path]) -> Command:
@@ -174,8 +177,7 @@ class WrappedJob:
             shared_mb=memory_limit_mb(entry),
         )
         start = ("/bin/sh", str(folder / "start"), str(folder), *_interpreters(entry.command[0]))
-        memory_mb = memory_limit_mb(entry)
-        return Command([*prefix, *start], own_env, "/", memory_mb, grace_s=GRACE_S, job=control)
+        return Command([*prefix, *start], own_env, "/", _UNLIMITED_MB, grace_s=GRACE_S, job=control)
 
     def _copy_code(self) -> None:
         """Copy the job's own code, since Roost may not be installed where it runs."""
@@ -242,15 +244,17 @@ class WrappedJob:
         """
         waited_s, started_at = ended.wall_s, self._started_at
         ended.wall_s = 0.0 if started_at is None else time.monotonic() - started_at
+        self._queue_s = (
+            time.monotonic() if started_at is None else started_at
+        ) - self._submitted_at
         if ended.killed == "deadline":
-            queue_s = max(0.0, waited_s - ended.wall_s)
             return GuestOutcome(
                 FailureReason.TIME_LIMIT,
                 f"timed out after {waited_s:.0f} s (the task's deadline), of which its job spent "
-                f"{queue_s:.0f} s in the queue; set a later deadline",
+                f"{self._queue_s:.0f} s in the queue; set a later deadline",
             )
         wrapper_exit = ended.final_message or {}
-        if ended.killed or wrapper_exit.get("kind") != "exit" or wrapper_exit["memory_refused"]:
+        if ended.killed or wrapper_exit.get("kind") != "exit":
             return None
         result = self._read_result()
         if result is None and wrapper_exit["code"] == 0:
@@ -269,11 +273,19 @@ class WrappedJob:
                 "the project with `--wrapper none`.",
             )
         if result.kind == "abandoned":
-            return GuestOutcome(FailureReason.INTERNAL, f"the job exited: {result.message:.200}")
+            return GuestOutcome(FailureReason.INTERNAL, f"the job exited: {result.message:.400}")
         ended.final_message = result.model_dump()
         return None
 
-    def explain(self, outcome: GuestOutcome) -> GuestOutcome:
+    def complete(self, outcome: GuestOutcome, failure: GuestOutcome | None) -> GuestOutcome:
+        """Return the task's outcome, given the project's and the failure from `collect`."""
+        queue_s = round(self._queue_s, 3) if self._queue_s >= FIRST_REPORT_S else None
+        usage = outcome.usage.model_copy(update={"queue_s": queue_s})
+        if failure is not None:
+            return replace(failure, stderr_tail=outcome.stderr_tail, usage=usage)
+        return replace(self._explain(outcome), usage=usage)
+
+    def _explain(self, outcome: GuestOutcome) -> GuestOutcome:
         """Attribute a failure to the wrapper if the job never started."""
         if self._started_at is not None or outcome.reason is not FailureReason.EXIT_CODE:
             return outcome

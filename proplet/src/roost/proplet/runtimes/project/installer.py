@@ -92,10 +92,12 @@ class ProjectInstaller:
         """Verify a project's signers again, and drop an installation that is withdrawn or lost."""
         store, signers = self.inbox.store, self.inbox.find_signers(digest, record.signatures)
         record, entry = record.model_copy(update={"signers": signers}), record.entry
+        approval = store.decisions().approval_of(digest, record)
+        record = record.model_copy(update={"wrapper": approval.wrapper if approval else ()})
         is_lost = entry is not None and not (
             Path(entry.folder).is_relative_to(store.root) and Path(entry.command[0]).exists()
         )
-        if is_lost or store.decisions().approval_of(digest, record) is None:
+        if is_lost or approval is None:
             return record.model_copy(update={"entry": None, "attempted": None, "failure": None})
         return record
 
