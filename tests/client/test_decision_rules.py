@@ -253,4 +253,6 @@ def test_a_service_with_an_earlier_guest_is_mentioned(site, fields, is_warned):
     service = {"image": EARLIER[0], "state": TaskStatus.RUNNING, "followed_inputs": [alias]}
     site.tasks = [TaskState.model_construct(**service | fields)]
     site.configure(0.02, "died")
-    assert ["ignores the threshold" in note for note in site.notes] == [True] * is_warned
+    rule, *warnings = site.notes
+    assert rule == "fl/models/m_v2 predicts 'died' if its probability is at least 0.02"
+    assert ["ignores the threshold" in note for note in warnings] == [True] * is_warned

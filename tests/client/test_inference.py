@@ -12,7 +12,13 @@ from typing import Any
 
 import pytest
 from roost.client.formatting.text_table import to_json_line
-from roost.client.modeling.inference import predict, predict_record, predict_rows, require_schema
+from roost.client.modeling.inference import (
+    predict,
+    predict_one,
+    predict_record,
+    predict_rows,
+    require_schema,
+)
 from roost.client.models import publish_next_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.model import parse_model
@@ -71,6 +77,10 @@ def test_single_record_predictions_match_the_shared_vectors(case: dict[str, Any]
         if certainty:
             output = require_schema(model).output
             assert 0 <= said.pop(f"probability of {output.name} = {output.classes[-1]}") <= 1
+        assert said.pop("model notes", []) == [
+            f"{name!r} is {value!r}, a category that the model does not know; it counts as missing"
+            for name, value in predict_one(model, record).unknown.items()
+        ]
         assert said == record
 
 

@@ -83,7 +83,7 @@ def test_a_table_model_agrees_with_python(output, fields):
     rows = [ROW | {name: value} for name, values in VARIANTS.items() for value in values]
     for row, answer in zip(rows, serve(model, rows), strict=True):
         expected = predict_record(model, row)
-        warnings = len(expected.pop("model notes", ())) + len(predict_one(model, row).unknown)
+        warnings = len(expected.pop("model notes", ()))
         assert len(answer.get("warnings", ())) == warnings, row
         for key in expected.keys() - row.keys():
             assert_close(answer[key], expected[key], 2e-4)

@@ -152,6 +152,12 @@ def test_roc_uses_the_stored_class_and_threshold(fleet):
         assert (result.details["positive"], result.rows("confusion")[0]["threshold"]) == expected
 
 
+def test_roc_names_both_thresholds_if_it_moves_one(fleet):
+    publish(fleet, "I(status == 'dead') ~ age")
+    result = fleet.roc(DATA, "risk", min_count=1, bins=2, threshold=0.4)
+    assert "is that of 0.5, not of 0.4, which lies in the bin from 0" in " ".join(result.notes)
+
+
 def test_the_model_reads_the_codes_of_the_dictionary(fleet, table, tmp_path, monkeypatch):
     sexes = [{"value": 1, "label": "m"}, {"value": 2, "label": "f"}]
     fields = [{"name": "sex", "categories": sexes}, {"name": "stage", "type": "integer"}]

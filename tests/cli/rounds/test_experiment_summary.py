@@ -9,6 +9,7 @@ from roost.cli.rounds.progress import format_evaluation, format_metrics, format_
 from roost.client.state.entity_summaries import RoundResult
 from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.dashboard.core.experiment_results import assess_trend
+from roost.dashboard.core.majority_class_baseline import describe_baseline_accuracy
 from roost.dashboard.core.model_version_history import VersionRecord
 from roost.dashboard.core.rankings import index_ranking
 from roost.protocol.round.messages import (
@@ -116,6 +117,14 @@ def test_majority_baseline_uses_the_pooled_labels(classes, devices):
 def test_labels_that_are_not_class_indices_are_rejected():
     with pytest.raises(UsageError, match="integer labels from 0 to 1"):
         class_shares([1, 2], classes=2)
+
+
+def test_the_calibration_of_a_rare_first_class_is_shown():
+    mean = mean_evaluation(
+        [{"mean_probability": 0.96, "positive_label_share": 0.95, "num_samples": 400}]
+    )
+    assert "0.96 (observed 0.95) (rare class 0.04, observed 0.05)" in format_evaluation(mean)
+    assert describe_baseline_accuracy(mean).endswith("For the rare class: 4.0% (observed 5.0%).")
 
 
 def test_the_terminal_and_the_dashboard_show_the_baseline_and_the_calibration():

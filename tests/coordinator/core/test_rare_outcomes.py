@@ -109,6 +109,8 @@ def test_a_model_that_predicts_only_the_majority_class_gets_advice():
     (text,) = advice(finish(0.02, extra={"mean_probability": 0.02}))
     assert "only the majority class (0.98)" in text
     assert "--positive CLASS --threshold 0.02`, where CLASS is the rarer class" in text
+    (text,) = advice(finish(0.02, extra={"mean_probability": 0.02, "auc": 0.8}))
+    assert "rank the samples: its AUC is 0.8." in text
     (text,) = advice(finish(0.02))
     assert "configure" not in text
     assert not advice(finish(0.02, [0.99] * 4))

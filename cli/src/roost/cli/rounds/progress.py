@@ -15,7 +15,12 @@ from roost.client.state.device_metrics import Metrics
 from roost.client.state.participant_failures import abbreviate_names, rejection_reason_name
 from roost.client.state.reserve_devices import describe_reserve_calls
 from roost.client.state.time_left import append_time_left, estimate_time_left
-from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
+from roost.protocol.round.majority_baseline import (
+    BASELINE,
+    MEAN_PROBABILITY,
+    POSITIVE_SHARE,
+    rare_class,
+)
 from roost.protocol.round.messages import (
     Evaluation,
     ExperimentState,
@@ -152,7 +157,12 @@ def format_metrics(metrics: Mapping[str, float]) -> str:
 def _reference(metrics: Mapping[str, float], name: str, show: Callable[[float], object]) -> str:
     """Format a metric's baseline, such as ` (majority class 0.77)`; empty if it has none."""
     other, label = _REFERENCES.get(name, ("", ""))
-    return f" ({label} {show(metrics[other])})" if other in metrics else ""
+    if other not in metrics:
+        return ""
+    text = f" ({label} {show(metrics[other])})"
+    if name == MEAN_PROBABILITY and rare_class(metrics) == 0:  # An error is small beside 0.95.
+        text += f" (rare class {show(1 - metrics[name])}, observed {show(1 - metrics[other])})"
+    return text
 
 
 def _without_references(metrics: Mapping[str, float]) -> list[tuple[str, float]]:

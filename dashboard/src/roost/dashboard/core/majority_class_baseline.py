@@ -3,7 +3,12 @@
 from collections.abc import Mapping
 
 from roost.client.formatting.quantities import format_percent
-from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
+from roost.protocol.round.majority_baseline import (
+    BASELINE,
+    MEAN_PROBABILITY,
+    POSITIVE_SHARE,
+    rare_class,
+)
 
 
 def describe_baseline_accuracy(metrics: Mapping[str, float]) -> str:
@@ -20,4 +25,9 @@ def describe_baseline_accuracy(metrics: Mapping[str, float]) -> str:
             format_percent(metrics[POSITIVE_SHARE]),
         )
         text += f" Mean predicted probability: {predicted} (observed {observed})."
+        if rare_class(metrics) == 0:
+            text += (
+                f" For the rare class: {format_percent(1 - metrics[MEAN_PROBABILITY])} "
+                f"(observed {format_percent(1 - metrics[POSITIVE_SHARE])})."
+            )
     return text

@@ -70,6 +70,11 @@ def store_decision_rule(
     version = publish_next_version(
         connection, name, model, generate_id(CONFIGURE), timeout_s, inherited=label
     )
+    if (stored := read_decision_rule(model)) and stored.threshold is not None:
+        note(
+            f"{version.topic} predicts {stored.positive!r} if its probability is at least "
+            f"{stored.threshold:g}"
+        )
     if promotion_history(connection, name):
         note(f"to put it in production, run `roost model promote {version.version} --name {name}`")
     if any(

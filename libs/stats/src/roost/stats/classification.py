@@ -208,8 +208,13 @@ def _confusion(study: Study, block: Block, scores: _Scores, threshold: float) ->
     """Return the confusion matrix at a threshold, moved to the nearest edge if it splits a bin."""
     for low, high in zip(scores.lows.tolist(), scores.highs.tolist(), strict=True):
         if low < threshold < high:
-            threshold = low if threshold - low <= high - threshold else high
-            study.note(f"{block.prefix}The threshold was moved to the nearest bin edge.")
+            edge = low if threshold - low <= high - threshold else high
+            study.note(
+                f"{block.prefix}The threshold was moved to the nearest bin edge. The confusion "
+                f"matrix is that of {edge:.4g}, not of {threshold:.4g}, which lies in the bin from "
+                f"{low:.4g} to {high:.4g}. More rows give narrower bins."
+            )
+            threshold = edge
     above = scores.lows >= threshold
     tp, fp, fn, tn = (
         int(counts[side].sum())

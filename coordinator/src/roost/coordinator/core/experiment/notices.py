@@ -18,6 +18,7 @@ from roost.protocol.round.majority_baseline import (
 )
 from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundStatus
 from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
+from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.refusals import LATE
 from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskStatus
@@ -114,9 +115,14 @@ def _majority_class_notice(best: Score) -> Notice:
     """Explain what to do about a model that predicts only the majority class (NOTICE-007)."""
     advice = "Check the inputs, and train longer or with another learning rate"
     if MEAN_PROBABILITY in best.metrics and rare_class(best.metrics, IMBALANCED_SHARE) is not None:
+        check = (
+            f"its AUC is {best.metrics[AUC]:.4g}"
+            if AUC in best.metrics
+            else "judge it with --objective max:auc or `roost stats roc`"
+        )
         advice = (
             "That is usual for a rare outcome, and its probabilities can still rank the samples: "
-            "judge it with --objective max:auc or `roost stats roc`. A table model flags rows once "
+            f"{check}. A table model flags rows once "
             f"it has a threshold: `roost model configure best --name {model_name(best.topic)} "
             f"--positive CLASS --threshold {max(1 - best.metrics[BASELINE], _MIN_THRESHOLD):.2g}`, "
             "where CLASS is the rarer class"

@@ -184,8 +184,12 @@ def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, obje
         TableError: If one of the model's input columns is missing or has an invalid value.
     """
     schema = require_schema(model)
-    notes: list[str] = []
-    inputs = [[value] for value in _encode_record(model, record, schema, {}, notes)]
+    notes, unknown = list[str](), dict[str, str]()
+    inputs = [[value] for value in _encode_record(model, record, schema, unknown, notes)]
+    notes += [
+        f"{name!r} is {value!r}, a category that the model does not know; it counts as missing"
+        for name, value in unknown.items()
+    ]
     record = {**record, "model notes": notes} if notes else record
     rule = read_decision_rule(model)
     (prediction,) = _predict_block(model, inputs, schema.output, rule)
@@ -308,8 +312,8 @@ def _single_class_notes(rule: DecisionRule | None, counts: Counter[str | float])
     if predicted == rule.positive:
         other = next((name for name in rule.classes if name != predicted), rule.positive)
         advice = (
-            f"which is the positive class; to flag a rarer one, use --positive {quote(other)} with "
-            "a --threshold, which `roost model configure` stores"
+            "which is the positive class; check that the model is trained. To flag a rarer class, "
+            f"use --positive {quote(other)} with a --threshold; `roost model configure` stores both"
         )
     elif rule.threshold is None:
         advice = (
