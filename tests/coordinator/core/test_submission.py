@@ -283,6 +283,7 @@ def test_creation_for_an_earlier_client_times_out_after_half_an_hour():
     [
         ("failed", {"message": "ValueError"}, "ValueError"),
         ("failed", {"reason": "data_refused"}, "roost model push"),
+        ("failed", {"reason": "data_refused", "message": "No sandbox."}, "model: No sandbox. If"),
         ("succeeded", {}, "its output is not a model (empty)"),
         ("succeeded", {"stderr_tail": "roost.train: no round"}, "no model: no round"),
         ("running", {}, "timed out after 86400 s"),

@@ -268,7 +268,7 @@ def _find_problem(
             return refusal.reason
     if task is not None and task.state.final and creation.digest is None:
         if task.reason == FailureReason.DATA_REFUSED:
-            return explain_policy_refusal(creation.name)
+            return explain_policy_refusal(creation.name, task.message)
         if task.state is not TaskStatus.SUCCEEDED:
             return task.message or task.reason or task.state.value
         if creation.problem is not None:

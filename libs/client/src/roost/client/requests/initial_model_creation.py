@@ -286,7 +286,9 @@ class _ModelCreation:
         elif state.state is not TaskStatus.SUCCEEDED:
             is_refused = state.reason == DATA_REFUSED.name
             reason = (
-                explain_policy_refusal(self.name) if is_refused else describe_task_failure(state)
+                explain_policy_refusal(self.name, state.message)
+                if is_refused
+                else describe_task_failure(state)
             )
             error = _DeviceFailedError(self.image, state.proplet, reason)
             raise error if may_succeed_elsewhere(state) else RoostError(str(error))

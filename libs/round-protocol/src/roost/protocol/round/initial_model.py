@@ -75,10 +75,16 @@ def build_creation_request(
     }
 
 
-def explain_policy_refusal(name: str) -> str:
-    """Explain what to do when a device's data policy blocks sending the initial model."""
+def explain_policy_refusal(name: str, refusal: str | None) -> str:
+    """Explain what to do when a device's data policy refuses the task that creates a model.
+
+    Args:
+        name: The model's name.
+        refusal: The device's own message, which may name another cause and its fix.
+    """
     return (
-        "the owner's data policy does not let the initial model leave the device. Save the "
+        f"{(refusal or 'it refused the task').rstrip('.')}. If the owner's data policy does not "
+        "let the initial model leave the device, save the "
         "untrained model as a safetensors file (in PyTorch: `safetensors.torch.save_file("
         f"model.state_dict(), 'first.safetensors')`), run `roost model push first.safetensors "
         f"--name {name}`, then try again. `roost data policy` on the device shows which programs "
