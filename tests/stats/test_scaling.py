@@ -3,6 +3,8 @@
 from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
+from tempfile import mkdtemp
 from types import SimpleNamespace
 
 import numpy as np
@@ -10,22 +12,25 @@ import pandas as pd
 import pytest
 import statsmodels.api as sm
 from roost.client.errors import RoostError, UsageError
-from roost.client.modeling.inference import predict
+from roost.client.modeling.inference import predict, predict_one
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.tabular.dictionary_model import model_from_dictionary
+from roost.client.tabular.model_builder import model_from_schema
 from roost.client_wasm import stats_guest_digest
+from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.model import encode_model
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.stats import scaling
 from roost.stats.scaling import scale_schema, select_tables
-from roost.tables import ReadOptions
+from roost.tables import ReadOptions, TableError
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import columns_from_dictionary
+from roost.tables.schemas.schema import SchemaSource
 from scipy.stats import mannwhitneyu
 
-from tests.client_wasm.runner import Job, run
+from tests.client_wasm.runner import IDS, Job, run
 from tests.stats.fleet import DATA, LocalFleet, presence
 
 pytestmark = pytest.mark.extra
@@ -88,6 +93,37 @@ def assert_matches_pooled_regression(risks, training, test, label):
     assert np.mean(risks) == pytest.approx(event.mean(), rel=0.1)
 
 
+def train(model, folder, fleet, sites):
+    """Run 10 rounds of FedAvg with the training guest and the model's default hyperparameters."""
+    hyperparams = complete_hyperparams({}, model.metadata).get("hyperparams", {})
+    tables = {
+        Path(mkdtemp(dir=folder)): {
+            f"train/{file.name}": file.read_bytes() for file in (folder / name).iterdir()
+        }
+        for name in fleet.names
+    }
+    for version in range(10):
+        env = IDS | {"MODEL_URI": f"fl/models/study_v{version}"}
+        content = encode_model(replace(model, metadata={**model.metadata, "version": str(version)}))
+        trained = [
+            run(Job(content, files, hyperparams | {"seed": version}, env=env, keep=keep)).layers
+            for keep, files in tables.items()
+        ]
+        tensors = {
+            f"layers.{n}.{part}": np.average(
+                [getattr(layers[n], part) for layers in trained], 0, [*map(len, sites)]
+            ).astype(np.float32)
+            for n in range(len(trained[0]))
+            for part in ("weight", "bias")
+        }
+        model = replace(model, tensors=tensors)
+    return model
+
+
+def predict_risks(model, table):
+    return np.array([row.probability for row in predict(model, table, ReadOptions())])
+
+
 def test_default_training_gives_the_risks_of_pooled_regression(tmp_path):
     """DICT-046."""
     fleet, pooled = make_fleet(tmp_path, SITES), pd.concat(SITES)
@@ -97,24 +133,79 @@ def test_default_training_gives_the_risks_of_pooled_regression(tmp_path):
     )
     assert (schema.source, "warning" in notices) == ("secure_sum", False)
     model = model_from_dictionary(STUDY, COLUMNS, schema, [16], 0)
-    hyperparams = complete_hyperparams({}, model.metadata)["hyperparams"]
-    tables = [
-        {f"train/{f.name}": f.read_bytes() for f in (tmp_path / n).iterdir()} for n in fleet.names
-    ]
-    for seed in range(10):
-        jobs = (Job(encode_model(model), files, hyperparams | {"seed": seed}) for files in tables)
-        trained = [run(job).layers for job in jobs]
-        tensors = {
-            f"layers.{n}.{part}": np.average(
-                [getattr(layers[n], part) for layers in trained], 0, [*map(len, SITES)]
-            ).astype(np.float32)
-            for n in range(2)
-            for part in ("weight", "bias")
-        }
-        model = replace(model, tensors=tensors)
-    risks = [row.probability for row in predict(model, pooled, ReadOptions())]
+    model = train(model, tmp_path, fleet, SITES)
+    risks = predict_risks(model, pooled)
     numbers = pooled.assign(smoker=pooled.smoker == "yes", died=pooled.died == "yes").astype(float)
     assert_matches_pooled_regression(risks, numbers, numbers, "died")
+
+
+def test_sites_with_different_outcome_rates_give_the_risks_of_pooled_regression(tmp_path):
+    """DICT-046. The largest site has the lowest rate, and the inputs explain only part of that."""
+    pooled = pd.concat(SITES, ignore_index=True)
+    noise = np.random.default_rng(0).normal(size=len(pooled))
+    referred = pooled.iloc[np.argsort(pooled.age / 24 + (pooled.died == "yes") + noise)]
+    sites = [referred[:2200], referred[2200:3500], referred[3500:]]
+    rates = [(site.died == "yes").mean() for site in sites]
+    assert rates[2] > 8 * rates[0]
+    fleet = make_fleet(tmp_path, sites)
+    model = model_from_dictionary(STUDY, COLUMNS, measure(fleet)[0], [16], 0)
+    risks = predict_risks(train(model, tmp_path, fleet, sites), pooled)
+    numbers = pooled.assign(smoker=pooled.smoker == "yes", died=pooled.died == "yes").astype(float)
+    assert_matches_pooled_regression(risks, numbers, numbers, "died")
+
+
+HABIT = {"name": "smoker", "categories": ["never", "current"]}
+HABITS = parse_table_schema({"fields": [number("age", 0, 120), HABIT, FLAGS[1]]})
+HABIT_COLUMNS = columns_from_dictionary(HABITS, "died")
+
+
+@pytest.mark.parametrize("source", ["dictionary", "schema"])
+def test_a_blank_category_has_a_risk_between_those_of_the_categories(tmp_path, source):
+    """DATASET-072. No training row has a blank."""
+    names = {"smoker": {"no": "never", "yes": "current"}}
+    sites = [site.drop(columns="bili").replace(names) for site in SITES]
+    fleet, schema = make_fleet(tmp_path, sites), HABIT_COLUMNS.schema()
+    inputs = (replace(schema.inputs[0], mean=60, scale=12), schema.inputs[1])
+    schema = replace(schema, inputs=inputs, source=SchemaSource.SECURE_SUM)
+    model = (
+        model_from_dictionary(HABITS, HABIT_COLUMNS, schema, [16], 0)
+        if source == "dictionary"
+        else model_from_schema(schema, [16], 0)
+    )
+    model = train(model, tmp_path, fleet, sites)
+    never, blank, current = (
+        predict_risks(model, sites[2].assign(smoker=cell)).mean()
+        for cell in ("never", "", "current")
+    )
+    assert never < blank < current
+
+
+def test_a_linear_classifier_gives_no_prediction_for_a_blank_category():
+    """DATASET-072."""
+    model = model_from_dictionary(HABITS, HABIT_COLUMNS, HABIT_COLUMNS.schema(), [], 0)
+    assert predict_one(model, {"age": None, "smoker": "never"}).probabilities
+    with pytest.raises((RoostError, TableError), match="smoker"):
+        predict_one(model, {"age": 60, "smoker": None})
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"hyperparams": {"lr": 0.05}},
+        {"hyperparams": {"scaffold": 0}},
+        {"strategy": "fedavgm"},
+        {"participants_per_round": 2},
+        {"max_staleness": 2},
+    ],
+)
+def test_only_plain_fedavg_without_explicit_settings_gets_scaffold(fields):
+    """DATASET-070."""
+    schema = replace(COLUMNS.schema(), source=SchemaSource.SECURE_SUM)
+    metadata = model_from_dictionary(STUDY, COLUMNS, schema, [16], 0).metadata
+    assert complete_hyperparams({"update_type": "sum"}, metadata)["hyperparams"]["scaffold"] == 1
+    assert "scaffold" not in complete_hyperparams({}, metadata, {Feature.TUNING})["hyperparams"]
+    expected = {"epochs": 10, "batch_size": 128} | fields.get("hyperparams", {})
+    assert complete_hyperparams(fields, metadata)["hyperparams"] == expected
 
 
 def test_explicit_settings_and_private_training_override_the_defaults():

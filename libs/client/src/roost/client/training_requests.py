@@ -119,7 +119,7 @@ def complete_fields(
     if (data := fields.pop("data", None)) is not None:
         context = QueryContext(wire, timeout_s, note)
         fields = prepare_tabular_request(
-            context, data, resolve_labels(wire, fields), is_dry_run=is_dry_run
+            context, data, resolve_labels(wire, fields), is_dry_run=is_dry_run, extra=extra
         )
     return apply_defaults(
         wire,

@@ -5,16 +5,29 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 HYPERPARAMS_KEY: Final = "hyperparams"
+FEDAVG_KEY: Final = "fedavg"
+"""Among the defaults, the settings that replace the others in plain FedAvg."""
+_FEDAVG_SETTINGS: Final = ("epochs", "batch_size", "lr", "scaffold")
+_OPTIMIZATION_SETTINGS: Final = frozenset(
+    {*_FEDAVG_SETTINGS, "optimizer", "momentum", "proximal_mu"}
+)
 
 
 def with_model_defaults(
-    given: Mapping[str, Any], metadata: Mapping[str, Any], *, allows_momentum: bool = True
+    given: Mapping[str, Any],
+    metadata: Mapping[str, Any],
+    *,
+    allows_momentum: bool = True,
+    is_plain_fedavg: bool = False,
 ) -> dict[str, Any]:
     """Return the hyperparameters, completed with the model's defaults that suit them."""
     try:
         defaults = dict(json.loads(metadata[HYPERPARAMS_KEY]))
+        fedavg = dict(defaults.get(FEDAVG_KEY, {}))
     except (KeyError, TypeError, ValueError, RecursionError):
         return dict(given)
+    if fedavg and is_plain_fedavg and _OPTIMIZATION_SETTINGS.isdisjoint(given):
+        return {name: fedavg[name] for name in _FEDAVG_SETTINGS if name in fedavg} | dict(given)
     optimizer = given.get("optimizer", "sgd" if "momentum" in given else None)
     names = ["epochs", "batch_size"]
     if optimizer in (None, defaults.get("optimizer")):

@@ -6,13 +6,14 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Final
 
-from roost.client.modeling.default_hyperparams import HYPERPARAMS_KEY
+from roost.client.modeling.default_hyperparams import FEDAVG_KEY, HYPERPARAMS_KEY
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.service_faults import Notify
-from roost.client.tabular.model_builder import model_from_sample
+from roost.client.tabular.model_builder import model_from_schema
 from roost.protocol.round.model import Model
 from roost.tables import PublicColumns, Schema
-from roost.tables.public_columns import DataDictionary
+from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
+from roost.tables.schemas.schema import SchemaSource
 
 _Connect = Callable[[], AbstractContextManager[BrokerConnection]]
 MeasureScaling = Callable[
@@ -26,6 +27,9 @@ MIDPOINTS_NOTICE: Final = (
 )
 _HYPERPARAMS: Final = {"epochs": 10, "batch_size": 128}
 """A batch of 32 has too few rare outcomes, so that the mean risk swings between rounds."""
+_RISK_HYPERPARAMS: Final = {"epochs": 30, "batch_size": 65_536, "lr": 0.2, "scaffold": 1}
+"""Without SCAFFOLD, sites with different outcome rates bias the mean risk. It needs equal numbers
+of steps, hence full batches, and so few steps need standardized inputs."""
 
 
 def model_from_dictionary(
@@ -36,6 +40,11 @@ def model_from_dictionary(
     seed: int,
 ) -> Model:
     """Build an untrained model. `schema` is that of `columns`, with any measured scaling."""
-    model = model_from_sample(columns, hidden, seed, dictionary)
-    metadata = {"schema": schema.to_json(), HYPERPARAMS_KEY: json.dumps(_HYPERPARAMS)}
+    model = model_from_schema(schema, hidden, seed, dictionary)
+    has_midpoints = schema.source is not SchemaSource.SECURE_SUM and any(
+        column.kind != "words" for column in schema.inputs
+    )
+    gives_risks = len(schema.output.classes) == 2 and not has_midpoints  # noqa: PLR2004
+    defaults = {**_HYPERPARAMS, FEDAVG_KEY: _RISK_HYPERPARAMS} if gives_risks else _HYPERPARAMS
+    metadata = {COLUMNS_KEY: columns.to_json(), HYPERPARAMS_KEY: json.dumps(defaults)}
     return replace(model, metadata={**model.metadata, **metadata})

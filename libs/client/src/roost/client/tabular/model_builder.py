@@ -7,7 +7,6 @@ from typing import Any
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
-from roost.client.modeling.architectures import init_mlp
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.models import (
@@ -34,7 +33,9 @@ from roost.client.tabular.device_queries import (
 )
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
+from roost.client.tabular.initial_weights import init_table_mlp, require_categories
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
+from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelFormat
 from roost.protocol.round.topics import MODEL, unquantized_topic
@@ -110,7 +111,12 @@ def publish_tabular_model(
 
 
 def prepare_tabular_request(
-    survey: QueryContext, mount: str, given: dict[str, Any], *, is_dry_run: bool = False
+    survey: QueryContext,
+    mount: str,
+    given: dict[str, Any],
+    *,
+    is_dry_run: bool = False,
+    extra: Features = frozenset(),
 ) -> dict[str, Any]:
     """Fill in the dataset, model and participants of a training request on tabular data.
 
@@ -151,7 +157,7 @@ def prepare_tabular_request(
                 metadata = fetch_header(wire, version, survey.timeout_s).metadata
         if conformance and metadata and "schema" in metadata:
             check_model_columns(survey, presences, mount, schema_from_json(metadata["schema"]))
-            request = complete_hyperparams(request, metadata)
+            request = complete_hyperparams(request, metadata, extra)
         if "participants" in request:
             return request
         protection = PrivacyProtection.of(request)
@@ -327,8 +333,9 @@ def model_from_schema(
         seed: The seed for the random weights.
         dictionary: The definitions of the inputs, which the model then carries.
     """
-    inputs, outputs = schema.sizes
-    tensors = init_mlp([inputs, *hidden, outputs], seed)
+    if schema.output.classes and not hidden:
+        schema = require_categories(schema)
+    tensors = init_table_mlp(schema, hidden, seed, has_dictionary=dictionary is not None)
     metadata = {"architecture": "mlp", "schema": schema.to_json()}
     metadata |= dictionary_metadata(dictionary, schema)
     metadata |= positive_class_metadata(schema.output.classes)
