@@ -155,7 +155,7 @@ def test_roc_uses_the_stored_class_and_threshold(fleet):
 def test_roc_names_both_thresholds_if_it_moves_one(fleet):
     publish(fleet, "I(status == 'dead') ~ age")
     result = fleet.roc(DATA, "risk", min_count=1, bins=2, threshold=0.4)
-    assert "is that of 0.5, not of 0.4, which lies in the bin from 0" in " ".join(result.notes)
+    assert "is that of 0.5, not of 0.4, which is in the bin from 0" in " ".join(result.notes)
 
 
 def test_the_model_reads_the_codes_of_the_dictionary(fleet, table, tmp_path, monkeypatch):

@@ -211,7 +211,7 @@ def _confusion(study: Study, block: Block, scores: _Scores, threshold: float) ->
             edge = low if threshold - low <= high - threshold else high
             study.note(
                 f"{block.prefix}The threshold was moved to the nearest bin edge. The confusion "
-                f"matrix is that of {edge:.4g}, not of {threshold:.4g}, which lies in the bin from "
+                f"matrix is that of {edge:.4g}, not of {threshold:.4g}, which is in the bin from "
                 f"{low:.4g} to {high:.4g}. More rows give narrower bins."
             )
             threshold = edge
