@@ -7,6 +7,7 @@ from typing import Any
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
+from roost.client.modeling.architectures import init_mlp  # noqa: F401 - released as fresh_mlp
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.models import (
