@@ -100,6 +100,13 @@ def test_weighted_classes_still_give_a_risk(weights, outputs, optimizer):
     assert (1 / (1 + np.exp(-logits(weighted, x)))).mean() == pytest.approx(y.mean(), rel=0.1)
 
 
+def test_a_device_without_events_trains_unweighted_if_classes_are_balanced():
+    x, y = sample(500)
+    job = Job(safetensors_model([UNTRAINED]), mount(x, 0 * y), {"holdout": 0})
+    balanced = replace(job, hyperparams={"holdout": 0, "class_weight": "balanced"})
+    np.testing.assert_allclose(run(balanced).layers[0].bias, run(job).layers[0].bias, rtol=1e-5)
+
+
 def test_a_step_follows_the_weighted_gradient():
     x, y = sample(500)
     settings = {"lr": 1, "batch_size": 500, "holdout": 0, "class_weight": {"1": 7}}

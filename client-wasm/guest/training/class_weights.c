@@ -29,7 +29,12 @@ class_weight *resolve_class_weights(const model *m, const dataset *data, const s
     double *samples = allocate(count, sizeof *samples, "the class weights");
     double *weights = allocate(count, sizeof *weights, "the class weights");
     for (size_t i = 0; i < s->count; i++) samples[data->labels[s->order[i]]]++;
-    for (size_t k = 0; k < count; k++) weights[k] = h->balances_classes ? 1 / fmax(samples[k], 1) : 1;
+    double largest = 1;
+    for (size_t k = 0; k < count; k++) largest = fmax(largest, samples[k]);
+    /* An absent class is weighted like the largest, or its offset would drive its risk to zero. */
+    for (size_t k = 0; k < count; k++) {
+        weights[k] = h->balances_classes ? 1 / (samples[k] > 0 ? samples[k] : largest) : 1;
+    }
     for (size_t i = 0; i < h->named_weight_count; i++) {
         size_t k = find_class(m, count, h->named_weights[i].name);
         if (k >= count) {

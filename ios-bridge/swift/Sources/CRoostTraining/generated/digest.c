@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "9b242cfa231b4d9815ef6c6af3dcab58467904c4a14f9a5d2a387536113444b7";
+    return "9095cd51d049af74ddb606a27fc820ee98c59bdf1071c37db8f2ebdb113d9c1d";
 }
