@@ -178,7 +178,6 @@ class LocalRoost:
         from roost.site.store.location import require_matching_store  # noqa: PLC0415 - a driver
 
         with self.state.locked():
-            report_limitations(out, self.state.root, runs_programs=bool(self.proplets))
             require_matching_store(self.state)
             upstream = UpstreamLink(self.state)
             shared = self._join_shared_site(out, upstream)
@@ -231,6 +230,7 @@ class LocalRoost:
 
     def _start(self, out: Reporter, upstream: UpstreamLink, shared: SharedSite | None) -> int:
         plan = self._plan_broker(upstream) if shared is None else shared.plan
+        report_limitations(out, self.state.root, runs_programs=bool(self.proplets))
         upstream.configure(self.upstream, self.site)
         hosted = self._remote_access(plan) if shared is None else shared.access
         last = self.state.read_instance()
