@@ -1,5 +1,6 @@
 """The request that runs a training program to create version 0, and its errors (MODEL-088)."""
 
+import re
 from collections.abc import Container, Mapping, Sequence
 from typing import Any
 
@@ -13,6 +14,7 @@ from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
 MAX_CREATION_ATTEMPTS = 5
 _TRANSFER_DEADLINE_S = 86_400.0
 """How long the device keeps serving its model if the requester never discards it."""
+_POLICY_ADVICE = ". If the owner's data policy does not let the initial model leave the device"
 _LIBRARY_PREFIX = "roost.train: "
 _SUBMISSION_HINT = (
     "a Python script submits its model with `import roost.train as fl` and `with fl.round(model, "
@@ -44,7 +46,8 @@ def may_succeed_elsewhere(task: TaskState) -> bool:
 
 def explain_next_creator(failed: str, problem: str, device: str) -> str:
     """Return the notice that another device creates the model."""
-    return f"{device} tries to create the initial model, since {failed} failed: {problem}"
+    cause = problem.partition(_POLICY_ADVICE)[0]  # It applies only once every device has refused.
+    return f"{device} tries to create the initial model, since {failed} failed: {cause}"
 
 
 def with_earlier_creators(message: str, devices: Sequence[str]) -> str:
@@ -80,11 +83,12 @@ def explain_policy_refusal(name: str, refusal: str | None) -> str:
 
     Args:
         name: The model's name.
-        refusal: The device's own message, which may name another cause and its fix.
+        refusal: The device's own message, whose first clause names the cause. The rest is advice
+            for a task's author, which does not apply to this task.
     """
+    cause = re.split(r"[.;](?: |$)", refusal or "it refused the task", maxsplit=1)[0]
     return (
-        f"{(refusal or 'it refused the task').rstrip('.')}. If the owner's data policy does not "
-        "let the initial model leave the device, save the "
+        f"{cause}{_POLICY_ADVICE}, save the "
         "untrained model as a safetensors file (in PyTorch: `safetensors.torch.save_file("
         f"model.state_dict(), 'first.safetensors')`), run `roost model push first.safetensors "
         f"--name {name}`, then try again. `roost data policy` on the device shows which programs "
