@@ -208,7 +208,7 @@ def test_onnx_accepts_the_spellings_that_roost_accepts(
     """This includes spellings that no table had, so the model need not list them (API-047)."""
     runtime = pytest.importorskip("onnxruntime")
     schema = Schema((InputColumn("colour", "words", words=words), InputColumn("size")), KINDS)
-    model = learned(model_from_schema(schema, [4], 0))
+    model = learned(model_from_schema(schema, [], 0))
     inputs = {"colour": np.array(cells), "size": np.ones(len(cells))}
     _, found = runtime.InferenceSession(export_onnx(model, "m")).run(None, inputs)
     expected = [predict_one(model, {"colour": cell, "size": 1}).probabilities for cell in cells]

@@ -12,6 +12,7 @@ import pandas as pd
 import pytest
 import statsmodels.api as sm
 from roost.client.errors import RoostError, UsageError
+from roost.client.modeling.architectures import init_mlp
 from roost.client.modeling.inference import predict, predict_one
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.tabular.dictionary_model import model_from_dictionary
@@ -178,6 +179,18 @@ def test_a_blank_category_has_a_risk_between_those_of_the_categories(tmp_path, s
         for cell in ("never", "", "current")
     )
     assert never < blank < current
+
+
+@pytest.mark.parametrize(
+    ("classes", "hidden"), [((), [4]), (("a", "b", "c"), [4]), (("a", "b"), [])]
+)
+def test_other_models_start_as_in_earlier_releases(classes, hidden):
+    """DATASET-072."""
+    schema = HABIT_COLUMNS.schema()
+    schema = replace(schema, output=replace(schema.output, classes=classes))
+    model, (inputs, outputs) = model_from_schema(schema, hidden, 0), schema.sizes
+    np.testing.assert_equal(dict(model.tensors), init_mlp([inputs, *hidden, outputs], 0))
+    assert model.metadata["schema"] == schema.to_json()
 
 
 def test_a_linear_classifier_gives_no_prediction_for_a_blank_category():

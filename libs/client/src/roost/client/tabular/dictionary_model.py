@@ -9,6 +9,7 @@ from typing import Final
 from roost.client.modeling.default_hyperparams import FEDAVG_KEY, HYPERPARAMS_KEY
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.service_faults import Notify
+from roost.client.tabular.initial_weights import gives_risk
 from roost.client.tabular.model_builder import model_from_schema
 from roost.protocol.round.model import Model
 from roost.tables import PublicColumns, Schema
@@ -44,7 +45,7 @@ def model_from_dictionary(
     has_midpoints = schema.source is not SchemaSource.SECURE_SUM and any(
         column.kind != "words" for column in schema.inputs
     )
-    gives_risks = len(schema.output.classes) == 2 and not has_midpoints  # noqa: PLR2004
+    gives_risks = gives_risk(schema) and not has_midpoints
     defaults = {**_HYPERPARAMS, FEDAVG_KEY: _RISK_HYPERPARAMS} if gives_risks else _HYPERPARAMS
     metadata = {COLUMNS_KEY: columns.to_json(), HYPERPARAMS_KEY: json.dumps(defaults)}
     return replace(model, metadata={**model.metadata, **metadata})

@@ -20,23 +20,30 @@ _OUTPUT_GAIN: Final = 0.25
 """Slows the earlier layers until the intercept has been fitted."""
 
 
+def gives_risk(schema: Schema) -> bool:
+    """Return whether a model predicts one of two classes."""
+    return len(schema.output.classes) == 2  # noqa: PLR2004
+
+
 def init_table_mlp(
     schema: Schema, hidden: Sequence[int], seed: int, *, has_dictionary: bool
 ) -> dict[str, NDArray[np.float32]]:
-    """Create an MLP whose one-hot weights have a zero mean in each column.
+    """Create an MLP. Only two classes give a risk, so other models keep the plain weights.
 
-    A classifier with categories or a dictionary also starts with a constant neuron in its last
-    hidden layer, which fits the intercept before the one-hot weights can.
+    In a risk model, each column's one-hot weights have a zero mean. With categories or a
+    dictionary, a constant neuron in the last hidden layer fits the intercept before they can.
     """
     inputs, outputs = schema.sizes
     tensors, start = init_mlp([inputs, *hidden, outputs], seed), 0
+    if not (hidden and gives_risk(schema)):
+        return tensors
     for column in schema.inputs:
         if column.width > 1:
             weights = tensors["layers.0.weight"][:, start : start + column.width]
             weights -= weights.mean(axis=1, keepdims=True)
         start += column.width
     has_categories = any(column.words for column in schema.inputs)
-    if hidden and schema.output.classes and (has_categories or has_dictionary):
+    if has_categories or has_dictionary:
         last = len(hidden)
         tensors[f"layers.{last - 1}.weight"][0] = 0
         tensors[f"layers.{last - 1}.bias"][0] = _INTERCEPT_ACTIVATION

@@ -34,7 +34,7 @@ from roost.client.tabular.device_queries import (
 )
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
-from roost.client.tabular.initial_weights import init_table_mlp, require_categories
+from roost.client.tabular.initial_weights import gives_risk, init_table_mlp, require_categories
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ModelVersion
@@ -334,7 +334,7 @@ def model_from_schema(
         seed: The seed for the random weights.
         dictionary: The definitions of the inputs, which the model then carries.
     """
-    if schema.output.classes and not hidden:
+    if dictionary is not None and gives_risk(schema) and not hidden:
         schema = require_categories(schema)
     tensors = init_table_mlp(schema, hidden, seed, has_dictionary=dictionary is not None)
     metadata = {"architecture": "mlp", "schema": schema.to_json()}
