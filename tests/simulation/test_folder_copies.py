@@ -189,6 +189,7 @@ def test_a_linked_neighbor_is_copied_on_its_first_write(tmp_path: Path) -> None:
     """The plan knows none of these paths, as if a configuration file had named them."""
     names = [f"{folder}/best" for folder in ("a/deep", *"bcdefgh")]
     lab = create(tmp_path / "lab", "project/train.py", "a/other", "d/old", "log", *names)
+    create(lab, "a/cats/image")
     (lab / "c/latest").symlink_to("best")
     before, report = contents(lab), tmp_path / "writes"
     pool = CopyPool(tmp_path / "copies", plan_of(lab / "project").entries)
@@ -204,6 +205,7 @@ def test_a_linked_neighbor_is_copied_on_its_first_write(tmp_path: Path) -> None:
         for name in ("a/deep/best", "b/best", "c/best", "log"):
             assert (own / name).read_text() == name + marks
         assert (own / "a/other").read_text() == "a/other"
+        assert [path.parent.name for path in (own / "a").rglob("image")] == ["cats"]
         assert [path.read_text() for path in (own / "d").iterdir()] == ["new"]
         assert not (own / "e").exists()
         assert b"F64" in (own / "f/best").read_bytes()

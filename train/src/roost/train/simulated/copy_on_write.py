@@ -4,13 +4,31 @@ import errno
 import os
 import shutil
 import threading
+from collections.abc import Iterator
 from contextlib import suppress
+from itertools import islice
 from os.path import realpath
 from pathlib import Path
 from typing import Final
 
 _MAX_ENTRIES: Final = 10_000
 """The largest folder that is linked entry by entry, since each task checks the links."""
+
+
+def _walk(folder: Path) -> Iterator[tuple[Path, bool]]:
+    """Yield the paths below a folder, and whether each is a folder whose entries follow.
+
+    Git's folders and virtual environments count as one entry.
+    """
+    for path in folder.iterdir():
+        if path.name != "__pycache__":
+            is_folder = (
+                path.is_dir() and not path.is_symlink() and os.access(path, os.R_OK | os.X_OK)
+            )
+            is_folder = is_folder and path.name != ".git" and not (path / "pyvenv.cfg").exists()
+            yield path, is_folder
+            if is_folder:
+                yield from _walk(path)
 
 
 class CopyOnWrite:
@@ -35,7 +53,7 @@ class CopyOnWrite:
     def detach(self, path: Path, *, keeps_content: bool = True) -> None:
         """Make an absolute path stay in the copy, by replacing each link that leaves it.
 
-        A folder becomes a folder of links. A file is copied, or dropped without `keeps_content`.
+        A folder becomes a tree of links. A file is copied, or dropped without `keeps_content`.
 
         Raises:
             OSError: If a folder is too large, or the disk is full.
@@ -68,7 +86,8 @@ class CopyOnWrite:
             link.unlink(missing_ok=True)
 
     def _link_entries(self, original: Path, folder: Path) -> None:
-        entries = [path for path in original.iterdir() if path.name != "__pycache__"]
+        """Recreate a tree with links to its files, since `os.walk` skips linked folders."""
+        entries = [*islice(_walk(original), _MAX_ENTRIES + 1)]
         if len(entries) > _MAX_ENTRIES:
             raise PermissionError(
                 errno.EACCES,
@@ -76,12 +95,15 @@ class CopyOnWrite:
                 f"{_MAX_ENTRIES:,} entries; write to the working directory instead",
             )
         folder.mkdir()
-        for entry in entries:
-            target = str(entry)
+        for entry, is_folder in entries:
+            path, target = folder / entry.relative_to(original), str(entry)
             # A link among the originals should show the device's version of its target.
             if entry.is_symlink() and self._has_mirror(original, folder, realpath(entry)):
-                target = os.path.relpath(realpath(entry), original)
-            (folder / entry.name).symlink_to(target)
+                target = os.path.relpath(realpath(entry), entry.parent)
+            if is_folder:
+                path.mkdir()
+            else:
+                path.symlink_to(target)
 
     def _has_mirror(self, original: Path, folder: Path, target: str) -> bool:
         """Return whether a relative path from `folder` leads to the copy's version of a target."""

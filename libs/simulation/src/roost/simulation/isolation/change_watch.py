@@ -85,7 +85,7 @@ class ChangeWatch:
                     str(path),
                     f"your {path} changed, and later tasks may read the change. If the script's "
                     "native code or subprocess wrote it, stop the run, and write to a relative "
-                    "path inside the working directory",
+                    "path inside the working directory that passes through no link",
                 )
         for folder, before in self._data.items():
             if changed := before.items() ^ _stamp_tree(folder).items():

@@ -33,6 +33,8 @@ _EDITED_SUFFIXES: Final = (
     ".yaml", ".yml", ".json", ".toml", ".ini", ".cfg", ".lock",
 )  # fmt: skip
 """The endings of code, configuration, notes and logs, which users and tools change during a run."""
+_MODEL_TEXT_SUFFIXES: Final = (".json", ".txt")
+"""The endings under which XGBoost and LightGBM save models, and could do so through a link."""
 
 
 class FileIsolation:
@@ -175,8 +177,10 @@ class FileIsolation:
             inner = (path for path, _ in islice(walk(top, skips_tools=True), _MAX_WATCHED_ENTRIES))
             others = tuple(f"{folder}/" for folder in (*plan.data, *self._shared))
             paths += [path for path in (top, *inner) if not str(path).startswith(others)]
+        linked = tuple(f"{folder}/" for folder in plan.linked)
         for path in paths:
-            if not path.name.endswith(_EDITED_SUFFIXES):
+            is_model = path.suffix in _MODEL_TEXT_SUFFIXES and str(path).startswith(linked)
+            if is_model or not path.name.endswith(_EDITED_SUFFIXES):
                 with suppress(OSError):
                     status = path.stat()
                     is_output = any(os.path.samestat(status, output) for output in outputs)
