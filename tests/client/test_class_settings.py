@@ -31,6 +31,14 @@ def test_a_request_for_the_best_auc_can_be_repeated():
         )
 
 
+def test_a_request_that_took_its_table_models_defaults_can_be_repeated():
+    given = {"dataset": "d", "seed": 1}
+    sent = {"hyperparams": {**given, "epochs": 30, "scaffold": 1}}
+    reject_conflicting_request("experiment", "e", {"hyperparams": given}, sent)
+    with pytest.raises(RoostError, match="hyperparams was"):
+        reject_conflicting_request("experiment", "e", {"hyperparams": given | {"epochs": 2}}, sent)
+
+
 @pytest.mark.parametrize("name", ["auc", "class_weight"])
 def test_an_earlier_guest_is_never_asked(name):
     with pytest.raises(UsageError, match=f"does not support the hyperparameter {name}"):

@@ -228,6 +228,15 @@ def test_explicit_settings_and_private_training_override_the_defaults():
     assert complete_hyperparams({"epsilon": 3}, metadata) == {"epsilon": 3}
 
 
+def test_a_large_model_keeps_small_batches():
+    schema = replace(COLUMNS.schema(), source=SchemaSource.SECURE_SUM)
+    small, large = (model_from_dictionary(STUDY, COLUMNS, schema, [n], 0) for n in (16, 256))
+    sizes = [
+        complete_hyperparams({}, m.metadata)["hyperparams"]["batch_size"] for m in (small, large)
+    ]
+    assert sizes == [65_536, 128]
+
+
 def test_withheld_columns_keep_their_midpoints_and_are_named(tmp_path):
     """DICT-046."""
     few_smokers = SITES[2].assign(smoker=["yes"] + ["no"] * 499)

@@ -7,9 +7,9 @@ from typing import Any, Final
 HYPERPARAMS_KEY: Final = "hyperparams"
 FEDAVG_KEY: Final = "fedavg"
 """Among the defaults, the settings that replace the others in plain FedAvg."""
-_FEDAVG_SETTINGS: Final = ("epochs", "batch_size", "lr", "scaffold")
+FEDAVG_SETTINGS: Final = ("epochs", "batch_size", "lr", "scaffold")
 _OPTIMIZATION_SETTINGS: Final = frozenset(
-    {*_FEDAVG_SETTINGS, "optimizer", "momentum", "proximal_mu"}
+    {*FEDAVG_SETTINGS, "optimizer", "momentum", "proximal_mu"}
 )
 
 
@@ -27,7 +27,7 @@ def with_model_defaults(
     except (KeyError, TypeError, ValueError, RecursionError):
         return dict(given)
     if fedavg and is_plain_fedavg and _OPTIMIZATION_SETTINGS.isdisjoint(given):
-        return {name: fedavg[name] for name in _FEDAVG_SETTINGS if name in fedavg} | dict(given)
+        return {name: fedavg[name] for name in FEDAVG_SETTINGS if name in fedavg} | dict(given)
     optimizer = given.get("optimizer", "sgd" if "momentum" in given else None)
     names = ["epochs", "batch_size"]
     if optimizer in (None, defaults.get("optimizer")):

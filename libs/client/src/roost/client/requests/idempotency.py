@@ -10,6 +10,7 @@ from typing import Any
 
 from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
+from roost.client.modeling.default_hyperparams import FEDAVG_SETTINGS
 from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import (
@@ -146,8 +147,18 @@ def _is_same(field: str, first: object, now: object, order: Mapping[str, object]
         return sorted(map(str, first)) == sorted(map(str, now))
     if field == "hyperparams" and order.get("epsilon") and isinstance(now, Mapping):
         return _is_subset(now, first)  # Calibrating for epsilon added hyperparameters.
-    adds_auc = field == "hyperparams" and metric_of(str(order.get("objective"))) == AUC
-    return first == now or (adds_auc and isinstance(now, Mapping) and first == {**now, AUC: True})
+    if field == "hyperparams" and isinstance(first, Mapping) and isinstance(now, Mapping):
+        first = _without_additions(first, now, order)
+    return first == now
+
+
+def _without_additions(
+    first: Mapping[str, object], now: Mapping[str, object], order: Mapping[str, object]
+) -> dict[str, object]:
+    """Drop the first request's hyperparameters that its objective or table model may have added."""
+    added = {*FEDAVG_SETTINGS} if "dataset" in first else set()
+    added |= {AUC} if metric_of(str(order.get("objective"))) == AUC else set()
+    return {name: value for name, value in first.items() if name in now or name not in added}
 
 
 def _is_subset(part: object, whole: object) -> bool:

@@ -31,6 +31,8 @@ _HYPERPARAMS: Final = {"epochs": 10, "batch_size": 128}
 _RISK_HYPERPARAMS: Final = {"epochs": 30, "batch_size": 65_536, "lr": 0.2, "scaffold": 1}
 """Without SCAFFOLD, sites with different outcome rates bias the mean risk. It needs equal numbers
 of steps, hence full batches, and so few steps need standardized inputs."""
+_MAX_FULL_BATCH_WIDTH: Final = 400
+"""The floats per row with which a full batch takes 100 MiB of the guest's 256."""
 
 
 def model_from_dictionary(
@@ -45,7 +47,8 @@ def model_from_dictionary(
     has_midpoints = schema.source is not SchemaSource.SECURE_SUM and any(
         column.kind != "words" for column in schema.inputs
     )
-    gives_risks = gives_risk(schema) and not has_midpoints
+    is_small = schema.sizes[0] + 2 * sum(hidden) <= _MAX_FULL_BATCH_WIDTH
+    gives_risks = gives_risk(schema) and is_small and not has_midpoints
     defaults = {**_HYPERPARAMS, FEDAVG_KEY: _RISK_HYPERPARAMS} if gives_risks else _HYPERPARAMS
     metadata = {COLUMNS_KEY: columns.to_json(), HYPERPARAMS_KEY: json.dumps(defaults)}
     return replace(model, metadata={**model.metadata, **metadata})
