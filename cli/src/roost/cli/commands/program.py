@@ -214,7 +214,7 @@ def _describe_sandbox(call: CommandContext, entry: ProgramEntry) -> None:
     if sandbox_unavailable_reason() is not None:
         return
     readable = dict.fromkeys((entry.folder, *entry.read))
-    writable = ["a private HOME and /tmp", *entry.write, *entry.overlay]
+    writable = ["its own HOME and /tmp", *entry.write, *entry.overlay]
     datasets = "the datasets that a task names" if entry.mounts is None else ", ".join(entry.mounts)
     text = (
         "It runs in a sandbox, with its own process list and "
