@@ -160,19 +160,14 @@ HABITS = parse_table_schema({"fields": [number("age", 0, 120), HABIT, FLAGS[1]]}
 HABIT_COLUMNS = columns_from_dictionary(HABITS, "died")
 
 
-@pytest.mark.parametrize("source", ["dictionary", "schema"])
-def test_a_blank_category_has_a_risk_between_those_of_the_categories(tmp_path, source):
+def test_a_blank_category_has_a_risk_between_those_of_the_categories(tmp_path):
     """DATASET-072. No training row has a blank."""
     names = {"smoker": {"no": "never", "yes": "current"}}
     sites = [site.drop(columns="bili").replace(names) for site in SITES]
     fleet, schema = make_fleet(tmp_path, sites), HABIT_COLUMNS.schema()
     inputs = (replace(schema.inputs[0], mean=60, scale=12), schema.inputs[1])
     schema = replace(schema, inputs=inputs, source=SchemaSource.SECURE_SUM)
-    model = (
-        model_from_dictionary(HABITS, HABIT_COLUMNS, schema, [16], 0)
-        if source == "dictionary"
-        else model_from_schema(schema, [16], 0)
-    )
+    model = model_from_dictionary(HABITS, HABIT_COLUMNS, schema, [16], 0)
     model = train(model, tmp_path, fleet, sites)
     never, blank, current = (
         predict_risks(model, sites[2].assign(smoker=cell)).mean()
@@ -181,9 +176,7 @@ def test_a_blank_category_has_a_risk_between_those_of_the_categories(tmp_path, s
     assert never < blank < current
 
 
-@pytest.mark.parametrize(
-    ("classes", "hidden"), [((), [4]), (("a", "b", "c"), [4]), (("a", "b"), [])]
-)
+@pytest.mark.parametrize(("classes", "hidden"), [((), [4]), (("a", "b"), [4]), (("a", "b"), [])])
 def test_other_models_start_as_in_earlier_releases(classes, hidden):
     """DATASET-072."""
     schema = HABIT_COLUMNS.schema()

@@ -42,7 +42,8 @@ def test_ready_event_doctor_and_list_report_all_proplets(
     assert found["proplets"]["found"] == "proplet-1, proplet-2"
     assert str(running.ready["pid"]) in found["instance"]["found"]
     rows = roost("proplet", "list", "--json", *running.at).json
-    assert list(rows[0])[-5:] == ["waits", "device_model", "os", "owner_labels", "operator_labels"]
+    newer = ["waits", "device_model", "os", "owner_labels", "operator_labels", "limitations"]
+    assert list(rows[0])[-6:] == newer
     assert [(row["proplet"], row["status"]) for row in rows] == [(p, "online") for p in PROPLETS]
     assert "train" in rows[0]["mounts"]
     assert {"manager", "model-server", "coordinator", "readiness"} <= set(running.ready["pids"])

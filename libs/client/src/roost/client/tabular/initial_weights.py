@@ -1,4 +1,4 @@
-"""The initial weights of a table model, chosen so that a blank category is neutral.
+"""The initial weights of a study's risk model, chosen so that a blank category is neutral.
 
 A blank category is the all-zero one-hot vector. If the training rows have no blanks, a column's
 weights receive the gradient of the bias, so they absorb part of the intercept, which a blank then
@@ -25,31 +25,25 @@ def gives_risk(schema: Schema) -> bool:
     return len(schema.output.classes) == 2  # noqa: PLR2004
 
 
-def init_table_mlp(
-    schema: Schema, hidden: Sequence[int], seed: int, *, has_dictionary: bool
+def init_risk_mlp(
+    schema: Schema, hidden: Sequence[int], seed: int
 ) -> dict[str, NDArray[np.float32]]:
-    """Create an MLP. Only two classes give a risk, so other models keep the plain weights.
+    """Create a two-class MLP in which each column's one-hot weights have a zero mean.
 
-    In a risk model, each column's one-hot weights have a zero mean. With categories or a
-    dictionary, a constant neuron in the last hidden layer fits the intercept before they can.
+    A constant neuron in the last hidden layer fits the intercept before those weights can.
     """
     inputs, outputs = schema.sizes
-    tensors, start = init_mlp([inputs, *hidden, outputs], seed), 0
-    if not (hidden and gives_risk(schema)):
-        return tensors
+    tensors, start, last = init_mlp([inputs, *hidden, outputs], seed), 0, len(hidden)
     for column in schema.inputs:
         if column.width > 1:
             weights = tensors["layers.0.weight"][:, start : start + column.width]
             weights -= weights.mean(axis=1, keepdims=True)
         start += column.width
-    has_categories = any(column.words for column in schema.inputs)
-    if has_categories or has_dictionary:
-        last = len(hidden)
-        tensors[f"layers.{last - 1}.weight"][0] = 0
-        tensors[f"layers.{last - 1}.bias"][0] = _INTERCEPT_ACTIVATION
-        tensors[f"layers.{last}.weight"] *= _OUTPUT_GAIN
-        if hidden[-1] > 1:  # A lone neuron needs its output weights to receive a gradient.
-            tensors[f"layers.{last}.weight"][:, 0] = 0
+    tensors[f"layers.{last - 1}.weight"][0] = 0
+    tensors[f"layers.{last - 1}.bias"][0] = _INTERCEPT_ACTIVATION
+    tensors[f"layers.{last}.weight"] *= _OUTPUT_GAIN
+    if hidden[-1] > 1:  # A lone neuron needs its output weights to receive a gradient.
+        tensors[f"layers.{last}.weight"][:, 0] = 0
     return tensors
 
 

@@ -7,7 +7,7 @@ from typing import Any
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
-from roost.client.modeling.architectures import init_mlp  # noqa: F401 - released as fresh_mlp
+from roost.client.modeling.architectures import init_mlp
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.models import (
@@ -34,7 +34,7 @@ from roost.client.tabular.device_queries import (
 )
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
-from roost.client.tabular.initial_weights import gives_risk, init_table_mlp, require_categories
+from roost.client.tabular.initial_weights import gives_risk, init_risk_mlp, require_categories
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ModelVersion
@@ -334,9 +334,13 @@ def model_from_schema(
         seed: The seed for the random weights.
         dictionary: The definitions of the inputs, which the model then carries.
     """
-    if dictionary is not None and gives_risk(schema) and not hidden:
-        schema = require_categories(schema)
-    tensors = init_table_mlp(schema, hidden, seed, has_dictionary=dictionary is not None)
+    inputs, outputs = schema.sizes
+    is_study = dictionary is not None and gives_risk(schema)  # Others keep their released weights.
+    if is_study and hidden:
+        tensors = init_risk_mlp(schema, hidden, seed)
+    else:
+        tensors = init_mlp([inputs, *hidden, outputs], seed)
+        schema = require_categories(schema) if is_study else schema
     metadata = {"architecture": "mlp", "schema": schema.to_json()}
     metadata |= dictionary_metadata(dictionary, schema)
     metadata |= positive_class_metadata(schema.output.classes)
