@@ -9,7 +9,7 @@ from typing import Final
 from roost.client.modeling.default_hyperparams import FEDAVG_KEY, HYPERPARAMS_KEY
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.service_faults import Notify
-from roost.client.tabular.initial_weights import gives_risk
+from roost.client.tabular.initial_weights import gives_risk, init_risk_mlp, require_categories
 from roost.client.tabular.model_builder import model_from_schema
 from roost.protocol.round.model import Model
 from roost.tables import PublicColumns, Schema
@@ -43,7 +43,11 @@ def model_from_dictionary(
     seed: int,
 ) -> Model:
     """Build an untrained model. `schema` is that of `columns`, with any measured scaling."""
+    if gives_risk(schema) and not hidden:
+        schema = require_categories(schema)
     model = model_from_schema(schema, hidden, seed, dictionary)
+    if gives_risk(schema) and hidden:
+        model = replace(model, tensors=init_risk_mlp(schema, hidden, seed))
     has_midpoints = schema.source is not SchemaSource.SECURE_SUM and any(
         column.kind != "words" for column in schema.inputs
     )

@@ -34,7 +34,6 @@ from roost.client.tabular.device_queries import (
 )
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
-from roost.client.tabular.initial_weights import gives_risk, init_risk_mlp, require_categories
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ModelVersion
@@ -335,12 +334,7 @@ def model_from_schema(
         dictionary: The definitions of the inputs, which the model then carries.
     """
     inputs, outputs = schema.sizes
-    is_study = dictionary is not None and gives_risk(schema)  # Others keep their released weights.
-    if is_study and hidden:
-        tensors = init_risk_mlp(schema, hidden, seed)
-    else:
-        tensors = init_mlp([inputs, *hidden, outputs], seed)
-        schema = require_categories(schema) if is_study else schema
+    tensors = init_mlp([inputs, *hidden, outputs], seed)
     metadata = {"architecture": "mlp", "schema": schema.to_json()}
     metadata |= dictionary_metadata(dictionary, schema)
     metadata |= positive_class_metadata(schema.output.classes)
