@@ -39,6 +39,12 @@ def test_a_request_that_took_its_table_models_defaults_can_be_repeated():
         reject_conflicting_request("experiment", "e", {"hyperparams": given | {"epochs": 2}}, sent)
 
 
+def test_a_request_that_omits_an_explicit_setting_is_no_repeat():
+    given, sent = {"dataset": "d"}, {"hyperparams": {"dataset": "d", "lr": 0.5}}
+    with pytest.raises(RoostError, match="hyperparams was"):
+        reject_conflicting_request("experiment", "e", {"hyperparams": given}, sent)
+
+
 @pytest.mark.parametrize("name", ["auc", "class_weight"])
 def test_an_earlier_guest_is_never_asked(name):
     with pytest.raises(UsageError, match=f"does not support the hyperparameter {name}"):

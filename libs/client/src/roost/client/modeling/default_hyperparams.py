@@ -7,9 +7,14 @@ from typing import Any, Final
 HYPERPARAMS_KEY: Final = "hyperparams"
 FEDAVG_KEY: Final = "fedavg"
 """Among the defaults, the settings that replace the others in plain FedAvg."""
-FEDAVG_SETTINGS: Final = ("epochs", "batch_size", "lr", "scaffold")
+DICTIONARY_HYPERPARAMS: Final = {"epochs": 10, "batch_size": 128}
+"""A batch of 32 has too few rare outcomes, so that the mean risk swings between rounds."""
+RISK_HYPERPARAMS: Final = {"epochs": 30, "batch_size": 65_536, "lr": 0.2, "scaffold": 1}
+"""Without SCAFFOLD, sites with different outcome rates bias the mean risk. It needs equal numbers
+of steps, hence full batches, and so few steps need standardized inputs."""
+_FEDAVG_SETTINGS: Final = ("epochs", "batch_size", "lr", "scaffold")
 _OPTIMIZATION_SETTINGS: Final = frozenset(
-    {*FEDAVG_SETTINGS, "optimizer", "momentum", "proximal_mu"}
+    {*_FEDAVG_SETTINGS, "optimizer", "momentum", "proximal_mu"}
 )
 
 
@@ -27,7 +32,7 @@ def with_model_defaults(
     except (KeyError, TypeError, ValueError, RecursionError):
         return dict(given)
     if fedavg and is_plain_fedavg and _OPTIMIZATION_SETTINGS.isdisjoint(given):
-        return {name: fedavg[name] for name in FEDAVG_SETTINGS if name in fedavg} | dict(given)
+        return {name: fedavg[name] for name in _FEDAVG_SETTINGS if name in fedavg} | dict(given)
     optimizer = given.get("optimizer", "sgd" if "momentum" in given else None)
     names = ["epochs", "batch_size"]
     if optimizer in (None, defaults.get("optimizer")):

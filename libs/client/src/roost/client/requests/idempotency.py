@@ -10,7 +10,7 @@ from typing import Any
 
 from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
-from roost.client.modeling.default_hyperparams import FEDAVG_SETTINGS
+from roost.client.modeling.default_hyperparams import DICTIONARY_HYPERPARAMS, RISK_HYPERPARAMS
 from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.messages import (
@@ -156,7 +156,8 @@ def _without_additions(
     first: Mapping[str, object], now: Mapping[str, object], order: Mapping[str, object]
 ) -> dict[str, object]:
     """Drop the first request's hyperparameters that its objective or table model may have added."""
-    added = {*FEDAVG_SETTINGS} if "dataset" in first else set()
+    defaults = [*DICTIONARY_HYPERPARAMS.items(), *RISK_HYPERPARAMS.items()]
+    added = {name for name, value in defaults if "dataset" in first and first.get(name) == value}
     added |= {AUC} if metric_of(str(order.get("objective"))) == AUC else set()
     return {name: value for name, value in first.items() if name in now or name not in added}
 

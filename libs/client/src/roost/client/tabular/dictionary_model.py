@@ -6,7 +6,12 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Final
 
-from roost.client.modeling.default_hyperparams import FEDAVG_KEY, HYPERPARAMS_KEY
+from roost.client.modeling.default_hyperparams import (
+    DICTIONARY_HYPERPARAMS,
+    FEDAVG_KEY,
+    HYPERPARAMS_KEY,
+    RISK_HYPERPARAMS,
+)
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.initial_weights import gives_risk, init_risk_mlp, require_categories
@@ -26,11 +31,6 @@ MIDPOINTS_NOTICE: Final = (
     "the model is scaled by the dictionary's ranges, so a blank counts as the middle of the "
     "allowed range, which can distort risks"
 )
-_HYPERPARAMS: Final = {"epochs": 10, "batch_size": 128}
-"""A batch of 32 has too few rare outcomes, so that the mean risk swings between rounds."""
-_RISK_HYPERPARAMS: Final = {"epochs": 30, "batch_size": 65_536, "lr": 0.2, "scaffold": 1}
-"""Without SCAFFOLD, sites with different outcome rates bias the mean risk. It needs equal numbers
-of steps, hence full batches, and so few steps need standardized inputs."""
 _MAX_FULL_BATCH_WIDTH: Final = 400
 """The floats per row with which a full batch takes 100 MiB of the guest's 256."""
 
@@ -53,6 +53,10 @@ def model_from_dictionary(
     )
     is_small = schema.sizes[0] + 2 * sum(hidden) <= _MAX_FULL_BATCH_WIDTH
     gives_risks = gives_risk(schema) and is_small and not has_midpoints
-    defaults = {**_HYPERPARAMS, FEDAVG_KEY: _RISK_HYPERPARAMS} if gives_risks else _HYPERPARAMS
+    defaults = (
+        {**DICTIONARY_HYPERPARAMS, FEDAVG_KEY: RISK_HYPERPARAMS}
+        if gives_risks
+        else DICTIONARY_HYPERPARAMS
+    )
     metadata = {COLUMNS_KEY: columns.to_json(), HYPERPARAMS_KEY: json.dumps(defaults)}
     return replace(model, metadata={**model.metadata, **metadata})
