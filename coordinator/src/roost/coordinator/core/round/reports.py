@@ -430,11 +430,16 @@ def participants_with_masked_updates(context: RoundContext) -> list[str]:
     ]
 
 
+def min_sum_size(context: RoundContext) -> int:
+    """Return the minimum number of masked updates that a round's request allows in its sum."""
+    sum_of = (start_request_fields(context.start_payload) or {}).get("sum_of")
+    return sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES
+
+
 def fewest_to_unmask(context: RoundContext) -> int:
     """Return the fewest masked updates with which a round's secure sum can be unmasked."""
-    sum_of = (start_request_fields(context.start_payload) or {}).get("sum_of")
-    minimum = sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES
-    return max(minimum, 2 * context.round.invited // 3 + 1)  # More than two thirds must help.
+    helpers = 2 * context.round.invited // 3 + 1  # More than two thirds must help.
+    return max(min_sum_size(context), helpers)
 
 
 def failure_reasons(context: RoundContext) -> dict[str, str]:

@@ -20,7 +20,7 @@ from roost.coordinator.core.retry_state import MAX_RETRIES, TaskRetry
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
 from roost.coordinator.core.round.objective import experiment_of
-from roost.coordinator.core.round.reports import start_request_fields
+from roost.coordinator.core.round.reports import min_sum_size
 from roost.coordinator.core.round.task_tracking import (
     MAX_DETAILED_FAILURES,
     build_cancel_request,
@@ -37,7 +37,6 @@ from roost.protocol.round.planning.evaluation_rounds import has_holdout
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import RetryTask
-from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.topics import RESEND
 
 SLOW_CRASH_S: Final = 15.0
@@ -219,10 +218,8 @@ def _count_needed(context: RoundContext) -> int:
     """Return the number of updates below which the round fails."""
     round_ = context.round
     needed = min(round_.quorum, round_.policy.sufficient_update_count)
-    if not round_.policy.is_summed:
-        return needed
-    sum_of = (start_request_fields(context.start_payload) or {}).get("sum_of")
-    return max(needed, sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES)
+    # Unlike an offline device, one whose task has failed still helps to unmask the sum.
+    return max(needed, min_sum_size(context)) if round_.policy.is_summed else needed
 
 
 def _grant_retries(context: RoundContext) -> None:
