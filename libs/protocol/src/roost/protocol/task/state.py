@@ -121,7 +121,8 @@ class TaskState(Message):
     fault: ShortText | None = Field(
         default=None,
         description="why a service in the state `running` does not work: `refused`, `restarting`, "
-        "`crashing` or `unhealthy` on one device; `failing` or `pending` if no device runs it",
+        "`crashing`, `unhealthy` or `erroring` on one device; `failing` or `pending` if no device "
+        "runs it",
     )
     ends: tuple[ShortText, ShortText] | None = Field(
         default=None,
