@@ -8,11 +8,11 @@ from roost.cli.output import CommandOutput
 from roost.cli.rounds.comparison import comparison_rows
 from roost.cli.rounds.progress import format_evaluation, format_metrics, format_metrics_percent
 from roost.client.state.entity_summaries import RoundResult
-from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.dashboard.core.experiment_results import assess_trend
 from roost.dashboard.core.majority_class_baseline import describe_baseline_accuracy
 from roost.dashboard.core.model_version_history import VersionRecord
 from roost.dashboard.core.rankings import index_ranking
+from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import (
     CurvePoint,
     ExperimentState,

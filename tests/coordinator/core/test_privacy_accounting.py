@@ -11,8 +11,8 @@ from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
 )
-from roost.coordinator.core.model import privacy_spend
 from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import (
     EvaluationStart,
     ExperimentCurve,
@@ -36,7 +36,7 @@ GOOD, BAD = ({"accuracy": each, "num_samples": 1000} for each in (0.9, 0.1))
 
 def rounds(count: int) -> Spent:
     """Return the privacy cost of a number of rounds."""
-    return privacy_spend.compose_spend(DP_SGD.mechanisms(count), 1e-5)
+    return compose_spend(DP_SGD.mechanisms(count), 1e-5)
 
 
 def send_noisy_update(world: World, round_id: str, who: str = "a", **more: Any) -> list[Any]:
@@ -273,7 +273,7 @@ def test_a_fresh_run_counts_from_zero(earlier, version):
     measure(world, "rows", {"dp_sgd": count.model_dump()}, restart_accounting=True)
     world.handle(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
     expected = (*count.mechanisms(), *DP_SGD.mechanisms(3 if version else 1))
-    assert train(world, "r") == privacy_spend.compose_spend(expected, 1e-5)
+    assert train(world, "r") == compose_spend(expected, 1e-5)
 
 
 @pytest.mark.parametrize(("reason", "evaluates"), [("data_refused", False), ("exit_code", True)])

@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
+from roost.chassis.storage.private_state import is_root
 from roost.cli.output import CommandOutput
 from roost.cli.parent_site import select_state
 from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE
 from roost.site.context import SiteContext
-from roost.site.secret_files import is_root
 from roost.site.state_dir import StateDir
 from roost.site.supervision import find_overlooked_site
 from roost.site.team_context import shared_site_login, team_context

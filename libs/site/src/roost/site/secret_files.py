@@ -8,15 +8,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from roost.chassis.files import write_file_set
+from roost.chassis.storage.private_state import is_root
 
 _OWNER_ONLY = 0o600
 _OWNER_FOLDER = 0o700
 _PASSABLE_FOLDER = 0o711
-
-
-def is_root() -> bool:
-    """Return whether this process runs as root and so can change file ownership."""
-    return sys.platform != "win32" and os.geteuid() == 0
 
 
 def write_private(file: Path, content: bytes | str, *, owner: str | None = None) -> None:

@@ -14,7 +14,6 @@ from roost.coordinator.core.experiment.start_requests import (
 )
 from roost.coordinator.core.experiment.sum_encoding import appendix_hyperparams
 from roost.coordinator.core.experiment_state import Comparing, Experiment
-from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.coordinator.core.new_classes import NewClasses
 from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
 from roost.coordinator.core.promotion_state import Comparison, Measurement
@@ -25,6 +24,7 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
 from roost.protocol.round.formats.model_label import is_extension_publish_id
 from roost.protocol.round.formats.update import NUM_SAMPLES
+from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.majority_baseline import BASELINE, POSITIVE_SHARE, class_shares
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundStatus
 from roost.protocol.round.objective import applicable_objective, metric_of

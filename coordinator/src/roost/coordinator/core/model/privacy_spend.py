@@ -9,8 +9,6 @@ from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.privacy import DEFAULT_DELTA, Mechanisms, Spent
 
-__all__ = ["compose_spend", "rollback_spend", "unrecorded_spend_by_base_model"]
-
 
 def rollback_spend(changes: StateChanges, version: ModelVersion) -> Spent | None:
     """Return the privacy spend to record for a rollback to `version`."""

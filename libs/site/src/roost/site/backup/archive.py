@@ -19,9 +19,9 @@ from typing import IO
 
 from pydantic import TypeAdapter, ValidationError
 from roost.chassis.files import sync_descriptor
+from roost.chassis.storage.private_state import is_root
 from roost.client.errors import RoostError, UsageError
 from roost.site.output_file import open_output_file
-from roost.site.secret_files import is_root
 
 FORMAT_VERSION = 1
 """The archive format version. Archives in a newer format are rejected."""

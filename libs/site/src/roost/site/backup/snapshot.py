@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from roost.chassis.file_locks import try_lock
+from roost.chassis.storage.private_state import is_root
 from roost.client.errors import RoostError, UsageError
 from roost.protocol.task.topics import SUM_SERVER
 from roost.site.backup.file_selection import (
@@ -29,7 +30,7 @@ from roost.site.backup.file_selection import (
 )
 from roost.site.backup.postgres_snapshot import PostgresSnapshot
 from roost.site.collection.sync import merge_logs
-from roost.site.secret_files import is_root, lock_folder, make_private_folder
+from roost.site.secret_files import lock_folder, make_private_folder
 from roost.site.state_dir import StateDir
 from roost.site.store.stored_files import FileIndex, connect_to_bucket, download_files
 

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.storage.private_state import is_root
 from roost.client.errors import UsageError
 from roost.site.broker_config.broker_memory import queue_limit
-from roost.site.secret_files import is_root
 
 _EXTRA_SEARCH_PATH = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
 """Install locations that an ordinary user's PATH lacks, such as /usr/sbin on Debian."""

@@ -16,10 +16,10 @@ from roost.chassis.errors import ChassisError
 from roost.chassis.storage.postgres import Database, StoreUrl, parse_store_url
 from roost.chassis.storage.postgres.schema import describe_schema, read_schema_info
 from roost.chassis.storage.postgres.transfer import export_state
+from roost.chassis.storage.private_state import is_root
 from roost.chassis.storage.state_lock import STORE_MARKER
 from roost.chassis.storage.store import STORE_NAME
 from roost.client.errors import RoostError, UsageError
-from roost.site.secret_files import is_root
 from roost.site.service_registry import singleton_services
 from roost.site.shared.membership import SERVER, Membership
 from roost.site.state_dir import StateDir
