@@ -26,8 +26,9 @@ from roost.model_server.core.events import (
     VersionReleased,
 )
 from roost.model_server.core.retention import PIN_EXPIRY_S
-from roost.protocol.round.formats.model_label import ModelLabel, rollback_publish_id
+from roost.protocol.round.formats.model_label import ModelLabel
 from roost.protocol.round.messages import MeasureOn
+from roost.protocol.round.publish_ids import rollback_publish_id
 from roost.protocol.round.refusals import BAD_MODEL
 from roost.wire.blob import Manifest
 

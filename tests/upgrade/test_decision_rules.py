@@ -11,13 +11,8 @@ import pytest
 from roost.client.ids import generate_id
 from roost.client.modeling.inference import predict_record, with_decision_rule
 from roost.protocol.round.formats.model import encode_model, parse_model
-from roost.protocol.round.formats.model_label import (
-    CONFIGURE,
-    ModelLabel,
-    is_configure_publish_id,
-    read_label,
-    with_label,
-)
+from roost.protocol.round.formats.model_label import ModelLabel, read_label, with_label
+from roost.protocol.round.publish_ids import CONFIGURE, is_configure_publish_id
 
 from tests.client.test_decision_rules import classifier
 from tests.client_wasm.test_serving import serve

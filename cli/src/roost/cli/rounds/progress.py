@@ -18,7 +18,6 @@ from roost.client.state.reserve_devices import describe_reserve_calls
 from roost.client.state.time_left import append_time_left, estimate_time_left
 from roost.client.trees.progress import describe_fit_progress, running_fit
 from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
-from roost.protocol.round.formats.model_label import is_rollback_publish_id
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import (
     BASELINE,
@@ -40,6 +39,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.objective import applicable_objective, metric_of, sign_of
 from roost.protocol.round.privacy import Spent, format_epsilon
+from roost.protocol.round.publish_ids import is_rollback_publish_id
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.protocol.task.queue_time import describe_queueing

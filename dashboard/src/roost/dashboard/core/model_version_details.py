@@ -70,7 +70,7 @@ class _Origin(NamedTuple):
 
     @property
     def is_rollback(self) -> bool:
-        from roost.protocol.round.formats.model_label import is_rollback_publish_id  # noqa: PLC0415 - it loads NumPy
+        from roost.protocol.round.publish_ids import is_rollback_publish_id
 
         return is_rollback_publish_id(self.publish_id)
 

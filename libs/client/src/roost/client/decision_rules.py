@@ -15,10 +15,11 @@ from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import follows_model
 from roost.protocol.round.formats.model import Model
-from roost.protocol.round.formats.model_label import CONFIGURE, read_label
+from roost.protocol.round.formats.model_label import read_label
 from roost.protocol.round.majority_baseline import IMBALANCED_SHARE, rare_class
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.objective import metric_of, sign_of
+from roost.protocol.round.publish_ids import CONFIGURE
 from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import STATE

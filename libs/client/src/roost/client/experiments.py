@@ -52,7 +52,6 @@ from roost.client.training_requests import (
     prepare_experiment,
     publish_request,
 )
-from roost.protocol.round.formats.model_label import is_extension_publish_id, is_rollback_publish_id
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.messages import (
     CurvePoint,
@@ -61,6 +60,7 @@ from roost.protocol.round.messages import (
     ExperimentStatus,
     RoundComplete,
 )
+from roost.protocol.round.publish_ids import is_extension_publish_id, is_rollback_publish_id
 from roost.protocol.round.topics import (
     EXPERIMENT_CURVE,
     EXPERIMENT_STATE,

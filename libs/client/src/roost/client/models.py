@@ -21,12 +21,7 @@ from roost.client.state.queries import experiment_states, model_index, online_pr
 from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
 from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import Model, ModelFormat, digest
-from roost.protocol.round.formats.model_label import (
-    ModelLabel,
-    has_same_content,
-    read_label,
-    rollback_publish_id,
-)
+from roost.protocol.round.formats.model_label import ModelLabel, has_same_content, read_label
 from roost.protocol.round.formats.tensorfile import Array
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import (
@@ -42,6 +37,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.objective import objective_hint
 from roost.protocol.round.privacy import DEFAULT_DELTA, Spent
 from roost.protocol.round.promotion import PRODUCTION, Promotion
+from roost.protocol.round.publish_ids import rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,

@@ -24,7 +24,7 @@ from roost.model_server.core.events import ExperimentStateReceived, RoundStateRe
 from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.model_index import best_version
 from roost.model_server.core.states import PinnedVersions, Version
-from roost.protocol.round.formats.model_label import is_rollback_publish_id
+from roost.protocol.round.publish_ids import is_rollback_publish_id
 from roost.protocol.round.topics import unquantized_topic
 from roost.wire.ids import DERIVED_SEPARATOR
 

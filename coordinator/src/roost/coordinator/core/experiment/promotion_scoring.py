@@ -22,7 +22,6 @@ from roost.coordinator.core.round.privacy_accounting import add_spend, round_mec
 from roost.coordinator.core.round.reports import base_evaluation, mean_metrics
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
-from roost.protocol.round.formats.model_label import is_extension_publish_id
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.majority_baseline import BASELINE, POSITIVE_SHARE, class_shares
@@ -35,6 +34,7 @@ from roost.protocol.round.planning.evaluation_rounds import (
     evaluation_round_id,
 )
 from roost.protocol.round.promotion import VersionScore
+from roost.protocol.round.publish_ids import is_extension_publish_id
 
 _ALL_ROWS_HYPERPARAM: Final = "roost.all_rows"
 """Makes an incumbent split the same rows as a candidate with more classes (TABLE-076)."""

@@ -26,12 +26,7 @@ from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
 from roost.coordinator.core.strategy_loader import strategy_class
-from roost.protocol.round.formats.model_label import (
-    has_same_content,
-    is_configure_publish_id,
-    is_extension_publish_id,
-    is_rollback_publish_id,
-)
+from roost.protocol.round.formats.model_label import has_same_content
 from roost.protocol.round.messages import (
     TREES,
     ExperimentResume,
@@ -45,6 +40,11 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning.request_validation import find_experiment_error
 from roost.protocol.round.promotion import PromotionOutcome
+from roost.protocol.round.publish_ids import (
+    is_configure_publish_id,
+    is_extension_publish_id,
+    is_rollback_publish_id,
+)
 from roost.protocol.round.refusals import NOT_RESUMABLE
 from roost.protocol.round.topics import model_name
 from roost.wire.refusal import RejectedError

@@ -24,7 +24,6 @@ from roost.coordinator.core.model import privacy_spend, rollbacks
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import ModelPublication
-from roost.protocol.round.formats.model_label import EXTEND
 from roost.protocol.round.initial_model import build_creation_request
 from roost.protocol.round.messages import TREES, ModelIndex, ModelVersion, UpdateType
 from roost.protocol.round.notices import INFO, Notice, NoticeCode
@@ -35,6 +34,7 @@ from roost.protocol.round.planning.tree_terms import (
     describe_unreported_categories,
 )
 from roost.protocol.round.privacy import DP_SGD, subtract_mechanisms
+from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.topics import INITIAL_MODEL_START, model_name
 from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
 from roost.wire.requester import attributed_topic, sender_properties

@@ -12,14 +12,10 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import CompletedRollback, ModelPublication, Rollback, Round
 from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.formats.model import ModelFormat
-from roost.protocol.round.formats.model_label import (
-    has_configured_copy,
-    has_same_content,
-    is_extension_publish_id,
-    rollback_publish_id,
-)
+from roost.protocol.round.formats.model_label import has_configured_copy, has_same_content
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.messages import Rollback as RollbackRequest
+from roost.protocol.round.publish_ids import is_extension_publish_id, rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION
 from roost.protocol.round.topics import model_name
 

@@ -22,7 +22,6 @@ from roost.coordinator.core.round.reports import (
 )
 from roost.coordinator.core.secure_aggregation import get_secure_sum
 from roost.coordinator.core.states import Policy
-from roost.protocol.round.formats.model_label import is_rollback_publish_id
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
@@ -34,6 +33,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
 from roost.protocol.round.objective import metric_of, sign_of
+from roost.protocol.round.publish_ids import is_rollback_publish_id
 from roost.protocol.round.topics import model_name
 from roost.wire.name_lists import abbreviate_names
 

@@ -20,11 +20,12 @@ from roost.client.state.queries import experiment_states, model_index, online_pr
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
 from roost.client.tabular.dictionary_check import fetch_common_dictionary
 from roost.client.tabular.schema_builder import QueryContext
-from roost.protocol.round.formats.model_label import EXTEND, read_label, without_label
+from roost.protocol.round.formats.model_label import read_label, without_label
 from roost.protocol.round.messages import TREES, ModelIndex, ModelVersion
 from roost.protocol.round.planning.base_version import follow_extensions, select_base_topic
 from roost.protocol.round.planning.tree_terms import describe_unreported_categories
 from roost.protocol.round.pooled_metrics import AUC
+from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.topics import model_name, quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME

@@ -20,8 +20,9 @@ from roost.protocol.round.messages import (
     ModelVersion,
 )
 from roost.protocol.round.privacy import Spent
+from roost.protocol.round.publish_ids import is_configure_publish_id, is_extension_publish_id
 from roost.protocol.round.refusals import BAD_MODEL
-from roost.wire.ids import DERIVED_SEPARATOR, DerivedId, Sha256, derive_id
+from roost.wire.ids import DerivedId, Sha256
 from roost.wire.message import Message, MessagePart, summarize_validation_error
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import check_fields
@@ -29,11 +30,6 @@ from roost.wire.spelling import check_fields
 _INTEGER_FIELDS: Final = ("version", "parent")
 _MAPS: Final = ("metrics", "parent_evaluation")
 _SPENT: Final = "dp_spent"
-_ROLLBACK: Final = "rollback"
-CONFIGURE: Final = "configure"
-"""The prefix of the publish_id of a version that changes only metadata (MODEL-122)."""
-EXTEND: Final = "extend"
-"""The prefix of the publish_id of a table model's version with new classes or scales."""
 SCORES_PROPERTY: Final = "scores"
 """The MQTT user property of a publish request that holds its `ModelScores`."""
 
@@ -82,26 +78,6 @@ class ModelScores(Message):
 
 _FIELDS: Final = frozenset(ModelLabel.model_fields)
 _REPLACED: Final = _FIELDS - {"architecture"}
-
-
-def rollback_publish_id(rollback_id: str) -> str:
-    """Return the publish_id of the version that a rollback creates (rule MODEL-040)."""
-    return derive_id(_ROLLBACK, rollback_id)
-
-
-def is_rollback_publish_id(publish_id: str) -> bool:
-    """Return whether the version with this publish_id was created by a rollback."""
-    return publish_id.startswith(derive_id(_ROLLBACK, ""))
-
-
-def is_configure_publish_id(publish_id: str) -> bool:
-    """Return whether the version with this publish_id changed only its parent's metadata."""
-    return publish_id.startswith(f"{CONFIGURE}-") and DERIVED_SEPARATOR not in publish_id
-
-
-def is_extension_publish_id(publish_id: str) -> bool:
-    """Return whether the version with this publish_id extended its parent (TABLE-070)."""
-    return publish_id.startswith(f"{EXTEND}-") and DERIVED_SEPARATOR not in publish_id
 
 
 def _changes_metadata(publish_id: str) -> bool:

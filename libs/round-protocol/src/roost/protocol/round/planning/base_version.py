@@ -5,10 +5,10 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from roost.protocol.round.formats.model_label import is_extension_publish_id
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.preparation import BaseRule, changed_model_name
 from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.publish_ids import is_extension_publish_id
 from roost.protocol.round.topics import MODEL, model_name, unquantized_topic
 
 

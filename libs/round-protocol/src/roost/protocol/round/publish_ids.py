@@ -1,0 +1,31 @@
+"""The publish ids of versions that are derived from an earlier version without training."""
+
+from typing import Final
+
+from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+
+_ROLLBACK: Final = "rollback"
+CONFIGURE: Final = "configure"
+"""The prefix of the publish_id of a version that changes only metadata (MODEL-122)."""
+EXTEND: Final = "extend"
+"""The prefix of the publish_id of a table model's version with new classes or scales."""
+
+
+def rollback_publish_id(rollback_id: str) -> str:
+    """Return the publish_id of the version that a rollback creates (rule MODEL-040)."""
+    return derive_id(_ROLLBACK, rollback_id)
+
+
+def is_rollback_publish_id(publish_id: str) -> bool:
+    """Return whether the version with this publish_id was created by a rollback."""
+    return publish_id.startswith(derive_id(_ROLLBACK, ""))
+
+
+def is_configure_publish_id(publish_id: str) -> bool:
+    """Return whether the version with this publish_id changed only its parent's metadata."""
+    return publish_id.startswith(f"{CONFIGURE}-") and DERIVED_SEPARATOR not in publish_id
+
+
+def is_extension_publish_id(publish_id: str) -> bool:
+    """Return whether the version with this publish_id extended its parent (TABLE-070)."""
+    return publish_id.startswith(f"{EXTEND}-") and DERIVED_SEPARATOR not in publish_id
