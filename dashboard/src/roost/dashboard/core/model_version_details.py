@@ -20,6 +20,7 @@ from roost.dashboard.core.response_models import Epsilon, ResponseModel
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundComplete
 from roost.protocol.round.objective import applicable_objective
 from roost.protocol.round.privacy import explain_epsilon
+from roost.protocol.round.publish_ids import is_rollback_publish_id
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 
@@ -70,8 +71,6 @@ class _Origin(NamedTuple):
 
     @property
     def is_rollback(self) -> bool:
-        from roost.protocol.round.publish_ids import is_rollback_publish_id
-
         return is_rollback_publish_id(self.publish_id)
 
     @property
