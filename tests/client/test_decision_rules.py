@@ -183,6 +183,8 @@ def test_a_better_version_is_mentioned():
     (note,) = advise_on_version(index, latest, classifier())
     assert note.startswith("fl/models/m_v1 has a better loss than fl/models/m_v2 (0.08 against")
     assert not list(advise_on_version(index, best, classifier()))
+    on_more_rows = scored(2, evaluation={**latest.evaluation, "num_samples": 600})
+    assert not list(advise_on_version(index, on_more_rows, classifier()))
 
 
 @pytest.mark.parametrize(

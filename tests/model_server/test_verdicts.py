@@ -53,3 +53,20 @@ def test_rollback_inherits_a_verdict_and_a_later_evaluation_replaces_it():
     measured = {"mse": 2, "num_samples": 10}
     core.handle(RoundStateReceived(0.0, "again", TOPIC(3), MeasureOn.HELD_OUT, measured))
     assert best(core) == 3
+
+
+def test_configured_copy_replaces_its_source_as_the_best_version():
+    """MODEL-022. Regression: the source won with an outdated score, and had no threshold."""
+    core = CoreHarness()
+    core.fill(1)
+    for number, mse in enumerate([9, 1, 5], start=1):
+        train(core, "e", number, mse)
+    announce(core, "e", 1, 3)
+    core.submit(4, f"{1:064x}", "configure-a", parent=1)
+    assert best(core) == 4
+    measured = {"mse": 3, "num_samples": 12}  # The devices have gained rows.
+    core.handle(RoundStateReceived(0.0, "again", TOPIC(4), MeasureOn.HELD_OUT, measured))
+    assert best(core) == 4
+    core.submit(5, f"{5:064x}", "next", parent=4)
+    core.handle(RoundStateReceived(0.0, "new", TOPIC(5), MeasureOn.HELD_OUT, measured | {"mse": 2}))
+    assert best(core) == 5

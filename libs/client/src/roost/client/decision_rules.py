@@ -16,6 +16,7 @@ from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import follows_model
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.formats.model_label import read_label
+from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import IMBALANCED_SHARE, rare_class
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.objective import metric_of, sign_of
@@ -101,9 +102,13 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
     line = index.models.get(name) if index else None
     if line and (best := line.best) and line.objective and best.digest != used.digest:
         metric = metric_of(line.objective)
-        own = (used.test if best.test else used.evaluation).get(metric)
-        other = (best.test or best.evaluation)[metric]
-        if own is not None and sign_of(line.objective) * (other - own) > 0:
+        scores, best_scores = (
+            used.test if best.test else used.evaluation,
+            best.test or best.evaluation,
+        )
+        own, other = scores.get(metric), best_scores[metric]
+        has_same_rows = scores.get(NUM_SAMPLES) == best_scores.get(NUM_SAMPLES)
+        if own is not None and has_same_rows and sign_of(line.objective) * (other - own) > 0:
             yield (
                 f"{best.topic} has a better {metric} than {used.topic} ({other:.4g} against "
                 f"{own:.4g}); to use it, select the version `best` (--model best)"

@@ -27,6 +27,7 @@ from roost.protocol.round.promotion import (
     PromotionEvidence,
 )
 from roost.protocol.round.provenance import ModelCode
+from roost.protocol.round.publish_ids import is_configure_publish_id
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import RawJsonNumber, dump_compact, read_object
@@ -645,7 +646,9 @@ class ModelLine(MessagePart):
             elif (parent := candidates.get(v.parent)) and digests[parent.version] == v.digest:
                 rank = parent.rank  # A rollback has the scores of the version that it restored.
             candidates[v.version] = Candidate(v.version, v.evaluation, v.test, rank)
-        return select_best(list(candidates.values()), objective)
+        copies = (v for v in self.versions if is_configure_publish_id(v.publish_id))
+        replaced = {copy.parent for copy in copies if copy.test or copy.evaluation}
+        return select_best([c for c in candidates.values() if c.version not in replaced], objective)
 
 
 class RefusedPublish(MessagePart):
