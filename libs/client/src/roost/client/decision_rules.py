@@ -102,10 +102,8 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
     line = index.models.get(name) if index else None
     if line and (best := line.best) and line.objective and best.digest != used.digest:
         metric = metric_of(line.objective)
-        scores, best_scores = (
-            used.test if best.test else used.evaluation,
-            best.test or best.evaluation,
-        )
+        scores = used.test if best.test else used.evaluation
+        best_scores = best.test or best.evaluation
         own, other = scores.get(metric), best_scores[metric]
         has_same_rows = scores.get(NUM_SAMPLES) == best_scores.get(NUM_SAMPLES)
         if own is not None and has_same_rows and sign_of(line.objective) * (other - own) > 0:
