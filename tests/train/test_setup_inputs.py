@@ -59,6 +59,45 @@ def test_round_after_an_evaluation_uses_its_own_inputs(tmp_path, task, data):
         assert train(process, task("c:0001")) == [1, 1, 7]
 
 
+NATIVE_READER = """
+import subprocess
+import numpy as np
+import roost.train as fl
+
+print("setting up")
+model = {"w": np.zeros(3)}
+folder = fl.data_folder("data")
+total = sum(map(int, subprocess.check_output(f"cat {folder}/x*", shell=True).decode()))
+(folder / "cache").write_text("")  # Like an overlay, this makes the folder's own times useless.
+fl.evaluate(lambda: {"loss": 1}, samples=1)
+for _ in fl.rounds(model, samples=1):
+    model["w"][:] = total
+"""
+
+
+@pytest.mark.parametrize(
+    ("change", "total"),
+    [
+        (lambda: Path("data/x3").write_text("4"), 7),
+        (lambda: Path("data/x2").write_text("5"), 6),
+        (lambda: Path("data/x2").unlink(), 1),
+    ],
+    ids=["added", "modified", "removed"],
+)
+def test_experiment_reloads_changed_data_until_it_has_trained(tmp_path, task, data, change, total):
+    """Regression: a resumed experiment trained on its last evaluation's data (CODE-012)."""
+    Path("data/x2").write_text("2")
+    (tmp_path / "train.py").write_text(NATIVE_READER)
+    with warm_script(("-m", "roost.train", "train.py"), task("a:0001.evaluation")) as process:
+        process.await_done()
+        process.run_task(task("a:0002.evaluation"))
+        change()
+        assert train(process, task("a:0003")) == [total] * 3
+        data.write_text("9")
+        assert train(process, task("a:0004")) == [total] * 3
+        assert process.finish()[0].count("setting up") == 2
+
+
 @pytest.mark.parametrize("command", [("train.py",), ("-m", "roost.train", "train.py")])
 def test_loop_lasts_for_one_experiment_or_for_equal_single_rounds(tmp_path, task, data, command):
     """CODE-012."""

@@ -202,9 +202,11 @@ class Trainer:
         self.settings.forget_reads()
 
     def watch_setup_files(self) -> None:
-        """Record the files that the script reads, if it stays loaded outside an experiment."""
+        """Record the files that the script reads, if a change can require a restart."""
         tasks = TaskSource(self._environ)
-        if tasks.has_tasks and tasks.stays_loaded and not tasks.first().experiment:
+        if not (tasks.has_tasks and tasks.stays_loaded):
+            return
+        if tasks.first().is_evaluation or not tasks.first().experiment:
             names = ("ROOST_TASK", "ROOST_IN", "ROOST_OUT", "ROOST_CHECKPOINT")
             ignored = filter(None, map(self._environ.get, names))
             self._setup.watch_files(SetupFiles(lambda: not self.has_joined, ignored))

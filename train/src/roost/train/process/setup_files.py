@@ -4,6 +4,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
@@ -54,7 +55,8 @@ class SetupFiles:
             self._add_written(_absolute(args[1]))
         elif event == "open" and args[2] & (os.O_WRONLY | os.O_TRUNC | os.O_EXCL):
             self._add_written(_absolute(args[0]))
-        elif self._is_in_setup() and "importlib" not in caller:  # CODE-011 covers modules.
+        # CODE-011 covers modules, and `list_paths` does not read for the script.
+        elif self._is_in_setup() and "importlib" not in caller and caller != __name__:
             name = os.fsdecode("." if args[0] is None else args[0])
             if event == "sqlite3.connect":
                 name = unquote(urlsplit(name).path) if name.startswith("file:") else name
@@ -70,6 +72,20 @@ class SetupFiles:
         is_new = path not in self._signatures and len(self._signatures) <= MAX_CHECKED_PATHS
         if is_new and not (os.path.realpath(path) + os.sep).startswith(self._ignored):
             self._signatures[path] = _signature(path)
+
+
+def list_paths(folder: Path) -> list[str]:
+    """Return a folder and the paths in it, outermost first, up to `MAX_CHECKED_PATHS`."""
+    paths = [_absolute(folder)]
+    folders = paths.copy()
+    for parent in folders:
+        with suppress(OSError), os.scandir(parent) as entries:
+            for entry in islice(entries, MAX_CHECKED_PATHS - len(paths)):
+                paths.append(entry.path)
+                with suppress(OSError):  # a link to itself
+                    if entry.is_dir():
+                        folders.append(entry.path)
+    return paths
 
 
 def _absolute(path: str | bytes | os.PathLike[str]) -> str:

@@ -8,10 +8,9 @@ import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 
-from roost.train.process.setup_files import MAX_CHECKED_PATHS, SetupFiles
+from roost.train.process.setup_files import SetupFiles, list_paths
 from roost.train.tasks import Task
 
 _FILE_CLOCK_LAG_S = 0.01
@@ -23,7 +22,7 @@ class SetupInputs:
 
     def __init__(self) -> None:
         self._values: dict[str, tuple[Callable[[Task], object], str]] = {}
-        self._folders: dict[Path, float] = {}
+        self._folders: dict[Path, tuple[float, list[str]]] = {}
         self._files: SetupFiles | None = None
 
     def watch_files(self, files: SetupFiles) -> None:
@@ -43,7 +42,9 @@ class SetupInputs:
 
     def record_folder(self, folder: Path) -> None:
         """Record that the setup depends on the current files of a folder."""
-        self._folders.setdefault(folder.absolute(), time.time() - _FILE_CLOCK_LAG_S)
+        if (folder := folder.absolute()) not in self._folders:
+            since = time.time() - _FILE_CLOCK_LAG_S
+            self._folders[folder] = since, list_paths(folder) if self._files else []
 
     def are_stale(self, previous: Task, task: Task, *, has_trained: bool) -> bool:
         """Return whether the script must start afresh for ``task``, which follows ``previous``.
@@ -65,22 +66,24 @@ class SetupInputs:
             if name.startswith("settings") or not has_trained  # Each round has a new number.
         ):
             return True
-        return not previous.experiment and self._has_data_changed()
+        # A simulation watches no files, and does not check its data within an experiment.
+        return (self._files is not None or not previous.experiment) and self._has_data_changed()
 
     def _has_data_changed(self) -> bool:
         if self._files is not None and self._files.have_changed():
             return True
         written = self._files.written if self._files else set()
-        return any(_has_changed(*entry, written) for entry in self._folders.items())
+        return any(_has_changed(folder, *state, written) for folder, state in self._folders.items())
 
 
-def _has_changed(folder: Path, since: float, written: set[str]) -> bool:
-    """Return whether a folder changed after a Unix time, apart from the `written` paths."""
-    remaining = MAX_CHECKED_PATHS
-    for parent, _, files in islice(os.walk(folder, followlinks=True), MAX_CHECKED_PATHS):
-        for path in (Path(parent, name) for name in ("", *files[: max(0, remaining)])):
-            with suppress(OSError):  # a broken link
-                if path.stat().st_ctime >= since and os.path.normpath(path) not in written:
-                    return True
-        remaining -= len(files)
-    return False
+def _has_changed(folder: Path, since: float, earlier: list[str], written: set[str]) -> bool:
+    """Return whether a folder changed after a Unix time, apart from the `written` paths.
+
+    Only its `earlier` paths reveal a removal in an overlay, whose folders have their own times.
+    """
+    paths = set(list_paths(folder))
+    for path in paths - written:
+        with suppress(OSError):  # a broken link
+            if os.stat(path).st_ctime >= since:  # noqa: PTH116 - a `Path` is slower
+                return True
+    return bool(set(earlier) - paths - written)
