@@ -73,3 +73,35 @@ def test_rapid_changes_are_not_mistaken_for_a_duplicate(broker: Mosquitto, *, cl
         assert device.fault is None
     finally:
         device.stop()
+
+
+@pytest.mark.system
+def test_a_change_does_not_trigger_the_previous_will(broker: Mosquitto) -> None:
+    """TASK-023. Regression: a device looked offline for a moment, and missed an experiment."""
+    settings = BrokerSettings(broker=broker.url)
+    received: queue.Queue[bytes] = queue.Queue()
+    watcher = Session(settings, "watcher", rng=random.Random(1), clean=True)
+    device = Session(settings, "device", rng=random.Random(1), will=will("will"))
+
+    def receive(message: ReceivedMessage, token: object) -> None:
+        watcher.ack(token)  # type: ignore[arg-type]
+        received.put(message.payload)
+
+    try:
+        watcher.start()
+        assert watcher.wait_connected(DEADLINE_S)
+        watcher.subscribe(TOPIC, receive)
+        watcher.publish(Publish(TOPIC, b"subscribed"))
+        assert received.get(timeout=DEADLINE_S) == b"subscribed"
+        device.start()
+        for _ in range(20):
+            assert device.wait_connected(DEADLINE_S)
+            for _ in range(5):  # Their acknowledgements are unread when the device disconnects.
+                device.publish(Publish("p/news", b""))
+            device.set_will(will("will"))
+        assert device.wait_connected(DEADLINE_S)
+        device.publish(Publish(TOPIC, b"done"))
+        assert received.get(timeout=DEADLINE_S) == b"done"
+    finally:
+        device.stop()
+        watcher.stop()

@@ -17,6 +17,7 @@ from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.chassis.network.connector import flush_tunnels, open_connection
+from roost.chassis.network.graceful_close import await_broker_close
 from roost.chassis.network.route import TunnelRoute
 from roost.proplet.heartbeat_schedule import HeartbeatSchedule
 from roost.proplet.host_stats import read_host_stats
@@ -164,6 +165,7 @@ def main() -> None:
             )
             while not message.is_published() and time.monotonic() < deadline:
                 client.loop(POLL_S / 10)  # disconnecting too early could lose the message
+        client.on_socket_close = await_broker_close
         client.disconnect()
     if resume:
         signal.pthread_sigmask(signal.SIG_BLOCK, EXIT_SIGNALS)

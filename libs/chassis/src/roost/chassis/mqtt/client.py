@@ -137,7 +137,9 @@ class Client(BufferedClient):
         error_code = super()._update_inflight()
         for mid in expired:
             self.on_expired(mid)
-        return error_code
+        # While disconnecting, this error would close the socket before the DISCONNECT is written.
+        is_held_back = error_code == MQTTErrorCode.MQTT_ERR_NO_CONN
+        return MQTTErrorCode.MQTT_ERR_SUCCESS if is_held_back else error_code
 
     def _expired(self) -> list[int]:
         """Return the packet IDs of expired messages among those next in line to be sent."""

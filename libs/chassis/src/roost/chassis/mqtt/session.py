@@ -46,6 +46,7 @@ from roost.chassis.mqtt.redacted_copies import make_redacted_copies
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.subscription_retries import UNSPECIFIED_ERROR
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
+from roost.chassis.network.graceful_close import await_broker_close
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
 from roost.wire.topic import Topic
@@ -114,6 +115,7 @@ class Session(SessionBase):
         self._outages = OutageLog(client_id, f"{settings.host}:{settings.port}", clock)
         self._initial_subscribes: set[int] = set()
         self._is_stopping = False
+        self._has_will = will is not None
         self._distrust: str | None = None
         self._blocked: str | None = None
         self.fault: BrokerFault | None = None
@@ -134,6 +136,7 @@ class Session(SessionBase):
         A will can only be set when connecting, so this reconnects. Do not call it on paho's thread.
         """
         set_will(self._client, self._prefix, will)
+        self._has_will = True
         if self._client.socket() is not None:  # The old will may already have been sent.
             self.stop()
             self.start()
@@ -159,6 +162,7 @@ class Session(SessionBase):
     def start(self) -> None:
         """Open the connection, and keep it open until ``stop``."""
         self._is_stopping = False
+        self._client.on_socket_close = None
         self._client.connect_async(
             self._settings.host,
             self._settings.port,
@@ -171,6 +175,8 @@ class Session(SessionBase):
     def stop(self) -> None:
         """Disconnect cleanly, without triggering the last will, and stop the network thread."""
         self._is_stopping = True
+        if self._has_will and self._client.is_connected():
+            self._client.on_socket_close = await_broker_close
         self._client.release_messages()
         self._client.disconnect()
         with suppress(AttributeError):  # paho's thread may exit between its check and its join.
