@@ -427,4 +427,5 @@ print(AutoModel.from_pretrained({name!r})(**tokens)[0].shape)
     with request(site, "south", *run, name) as output:
         review_and_approve(roost, site / "south", "--python", sys.prefix)
     assert "[1, 4, 384]" in "".join(output)
-    assert 'models = ["ORG/MODEL"]' in str(roost(*run, "lab/other", "--state", site / "state"))
+    unlisted = roost(*run, "lab/other", "--state", site / "state")
+    assert "list any other model or revision under `models`" in unlisted.out + unlisted.err
