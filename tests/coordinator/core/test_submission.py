@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from roost.coordinator.core.effects import FetchInitialModel, PublishModel, Tidy
+from roost.coordinator.core.effects import FetchInitialModel, PublishModel, SendAlert, Tidy
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentRequested,
@@ -184,6 +184,15 @@ def test_rejection_and_expiry_fail_and_free_the_id():
     study.submit(rounds=3).skip(7 * DAY_S)
     assert study.shown.failed_while.timed_out
     assert "c: cannot receive" in fleet().report("c", "pending", runtimes=()).submit().message
+
+
+def test_failure_before_the_first_round_sends_an_alert():
+    """EXP-003. Regression: nobody was told, although the user need not wait for the owners."""
+    study = fleet().submit()
+    assert not study.effects_of(SendAlert)
+    (alert,) = study.report("b", "rejected").effects_of(SendAlert)
+    assert "b: rejected by the owner" in alert.text
+    assert alert.text.endswith("After a fix, start it again")
 
 
 def test_lost_deliveries_are_named(monkeypatch):

@@ -21,6 +21,7 @@ from roost.coordinator.core.experiment_state import (
     Evaluating,
     Experiment,
     FinalEvaluation,
+    Received,
 )
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.round.context import RoundContext
@@ -141,12 +142,16 @@ def _record_outcome(
 
 
 def _failure_alerts(experiment: Experiment, message: str | None) -> tuple[SendAlert, ...]:
-    """Return the alert for a failure in mid-run. A schedule's failures are an open problem."""
-    if experiment.current_round is None or experiment.schedule is not None:
+    """Return the alert for a failure, unless the user learns of it in another way.
+
+    A request that is rejected on arrival gets a response, and a scheduled round opens a problem.
+    """
+    has_started = experiment.current_round is not None
+    if isinstance(experiment.phase, Received) or (has_started and experiment.schedule is not None):
         return ()
-    name = experiment.experiment_id
-    fix = f"After a fix, continue with `roost experiment resume {name}`"
-    return (SendAlert(f"experiment {name} failed: {(message or '').rstrip('.')}. {fix}"),)
+    name, cause = experiment.experiment_id, (message or "").rstrip(".")
+    fix = f"continue with `roost experiment resume {name}`" if has_started else "start it again"
+    return (SendAlert(f"experiment {name} failed: {cause}. After a fix, {fix}"),)
 
 
 def _enter_end(experiment: Experiment, outcome: ExperimentStatus) -> Experiment:
