@@ -114,6 +114,17 @@ def test_failure_in_mid_run_sends_one_alert_with_the_resume_command():
     assert not started(k_of_n=5).effects_of(SendAlert), "its user is still there"
 
 
+def test_best_version_is_scored_again_after_the_data_has_changed():
+    """EXP-026. Regression: its score on the earlier rows beat a better version."""
+    fleet = play(started(rounds=1), evaluation=SCORE)
+    evaluate(fleet)
+    assert resume(fleet, rounds=3) is None
+    for accuracy in (0.6, 0.7):
+        play(fleet, evaluation={"accuracy": accuracy, "num_samples": 12})
+    best = fleet.experiment("e").result.best
+    assert (best.topic, best.value) == (fleet.versions[2].topic, pytest.approx(0.7))
+
+
 def test_completed_experiment_needs_a_larger_total():
     """EXP-081, EXP-082."""
     fleet = play(started(), 3)

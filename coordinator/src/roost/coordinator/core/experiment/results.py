@@ -104,6 +104,8 @@ def _rank(results: Results, score: Score) -> Results:
     Once most scores are incomparable, as after a site has left a secure sum, the ranking restarts.
     """
     gain = improvement(results.best, score)
+    if gain is not None and results.best and _is_outdated(results.best, score):
+        return replace(results, best=score, majority=results.majority + 1)
     if gain is None and results.best and results.best.precedence == score.precedence:
         if results.majority:
             return replace(results, skipped=score.topic, majority=results.majority - 1)
@@ -111,6 +113,17 @@ def _rank(results: Results, score: Score) -> Results:
     results = replace(results, majority=results.majority + (gain is not None))
     is_repeated = gain == 0 and results.best is not None and results.best.topic == score.topic
     return results if gain is None or gain < 0 or is_repeated else replace(results, best=score)
+
+
+def _is_outdated(old: Score, new: Score) -> bool:
+    """Return whether the same devices have evaluated a version again, on a changed dataset."""
+    return (
+        (old.topic, old.precedence, old.contributors)
+        == (new.topic, new.precedence, new.contributors)
+        and not new.is_sample
+        and old.devices.keys() == new.devices.keys()
+        and old.metrics.get(NUM_SAMPLES) != new.metrics.get(NUM_SAMPLES)
+    )
 
 
 def producing_round(experiment: Experiment, context: RoundContext) -> int | None:
