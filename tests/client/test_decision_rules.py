@@ -187,6 +187,18 @@ def test_a_better_version_is_mentioned():
     assert not list(advise_on_version(index, on_more_rows, classifier()))
 
 
+def test_a_version_without_the_stored_threshold_is_mentioned():
+    versions = scored(1), scored(2), scored(3, publish_id="configure-a", parent=2)
+    index = ModelIndex(models={"m": ModelLine(latest=3, versions=versions)})
+    (note,) = advise_on_version(index, versions[0], classifier())
+    assert "fl/models/m_v3" in note
+    assert note.endswith("`roost model configure m@1 --threshold P`")
+    assert not list(advise_on_version(index, versions[2], classifier()))
+    assert not list(
+        advise_on_version(index, versions[0], with_decision_rule(classifier(), None, 0.1))
+    )
+
+
 @pytest.mark.parametrize(
     ("threshold", "options"),
     [(None, "--positive died"), (0.02, "--positive died --threshold 0.02"), (0.98, None)],

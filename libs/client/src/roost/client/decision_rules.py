@@ -20,7 +20,7 @@ from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import IMBALANCED_SHARE, rare_class
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.objective import metric_of, sign_of
-from roost.protocol.round.publish_ids import CONFIGURE
+from roost.protocol.round.publish_ids import CONFIGURE, is_configure_publish_id
 from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import STATE
@@ -97,7 +97,7 @@ def store_decision_rule(
 
 
 def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model) -> Iterator[str]:
-    """Yield notes on a version that predicts: a better version, or an unlikely positive class."""
+    """Yield notes on a version that predicts: a better one, or a missing or unlikely rule."""
     name = model_name(used.topic)
     line = index.models.get(name) if index else None
     if line and (best := line.best) and line.objective and best.digest != used.digest:
@@ -111,6 +111,14 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
                 f"{best.topic} has a better {metric} than {used.topic} ({other:.4g} against "
                 f"{own:.4g}); to use it, select the version `best` (--model best)"
             )
+    newer = [v for v in line.versions if v.version > used.version] if line else []
+    configured = [v.topic for v in newer if is_configure_publish_id(v.publish_id)]
+    if configured and (stored := _read_rule(model)) and stored.threshold is None:
+        yield (
+            f"{used.topic} has no threshold, because `roost model configure` created only "
+            f"{configured[-1]}; to store one for these weights, run "
+            f"`roost model configure {name}@{used.version} --threshold P`"
+        )
     if misplaced := _find_misplaced_rule(used, model):
         rule, rare = misplaced
         threshold = "" if rule.threshold is None else f" --threshold {rule.threshold:g}"
@@ -121,12 +129,16 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
         )
 
 
+def _read_rule(model: Model) -> DecisionRule | None:
+    return read_decision_rule(model) if "schema" in model.metadata else None
+
+
 def _find_misplaced_rule(version: ModelVersion, model: Model) -> tuple[DecisionRule, str] | None:
     """Return a model's rule and rare class if the rule is about the common class; otherwise None.
 
     A threshold above one half on the common class does flag the rare one, so it is accepted.
     """
-    rule = read_decision_rule(model) if "schema" in model.metadata else None
+    rule = _read_rule(model)
     rare = rare_class(version.test or version.evaluation or version.metrics, IMBALANCED_SHARE)
     if rule is None or rare in (None, rule.index) or (rule.threshold or 0) > _HALF:
         return None
