@@ -30,12 +30,12 @@ def test_demo_trains_with_the_embedded_broker(tmp_path: Path) -> None:
     assert last["accuracy"] > 0.8
 
 
-def test_try_runs_a_script_and_warns_about_the_shared_folder(tmp_path: Path) -> None:
+def test_try_runs_a_script_in_copies_of_its_folder(tmp_path: Path) -> None:
     (tmp_path / "ones.py").write_text(SCRIPT)
     ended = run_on("darwin", "try", "ones.py", "--devices", 2, "--rounds", 2, cwd=tmp_path)
     assert ended.returncode == 0, ended
     assert "round  2 of 2   2 of 2 updates" in ended.stdout
-    assert "all devices wrote the same files" in ended.stderr
+    assert not (tmp_path / "best.txt").exists()
 
 
 def test_child_processes_exit_when_the_supervisor_is_killed(tmp_path: Path) -> None:
