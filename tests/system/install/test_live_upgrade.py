@@ -235,10 +235,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
         assert version in site.run("roost --version")
         with site.running(up, READY):
             finish_round(site, 2)
-            needs_renewal = re.search(
-                "data of attic: .*--renew", site.run("roost doctor"), re.DOTALL
-            )
-            assert bool(needs_renewal) == (release != "30ccddfa")  # It has today's training guest.
+            assert re.search("data of attic: .*--renew", site.run("roost doctor"), re.DOTALL)
             site.run("roost round verify pilot:0002")
             assert_services_answer(site, "new server")
             device_before = device_records(device)
