@@ -70,3 +70,19 @@ def test_configured_copy_replaces_its_source_as_the_best_version():
     core.submit(5, f"{5:064x}", "next", parent=4)
     core.handle(RoundStateReceived(0.0, "new", TOPIC(5), MeasureOn.HELD_OUT, measured | {"mse": 2}))
     assert best(core) == 5
+
+
+def test_source_that_was_tested_after_it_was_configured_can_be_the_best_version():
+    """MODEL-022."""
+    core = CoreHarness()
+    core.fill(1)
+    for number, mse in enumerate([9, 1], start=1):
+        train(core, "e", number, mse)
+    announce(core, "e", 1, 2)
+    core.submit(3, f"{1:064x}", "configure-a", parent=1)
+    for number in (1, 2):
+        measured = {"mse": number, "num_samples": 10}
+        core.handle(
+            RoundStateReceived(0.0, f"test{number}", TOPIC(number), MeasureOn.ALL, measured)
+        )
+    assert best(core) == 1

@@ -115,7 +115,7 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
     configured = [v.topic for v in newer if is_configure_publish_id(v.publish_id)]
     if configured and (stored := _read_rule(model)) and stored.threshold is None:
         yield (
-            f"{used.topic} has no threshold, because `roost model configure` created only "
+            f"{used.topic} has no threshold, and does not inherit what was configured in "
             f"{configured[-1]}; to store one for these weights, run "
             f"`roost model configure {name}@{used.version} --threshold P`"
         )

@@ -120,7 +120,7 @@ def _is_outdated(old: Score, new: Score) -> bool:
     return (
         (old.topic, old.precedence, old.contributors)
         == (new.topic, new.precedence, new.contributors)
-        and not new.is_sample
+        and bool(new.devices or new.contributors)  # A sample or a large fleet names no devices.
         and old.devices.keys() == new.devices.keys()
         and old.metrics.get(NUM_SAMPLES) != new.metrics.get(NUM_SAMPLES)
     )

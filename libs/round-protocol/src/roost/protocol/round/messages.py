@@ -647,7 +647,8 @@ class ModelLine(MessagePart):
                 rank = parent.rank  # A rollback has the scores of the version that it restored.
             candidates[v.version] = Candidate(v.version, v.evaluation, v.test, rank)
         copies = (v for v in self.versions if is_configure_publish_id(v.publish_id))
-        replaced = {copy.parent for copy in copies if copy.test or copy.evaluation}
+        tested = {v.version for v in self.versions if v.test}
+        replaced = {c.parent for c in copies if c.test or (c.evaluation and c.parent not in tested)}
         return select_best([c for c in candidates.values() if c.version not in replaced], objective)
 
 
