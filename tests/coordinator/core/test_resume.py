@@ -10,6 +10,7 @@ from roost.coordinator.core.events import (
     ExperimentResumeRequested,
     ExperimentStopRequested,
 )
+from roost.coordinator.core.experiment.results import MAX_PAIRED_DEVICES
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentCurve, ExperimentResume
@@ -123,6 +124,17 @@ def test_best_version_is_scored_again_after_the_data_has_changed():
         play(fleet, evaluation={"accuracy": accuracy, "num_samples": 12})
     best = fleet.experiment("e").result.best
     assert (best.topic, best.value) == (fleet.versions[2].topic, pytest.approx(0.7))
+
+
+def test_best_version_of_a_large_fleet_keeps_its_score_when_the_sample_count_changes():
+    """EXP-026. Its scores name no devices, so another count may only mean other devices."""
+    devices = [f"d{number}" for number in range(MAX_PAIRED_DEVICES + 1)]
+    fleet = play(started(devices, rounds=1), evaluation=SCORE)
+    evaluate(fleet)
+    assert resume(fleet, rounds=3) is None
+    play(fleet, evaluation={"accuracy": 0.6, "num_samples": 10})
+    best = fleet.experiment("e").result.best
+    assert (best.topic, best.value) == (fleet.versions[1].topic, pytest.approx(0.8))
 
 
 def test_completed_experiment_needs_a_larger_total():
