@@ -97,11 +97,15 @@ class _Plant:
 
         assert any(served() == dict.fromkeys(self.ports, version) for _ in ticks(120))
 
-    def ask(self, device):
-        """Return the version that answers, retrying while the service starts."""
+    def first_answer(self, device):
+        """Repeat the tutorial's question until the service has started and answers."""
         outputs = (self.user.run(self.on(device).command("ask"), code=None) for _ in ticks(120))
-        answer = json.loads(next(output for output in outputs if output.startswith("{")))
-        assert answer["predicted state"] == "occupied"
+        return json.loads(next(output for output in outputs if output.startswith("{")))
+
+    def ask(self, device):
+        """Check the answer to the tutorial's question, and return the version that gave it."""
+        answer = self.first_answer(device)
+        assert answer["predicted state"] == "occupied", answer
         return int(answer["model"].rpartition("_v")[2])
 
     def compare_with_scikit_learn(self, period, path=None):
@@ -197,11 +201,12 @@ def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
         plant.server.close()
         plant.jobs["north"].close()
         plant.start("north")
+        # The restarted broker has no sessions, so it drops readings until the device subscribes.
+        plant.first_answer("north")
         # The question relies on Sunday's last readings, which the replay has replaced.
         for sensor, value in (("temperature", 19.5), ("humidity", 27.1)):
             message = f"-t office/{sensor} -m '{json.dumps({'value': value})}'"
-            publish = f"mosquitto_pub -p {plant.ports['north']} -q 1 {message}"
-            assert any(not learner.run(publish, code=None) for _ in ticks())  # The broker starts.
+            learner.run(f"mosquitto_pub -p {plant.ports['north']} -q 1 {message}")
         assert plant.ask("north") == version
         if FOLLOWING_WEEK:
             period = "2015-02-11 14:48:00 to 2015-02-18 09:19:00"
