@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from roost.chassis.compose import is_in_compose_container
 from roost.chassis.mqtt.mdns_records import BROKER, ServiceRecord
 from roost.chassis.network.connector import open_connection
 from roost.chassis.network.errors import TunnelError
@@ -25,7 +26,6 @@ from roost.doctor.finding import (
     modified_at,
     passed_finding,
 )
-from roost.doctor.host_checks import is_in_compose_container
 from roost.site.accounts.users import Role
 from roost.site.broker import parse_broker_url
 from roost.site.broker_config.mosquitto import (

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
+from roost.chassis.compose import is_in_compose_container
 from roost.chassis.machine_limits import TARGET_OPEN_FILES
 from roost.chassis.version import is_board_package
 from roost.client_wasm import GuestDamagedError, guest_digest
@@ -17,7 +18,6 @@ from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passe
 from roost.proplet.machine_probe import SELINUX_ADVICE, probe_machine
 from roost.site.broker_config.mosquitto import find_mosquitto, mosquitto_version
 from roost.site.context import SiteContext
-from roost.site.supervision import SUPERVISOR_VARIABLE
 
 MIN_PYTHON = (3, 11)
 WHEELS = ("paho-mqtt", "numpy", "safetensors", "pydantic", "wasmtime")
@@ -72,11 +72,6 @@ def check_machine(state: Path) -> Iterator[Finding]:
         yield Finding("machine", WARNING, text)
     if machine.selinux == "enforcing":
         yield Finding("SELinux", WARNING, SELINUX_ADVICE)
-
-
-def is_in_compose_container() -> bool:
-    """Return whether this is a Compose container: read-only, and apart from broker and host."""
-    return os.environ.get(SUPERVISOR_VARIABLE) == "compose"
 
 
 def check_mqtt_tools() -> Iterator[Finding]:

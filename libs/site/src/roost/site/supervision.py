@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.compose import is_in_compose_container
 from roost.site import systemd_unit
 from roost.site.state_dir import StateDir
 
-SUPERVISOR_VARIABLE: Final = "ROOST_SUPERVISOR"
 _MANAGER_SETTINGS: Final = re.compile(r"^EnvironmentFile=(.+)/manager/roost\.env$", re.MULTILINE)
 _QUERY_TIMEOUT_S: Final = 10.0
 
@@ -97,7 +97,7 @@ Supervisor = RoostUp | Compose | Systemd
 def find_supervisor(state: StateDir) -> Supervisor:
     """Return the supervisor of the site in a state folder, whether or not the site is running."""
     declared: Supervisor = RoostUp(state)
-    if os.environ.get(SUPERVISOR_VARIABLE) == "compose":
+    if is_in_compose_container():
         declared = Compose()
     elif (site := find_systemd_site()) and site.root.resolve() == state.root.resolve():
         declared = Systemd(state)
