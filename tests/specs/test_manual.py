@@ -11,7 +11,9 @@ DOCS = ROOT / "docs"
 
 @pytest.mark.parametrize("listing", ["index.md", "mkdocs.yml"])
 def test_every_page_is_listed(listing: str):
-    listed = re.findall(r"[\w./-]+\.md", (DOCS / listing).read_text("utf-8"))
+    text = (DOCS / listing).read_text("utf-8")
+    entries = text[text.index("nav:" if listing == "mkdocs.yml" else "## Getting started") :]
+    listed = re.findall(r"[\w./-]+\.md", entries)
     pages = {page.relative_to(DOCS).as_posix() for page in DOCS.glob("*/**/*.md")}
     assert pages - set(listed) == set()
 
