@@ -70,6 +70,15 @@ def test_presence_and_doctor_show_the_probe(windows_drive, monkeypatch):
     assert "no program or project can run" in findings[0]
 
 
+def test_compose_container_is_not_told_to_install_a_sandbox(tmp_path, monkeypatch):
+    """TASK-404. Regression: the doctor warned about every default deployment."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert "sandbox" in machine_probe.probe_machine(tmp_path / "host").limitations
+    monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
+    machine = machine_probe.probe_machine(tmp_path / "container")
+    assert (machine.sandbox, machine.limitations) == (False, {})
+
+
 def test_devices_with_the_same_limitation_share_a_line():
     rows = [{"proplet": name, "limitations": {"sandbox": "none"}} for name in "ab"]
     assert format_limitations([*rows, {"proplet": "c", "limitations": {}}]) == ["a, b: none"]

@@ -6,6 +6,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.compose import is_in_compose_container
 from roost.proplet.file_modes import STATE_FIX, forced_mode, nearest_folder
 from roost.proplet.runtimes.program.overlay_filesystem import overlay_problem
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
@@ -33,12 +34,14 @@ def probe_machine(state: Path) -> Machine:
             "drive in WSL does, so passwords and keys are not private"
             f"{', and no program or project can run' if mode & stat.S_IWOTH else ''}; {STATE_FIX}"
         )
-    if sandbox is not None:
+    # Compose's containers cannot install a sandbox; approving a program there still warns.
+    if sandbox is not None and not is_in_compose_container():
         limitations["sandbox"] = (
             "programs and projects run without a sandbox, so a project that writes beside its data "
             f"changes the original folder: {sandbox}"
         )
-    elif overlays is not None:  # Without a sandbox, a project uses the dataset's folder itself.
+    # Without a sandbox, a project uses the dataset's folder itself.
+    if sandbox is None and overlays is not None:
         limitations["overlays"] = f"projects cannot write beside their data: {overlays}"
     return Machine(
         sandbox=sandbox is None,
