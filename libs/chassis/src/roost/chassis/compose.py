@@ -4,5 +4,5 @@ import os
 
 
 def is_in_compose_container() -> bool:
-    """Return whether this is a Compose container: read-only, and apart from broker and host."""
+    """Return whether `ROOST_SUPERVISOR` marks this process as running under Compose."""
     return os.environ.get("ROOST_SUPERVISOR") == "compose"

@@ -59,7 +59,8 @@ class Proplet:
         owner_labels: The labels that its owner set on the device.
         operator_labels: The labels that were set on the server, with `Roost.label_proplet`.
         limitations: The consequence and fix of each feature that its machine lacks: `sandbox`,
-            `overlays` or `file_modes`. Empty before 0.5.0.
+            `overlays` or `file_modes`. Empty before 0.5.0. The proplets of `compose.yaml` have no
+            sandbox, but do not list it.
     """
 
     name: str
