@@ -1,11 +1,15 @@
 """The log of a process that cannot reach its broker (WIRE-092)."""
 
 import os
+import random
 import socket
+import threading
 
 import pytest
 from roost.chassis.logs import set_level
 from roost.chassis.mqtt.outage_log import REPEAT_AFTER_S, OutageLog
+from roost.chassis.mqtt.session import Session
+from roost.chassis.settings import BrokerSettings
 from structlog.testing import capture_logs
 
 from tests.architecture.test_acl_suffices import DEADLINE_S, await_log_text
@@ -32,6 +36,26 @@ def test_each_kind_of_error_is_repeated_rarely_and_the_recovery_is_logged():
         ("info", REPEAT_AFTER_S),
         ("warning", "refused again"),
     ]
+
+
+def test_stopping_session_does_not_diagnose_its_failed_connection(monkeypatch):
+    """Regression: a second slow name lookup outlasted Compose's grace period."""
+    lookups, has_begun, is_stopping = [], threading.Event(), threading.Event()
+
+    def fail_slowly(address, **_options):
+        lookups.append(address)
+        has_begun.set()
+        is_stopping.wait(DEADLINE_S)
+        raise socket.gaierror("temporary failure")
+
+    monkeypatch.setattr(socket, "create_connection", fail_slowly)
+    session = Session(BrokerSettings(broker="mqtts://localhost:8883"), "p1", rng=random.Random(0))
+    join = session._client.loop_stop
+    monkeypatch.setattr(session._client, "loop_stop", lambda: (is_stopping.set(), join()))
+    session.start()
+    assert has_begun.wait(DEADLINE_S)
+    session.stop()
+    assert lookups == [("localhost", 8883)]
 
 
 @pytest.mark.system

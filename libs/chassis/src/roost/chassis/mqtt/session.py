@@ -328,6 +328,8 @@ class Session(SessionBase):
     def _on_connect_fail(self, _client: paho.Client, _userdata: Any) -> None:
         self._silence.cancel()
         self._outages.record_failure(sys.exception())  # paho calls this while handling the error.
+        if self._is_stopping:  # Each diagnosis connects again, which would delay the shutdown.
+            return
         is_direct = not self._settings.uses_discovery and self._settings.tunnel is None
         if self._blocked is None and is_direct:
             self._blocked = probe_permission(self._settings.host, self._settings.port)
