@@ -83,7 +83,7 @@ def test_planted_bug_fails_its_designated_test(bug: Planted, copy: Path) -> None
     subprocess.run(apply, cwd=copy, check=True)
     try:
         ended = subprocess.run(
-            [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *part, bug.test],
+            [sys.executable, "-m", "pytest", "-qx", "-p", "no:cacheprovider", *part, bug.test],
             cwd=copy, env=environment, capture_output=True, text=True, check=False,
         )  # fmt: skip
     finally:
