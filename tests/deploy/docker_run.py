@@ -253,9 +253,9 @@ class TestDeployment:
         on_server = site.run(f"{SERVER} doctor")
         assert "phone certificate" in on_server
         # The phone anna is offline, and attic is an enrolled device without a sandbox.
-        warnings = dict(re.findall(r"^warning +(.+?): +(.*)", on_server, re.MULTILINE))
-        assert list(warnings) == ["proplets", "devices"], on_server
-        assert warnings["devices"].startswith("attic: programs and projects run without")
+        warnings = re.findall(r"^warning +(.+?): +(.*)", on_server, re.MULTILINE)
+        assert [name for name, _ in warnings] == ["proplets", "devices"], on_server
+        assert warnings[1][1].startswith("attic: programs and projects run without")
         site.run("docker compose stop coordinator")
         report = site.attempt(f"{OPERATOR} doctor")
         site.run(UP)
