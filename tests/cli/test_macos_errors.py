@@ -49,7 +49,7 @@ def test_commands_name_the_local_network_permission(is_mac):
 
 def test_enrolled_device_logs_the_local_network_permission_once(is_mac):
     settings = BrokerSettings(broker=f"mqtt://127.0.0.1:{free_port()}")
-    session = Mock(_settings=settings, _blocked=None)
+    session = Mock(_settings=settings, _blocked=None, _is_stopping=False)
     for _ in range(2):
         Session._on_connect_fail(session, Mock(), None)
     assert str(session._log.error.call_args_list).count("System Settings") == is_mac
