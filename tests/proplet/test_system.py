@@ -5,6 +5,7 @@ import json
 import os
 import queue
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -228,6 +229,21 @@ def test_task_runs_from_start_request_to_output(running: Process, operator: Oper
     assert card.resources is not None
     operator.until(nobody_runs)  # one sample may have been taken before
     assert _resident_kb(running) < MAX_IDLE_KB
+
+
+def test_threads_share_one_malloc_arena(running: Process, operator: Operator) -> None:
+    """Regression: free memory accumulated in up to 16 arenas, so a busy proplet kept growing."""
+    operator.start("t:1", image=running.image("a.wasm", guests.prints("hello")))
+    operator.report("t:1", "succeeded")
+    assert _count_thread_arenas(running) == 0
+
+
+def _count_thread_arenas(running: Process) -> int:
+    """Count glibc's additional heaps. Each reserves the rest of an aligned block of 64 MiB."""
+    maps = Path(f"/proc/{running.process.pid}/maps").read_text()
+    reserved = re.findall(r"^(\w+)-(\w+) ---p 0+ 00:00 0 *$", maps, re.MULTILINE)
+    ranges = [(int(start, 16), int(end, 16)) for start, end in reserved]
+    return sum(end % 2**26 == 0 and end - start > 2**25 for start, end in ranges)
 
 
 def nobody_runs(received: ReceivedMessage) -> bool | None:

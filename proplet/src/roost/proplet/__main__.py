@@ -86,6 +86,7 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.task_folders import TaskFolders
     from roost.proplet.adapters.telemetry import RULES_POLL_S, TelemetrySampler
     from roost.proplet.adapters.transfer_progress import TransferMeter
+    from roost.proplet.allocator import use_single_malloc_arena
     from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import SecureSumKeysChanged, SharedStreamsChanged
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
@@ -489,6 +490,7 @@ def main(
     wire: Callable[[PropletSettings, Presence, ServiceContext], ServiceComponents] = build,
 ) -> int:
     """Run the device agent until it is asked to stop. ``wire`` builds its components."""
+    use_single_malloc_arena()
     settings = load_settings(PropletSettings)
     if (
         find_release_store(settings.state_dir) is not None
