@@ -43,7 +43,7 @@ def test_a_round_shows_bytes_rate_and_time_left(broker: Mosquitto, tmp_path: Pat
 def test_a_model_shows_the_version_of_each_device(broker: Mosquitto, tmp_path: Path) -> None:
     with BrokerConnection.connect(broker.url) as connection:
         for message in rollout():
-            connection.publish(message.topic, message.payload, retain=True)
+            connection.publish(message.topic, message.payload, retain=True, expiry_s=None)
     with open_dashboard(tmp_path, broker.url) as (page, _):
         visit(page, "models/m")
         page.when(SAID, "#serving", "Version 2 · promoted manually: <b>2</b>")
