@@ -223,12 +223,12 @@ def _stand_still() -> list[Change]:
 
 
 def _leave_the_new_version() -> list[Change]:
-    replace = rolling_updates._replace
+    switch = rolling_updates.switch_version
 
     def only_on(changes: Any, task: Any, request: Any, *more: Any) -> bool:
-        return request.update is not None and replace(changes, task, request, *more)
+        return request.update is not None and switch(changes, task, request, *more)
 
-    return [(rolling_updates, "_replace", only_on)]
+    return [(rolling_updates, "switch_version", only_on)]
 
 
 def _launch_anyway(changes: Any, order: Any, key: str, *, same: bool) -> None:

@@ -89,6 +89,13 @@ def test_planted_bug_is_detected_within_200_seeds(name: str) -> None:
     assert found is not None, f"nobody notices that {bug.about}"
 
 
+@pytest.mark.parametrize("name", BUGS)
+def test_bug_replaces_names_that_exist(name: str) -> None:
+    """CI runs only a sample of the bugs, and would otherwise miss a renamed function."""
+    for owner, key, _ in BUGS[name].changes():
+        assert key in (owner if isinstance(owner, dict) else dir(owner))
+
+
 def test_failing_seed_prints_its_trace_and_replay_command() -> None:
     bug = BUGS["complete"]
     with planted(bug):
