@@ -86,7 +86,11 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.task_folders import TaskFolders
     from roost.proplet.adapters.telemetry import RULES_POLL_S, TelemetrySampler
     from roost.proplet.adapters.transfer_progress import TransferMeter
-    from roost.proplet.allocator import use_single_malloc_arena
+    from roost.proplet.allocator import (
+        TRIM_INTERVAL_S,
+        release_free_memory,
+        use_single_malloc_arena,
+    )
     from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import SecureSumKeysChanged, SharedStreamsChanged
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
@@ -350,6 +354,7 @@ def build(
             ),
             PeriodicTask(SWEEP_INTERVAL_S, "derived-cache", derived.sweep),
             PeriodicTask(_PRUNE_S, "failed-tasks", failed.expire),
+            PeriodicTask(TRIM_INTERVAL_S, "trim-heap", release_free_memory),
             PrivacyBudgetWatcher(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramAllowlistWatcher(programs, context.clock, will.post),
             installer.periodic_task,
