@@ -167,6 +167,7 @@ class Process:
             "ROOST_LABELS": "room=attic",
             "ROOST_TELEMETRY_S": "0.2",
         }
+        self._env.pop("MALLOC_ARENA_MAX", None)
         self.log = (folder / "log").open("ab")
         self.process = self.start()
 
