@@ -236,8 +236,11 @@ def test_list_of_3000_devices_is_exact(site: _Site) -> None:
         )
         for name in names
     ]
+    # Without a long heartbeat period, the manager marks these devices offline after a minute.
+    heartbeats = [Publish(f"proplets/{name}/telemetry", b'{"period_s": 3600}') for name in names]
+    messages = [message for pair in zip(presences, heartbeats, strict=True) for message in pair]
     with connect_for_maintenance(site.folder, "") as connection:
-        publish_all(connection.session, presences, DEADLINE_S)
+        publish_all(connection.session, messages, DEADLINE_S)
         connection.subscribe("proplets/directory")
         connection.await_message(
             lambda message: json.loads(message.payload)["total"] == 3000, DEADLINE_S, "too few"
