@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby
 from typing import Any, NamedTuple
 
 EMPTY, MET, MISSED = "–", "yes", "**no**"
@@ -19,6 +20,8 @@ HEADLINES = (
     ("Simulation of 100 clients: time to the end of round 1", "simulation", "end of round 1"),
     ("Simulation: overhead of each later round", "simulation", "after the first"),
 )
+HEADLINE_RUNS = 3
+"""The number of runs whose median is a headline figure."""
 _HEADLINE_COLUMNS = "| Measurement | Roost | Flower, same run | Ratio |"
 
 
@@ -85,7 +88,11 @@ def format_page(sections: Mapping[str, str], topics: Sequence[str]) -> str:
     if absent := [f"`{topic}`" for topic in topics if topic not in recorded]:
         counts += f" Not recorded: {', '.join(absent)}."
     summary = [HEADER, format_headlines(recorded), counts + "\n"]
-    if missed := [_missed_line(topic, row) for topic, row in rows if row.met == MISSED]:
+    quantities = groupby(
+        ((topic, row) for topic, row in rows if row.met == MISSED),
+        key=lambda item: (item[0], item[1].name),
+    )
+    if missed := [_missed_line(key[0], [row for _, row in group]) for key, group in quantities]:
         columns = ["| Section | Missed | Value | Ratio | Target |", _line(*["---"] * 5)]
         summary.append("\n".join([*columns, *missed]) + "\n")
     return "\n".join([*summary, *recorded.values()])
@@ -116,10 +123,12 @@ def update_readme(readme: str, sections: Mapping[str, str]) -> str:
     return readme.replace(table[0], format_headlines(sections, "benchmarks/results.md"))
 
 
-def _missed_line(topic: str, row: TableRow) -> str:
-    name = row.name.partition("; ")[0]  # Details follow the semicolon.
-    ratio = EMPTY if row.ratio == EMPTY else f"{row.ratio} × {row.baseline}"
-    return _line(f"[{topic}](#{topic})", name, row.value, ratio, row.target)
+def _missed_line(topic: str, rows: Sequence[TableRow]) -> str:
+    """Return the summary's line for one quantity, which has a row for each baseline."""
+    name = rows[0].name.partition("; ")[0]  # Details follow the semicolon.
+    ratios = (EMPTY if row.ratio == EMPTY else f"{row.ratio} × {row.baseline}" for row in rows)
+    targets = "; ".join(row.target for row in rows)
+    return _line(f"[{topic}](#{topic})", name, rows[0].value, "; ".join(ratios), targets)
 
 
 def _line(*cells: str) -> str:

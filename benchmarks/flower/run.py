@@ -3,11 +3,12 @@
 import statistics
 import tempfile
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch  # `make torch` installs it
 
 from benchmarks.flower.on_roost import allow_app, run_server
+from benchmarks.report import HEADLINE_RUNS
 from benchmarks.rounds.run import roost_up
 from benchmarks.training.flower.deployment import run_flower
 from benchmarks.training.run import EXAMPLE, await_devices, row
@@ -17,12 +18,22 @@ METHOD = (
     "SuperLink and SuperNodes). It is the app of the `training` section: two local devices train "
     "`examples/pytorch/digits.py` with FedAvg, on one thread each. Flower starts a process for "
     "every message, as Roost does without `--stay`. Times are medians of whole rounds, training "
-    "included, without the first round."
+    f"included, without the first round. Each is the median of {HEADLINE_RUNS} alternating runs."
 )
 DEVICES, ROUNDS = 2, 4
 
 
-def measure() -> list[dict[str, Any]]:
+class Comparison(NamedTuple):
+    """The seconds per round and of training, and the largest difference between the models."""
+
+    warm_s: float
+    cold_s: float
+    flower_s: float
+    training_s: float
+    difference: float
+
+
+def compare() -> Comparison:
     """Run the app under Flower, then on Roost with and without `--stay`."""
     with tempfile.TemporaryDirectory() as name:
         flower, state = Path(name, "flower"), Path(name, "roost")
@@ -45,6 +56,15 @@ def measure() -> list[dict[str, Any]]:
         for side in ("warm", "cold", "flower")
     )
     training = min(result["own"] for result in rounds["warm"])
+    return Comparison(warm, cold, peer, training, difference)
+
+
+def measure() -> list[dict[str, Any]]:
+    """Return the median times of several comparisons, and their largest difference."""
+    runs = [compare() for _ in range(HEADLINE_RUNS)]
+    print(*runs, sep="\n")
+    warm, cold, peer, training, _ = map(statistics.median, zip(*runs, strict=True))
+    difference = max(run.difference for run in runs)
     return [
         row(
             f"round with {training:.2f} s of training, ClientApp preloaded (`--stay`)",

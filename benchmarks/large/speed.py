@@ -3,8 +3,10 @@
 import random
 import shutil
 import statistics
+import tempfile
+from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from itertools import count, pairwise
 from pathlib import Path
 
@@ -18,13 +20,15 @@ from benchmarks.large.paho_loop import run_loop
 from benchmarks.large.scripts.synthetic import check_trained
 from benchmarks.large.synthetic_runs import DEFAULT_MILLIONS, add_devices, check_mean, push_model
 from benchmarks.large.usage import UsageMonitor
+from benchmarks.report import HEADLINE_RUNS
 from benchmarks.rounds import run as small
 from benchmarks.rounds.floor import run_floor
 from benchmarks.training.flower import deployment as flower
 
 METHOD = (
     "Time from the end of one round to the end of the next (median, without the first round), "
-    "with float32 NumPy clients that only add a constant. Every final model is checked. Devices "
+    "with float32 NumPy clients that only add a constant. For 82M parameters, Roost's and Flower's "
+    f"figures are the median of {HEADLINE_RUNS} runs. Every final model is checked. Devices "
     "share no directory with the server, and no system uses TLS. Flower runs deployed, with a "
     "SuperLink and SuperNodes, which restart the client every round; Roost's script is preloaded "
     "(`--stay`). The paho loop uses Roost's broker, a process per device, QoS 1 "
@@ -69,31 +73,24 @@ class Timing:
 
 
 def measure(options: Options) -> list[Row]:
-    """Run the selected cases. Roost's large rounds run once, for both baselines."""
+    """Run the selected cases. Both baselines are compared with the same timing of Roost."""
     millions, rounds = options.millions or DEFAULT_MILLIONS, max(2, options.rounds or ROUNDS)
     name = f"{DEVICES} × {millions}M parameters"
-    timings: dict[str, Timing] = {}
+    roost_timing = cache(lambda: median_timing(time_roost, millions, rounds))
 
     def against_loop(folder: Path) -> list[Row]:
-        with Deployment(folder, tls=False) as server:
-            with UsageMonitor(_SAMPLE_S) as usage:
-                ends = run_loop(server.port, DEVICES, millions, rounds, folder)
-            loop = Timing.of(ends[1:], usage)
-            roost = timings["roost"] = time_roost(server, millions, rounds)
+        loop, roost = time_loop(folder, millions, rounds), roost_timing()
         return [
             row(name, roost.seconds, "s", ("bare paho loop", loop.seconds), max_ratio=OF_LOOP),
             roost.cpu_row("Roost"),
             loop.cpu_row("paho loop"),
         ]
 
-    def against_flower(folder: Path) -> list[Row]:
-        other = time_flower(folder, millions, min(rounds, FLOWER_ROUNDS))
-        if "roost" not in timings:
-            with Deployment(folder, tls=False) as server:
-                timings["roost"] = time_roost(server, millions, rounds)
+    def against_flower(_: Path) -> list[Row]:
+        other = median_timing(time_flower, millions, min(rounds, FLOWER_ROUNDS))
         baseline = f"Flower {flower.VERSION}", other.seconds
         return [
-            row(name, timings["roost"].seconds, "s", baseline, max_ratio=OF_FLOWER),
+            row(name, roost_timing().seconds, "s", baseline, max_ratio=OF_FLOWER),
             other.cpu_row("Flower"),
         ]
 
@@ -102,13 +99,31 @@ def measure(options: Options) -> list[Row]:
     return run_cases(cases, options)
 
 
-def time_roost(server: Deployment, millions: int, rounds: int) -> Timing:
+def median_timing(run: Callable[[Path, int, int], Timing], millions: int, rounds: int) -> Timing:
+    """Repeat a run, each time in a new folder, and return the one with the median duration."""
+    timings = []
+    for _ in range(HEADLINE_RUNS):
+        with tempfile.TemporaryDirectory(prefix="roost-bench-") as folder:
+            timings.append(run(Path(folder), millions, rounds))
+        print(f"  {run.__name__}: {timings[-1].seconds:.3g} s per round", flush=True)
+    return sorted(timings, key=lambda timing: timing.seconds)[HEADLINE_RUNS // 2]
+
+
+def time_loop(folder: Path, millions: int, rounds: int) -> Timing:
+    """Time the paho loop's rounds."""
+    with Deployment(folder, tls=False) as server, UsageMonitor(_SAMPLE_S) as usage:
+        ends = run_loop(server.port, DEVICES, millions, rounds, folder)
+    return Timing.of(ends[1:], usage)
+
+
+def time_roost(folder: Path, millions: int, rounds: int) -> Timing:
     """Time an experiment's rounds."""
-    add_devices(server, DEVICES, millions)
-    push_model(server, millions)
-    with UsageMonitor(_SAMPLE_S) as usage:
-        outcomes = server.train(rounds)
-    check_mean(server.pull(server.folder / "model.safetensors"), millions, rounds, DEVICES)
+    with Deployment(folder, tls=False) as server:
+        add_devices(server, DEVICES, millions)
+        push_model(server, millions)
+        with UsageMonitor(_SAMPLE_S) as usage:
+            outcomes = server.train(rounds)
+        check_mean(server.pull(folder / "model.safetensors"), millions, rounds, DEVICES)
     timing = Timing.of([outcome["printed_at"] for outcome in outcomes], usage)
     reported = statistics.median(outcome["duration_s"] for outcome in outcomes[1:])
     assert timing.seconds >= 0.8 * reported, f"outcomes were printed late: {outcomes}"

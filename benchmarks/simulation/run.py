@@ -1,5 +1,6 @@
 """`roost try` beside a plain PyTorch loop and Flower's simulation engine."""
 
+import math
 import os
 import shutil
 import statistics
@@ -8,15 +9,16 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import psutil
 
 from benchmarks.environments import create_environment
+from benchmarks.report import HEADLINE_RUNS
 from benchmarks.simulation.dataset import fashion_mnist_folder
 from benchmarks.training.flower.deployment import QUIET, ROOT, VERSION
 
@@ -30,8 +32,9 @@ METHOD = (
     "row. Times per round are means over all processes and include Roost's spot checks. Overhead "
     "is the time above the plain loop's, which for elapsed time is spread over the processors. "
     "Memory is the peak proportional set size of all processes, plus Roost's cache files. Each "
-    "simulator first runs one unmeasured round. In the Lightning rows, both sides write logs and a "
-    f"checkpoint per client for {LIGHTNING_ROUNDS} rounds."
+    "simulator first runs one unmeasured round. The figures of Flower, `@fl.cache` and the plain "
+    f"loop are medians of {HEADLINE_RUNS} alternating runs. The Lightning rows are one run, in "
+    f"which both sides write logs and a checkpoint per client for {LIGHTNING_ROUNDS} rounds."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
@@ -41,23 +44,32 @@ RAY = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
 SAMPLE_S = 2.0
 
 
-@dataclass(frozen=True)
-class Run:
-    """The elapsed and CPU seconds at the end of each round of a simulation, and its memory."""
+class Run(NamedTuple):
+    """The figures of a simulation.
 
-    round_ends: list[float]
-    cpu_times: list[float]
+    Attributes:
+        first_round_s: The time from the start of the command to the end of round 1.
+        round_s: The mean duration of a round, without the first and the last; NaN if none is left.
+        cpu_s: The mean CPU time of the same rounds.
+        memory_mb: The peak memory.
+    """
+
+    first_round_s: float
+    round_s: float
+    cpu_s: float
     memory_mb: float
 
-    @property
-    def round_s(self) -> float:
-        """The mean duration of a round. The first and the last include start-up and shutdown."""
-        return statistics.fmean(end - start for start, end in pairwise(self.round_ends[:-1]))
 
-    @property
-    def cpu_s(self) -> float:
-        """The mean CPU time of the same rounds."""
-        return statistics.fmean(end - start for start, end in pairwise(self.cpu_times[:-1]))
+def mean_step(readings: list[float]) -> float:
+    """Return a clock's mean advance per round, without the last, which includes the shutdown."""
+    steps = [end - start for start, end in pairwise(readings[:-1])]
+    return statistics.fmean(steps) if steps else math.nan
+
+
+def median_run(runs: Sequence[Run]) -> Run:
+    """Return the median of each figure."""
+    print(*runs, sep="\n")
+    return Run(*map(statistics.median, zip(*runs, strict=True)))
 
 
 def measure() -> list[dict[str, Any]]:
@@ -66,11 +78,12 @@ def measure() -> list[dict[str, Any]]:
     os.environ["FASHION_MNIST"] = str(fashion_mnist_folder())
     for warm_up in (run_flower, run_roost):  # A new environment has no bytecode files yet.
         warm_up(CLIENTS, 1)
-    flower, roost = run_flower(CLIENTS, ROUNDS), run_roost(CLIENTS, ROUNDS)
-    plain = run([sys.executable, "in_plain_loop.py", CLIENTS, PER_ROUND, ROUNDS], ROUNDS)
+    sides = (run_flower, run_roost, run_plain_loop)
+    runs = [[side(CLIENTS, ROUNDS) for side in sides] for _ in range(HEADLINE_RUNS)]
+    flower, roost, plain = map(median_run, zip(*runs, strict=True))
     spawned = run_roost(CLIENTS, ROUNDS, preloads=False)
     unchanged = run_roost(CLIENTS, ROUNDS, "unchanged.py")
-    starts = [run_roost(clients, 1).round_ends[0] for clients in (10_000, 1000)]
+    starts = [run_roost(clients, 1).first_round_s for clients in (10_000, 1000)]
     training_s = plain.round_s / len(os.sched_getaffinity(0))
     elapsed = [result.round_s - training_s for result in (roost, flower)]
     cpu = [result.cpu_s - plain.cpu_s for result in (roost, flower)]
@@ -82,7 +95,7 @@ def measure() -> list[dict[str, Any]]:
         *measure_lightning(),
         compare("CPU overhead per round", "s", *cpu, 1),
         compare("overhead of a round after the first", "s", *elapsed, 1),
-        compare("time to the end of round 1", "s", roost.round_ends[0], flower.round_ends[0], 1),
+        compare("time to the end of round 1", "s", roost.first_round_s, flower.first_round_s, 1),
         compare("memory", "MB", roost.memory_mb, flower.memory_mb, 1),
         compare("start of 10,000 clients, with one round", "s", *starts, 2, "1,000 clients"),
     ]
@@ -113,6 +126,11 @@ def measure_lightning(rounds: int = LIGHTNING_ROUNDS) -> list[dict[str, Any]]:
 def run_flower(clients: int, rounds: int) -> Run:
     """Measure Flower's simulation engine."""
     return run([VENV / "bin/python", "in_flower.py", clients, PER_ROUND, rounds], rounds)
+
+
+def run_plain_loop(clients: int, rounds: int) -> Run:
+    """Measure FedAvg in one PyTorch process."""
+    return run([sys.executable, "in_plain_loop.py", clients, PER_ROUND, rounds], rounds)
 
 
 def run_roost(
@@ -165,7 +183,7 @@ def run(command: list[Any], rounds: int) -> Run:
                     cpu_times.append(cpu_seconds())
         ended.set()
         assert (process.returncode, len(ends)) == (0, rounds), (folder / "log").read_text()[-4000:]
-    return Run(ends, cpu_times, max(samples))
+    return Run(ends[0], mean_step(ends), mean_step(cpu_times), max(samples))
 
 
 def cpu_seconds() -> float:

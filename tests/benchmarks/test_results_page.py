@@ -77,6 +77,13 @@ def test_summary_counts_verdicts_and_names_unrecorded_sections() -> None:
     assert page.count("not measured") == len(report.HEADLINES)
 
 
+def test_summary_has_one_line_for_a_quantity_that_misses_two_baselines() -> None:
+    misses = [row("a", 6, "s", baseline, max_ratio=1) for baseline in (("x", 2), ("y", 3))]
+    page = report.format_page(section("store", *misses), ["store"])
+    assert "0 met, 2 missed" in page
+    assert "| [store](#store) | a | 6 s | 3.00 × x; 2.00 × y | ≤ 1 ×; ≤ 1 × |" in page
+
+
 def test_readme_headlines_equal_the_recorded_results() -> None:
     headlines = report.format_headlines(SECTIONS, "benchmarks/results.md")
     assert f"\n\n{headlines}\n" in README_TEXT
