@@ -6,10 +6,10 @@ PYTHON ?= python3
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help demo up join test test-all explore test-containers test-failover test-helm test-javascript test-unlocked release-check lint coverage check docs bench soak torch frameworks vision spark servers engine guest swift arm clean
+.PHONY: help demo up join test changed test-all explore test-containers test-failover test-helm test-javascript test-unlocked release-check lint coverage check docs bench soak torch frameworks vision spark servers engine guest swift arm clean
 
 help:
 	@$(PYTHON) bootstrap.py help
 
-demo up join test test-all explore test-containers test-failover test-helm test-javascript test-unlocked release-check lint coverage check docs bench soak torch frameworks vision spark servers engine guest swift arm clean:
+demo up join test changed test-all explore test-containers test-failover test-helm test-javascript test-unlocked release-check lint coverage check docs bench soak torch frameworks vision spark servers engine guest swift arm clean:
 	@$(PYTHON) bootstrap.py $@ $(ARGS) || [ $$? = 130 ] # Ctrl-C is how one ends them

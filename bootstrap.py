@@ -8,13 +8,14 @@ the target. Apart from the pip and uv caches, nothing is written outside this fo
     up               start Roost and leave it running
     join             enroll this device with an invitation from `roost device invite`
     test             test every component and an end-to-end run (three minutes, including setup)
+    changed          lint, then test what your changes affect, for five minutes: [BASE_COMMIT]
     test-all         run every test
     test-containers  test compose.yaml under Docker, after `.ci/release-check containers`
     test-javascript  build and run the tutorial's JavaScript workload (downloads jco with npm)
     test-failover    lose servers and brokers in mid-round (needs root and `make servers`)
     test-helm        install the Helm chart in a local API server (needs root and `make servers`)
     test-unlocked    run the end-to-end tests without the lock file: PYTHON [UV_OPTION...]
-    release-check    run everything that CI leaves out, or the named parts (--list shows them)
+    release-check    run what CI leaves out: all, the named parts (see --list), or `stale` ones
     explore          run property tests with new examples (EXAMPLES=100 times the usual number)
     lint             check formatting, lint, types, import contracts and the documentation build
     coverage         run the fast tests, which must cover every line and branch of the cores
@@ -265,6 +266,15 @@ def test(args: "list[str]") -> None:
     os.environ.setdefault("TESTS_BEGAN", str(time.time()))
     sync(*TESTER)
     run_tests("--part", "quick", *ON_ALL_CORES, *args)
+
+
+def changed(args: "list[str]") -> None:
+    """Run the static checks and the tests that the changed files select, for five minutes."""
+    os.environ.setdefault("TESTS_BEGAN", str(time.time()))
+    developer_tools()
+    os.chdir(str(ROOT))
+    python = str(BIN / "python")  # It replaces this process, so that it can clean up after Ctrl-C.
+    os.execv(python, [python, "-m", "scripts.changed", *args])  # noqa: S606 - no shell is wanted
 
 
 def test_all(args: "list[str]") -> None:
@@ -525,6 +535,7 @@ TARGETS = {
         up,
         join,
         test,
+        changed,
         test_all,
         explore,
         test_containers,
