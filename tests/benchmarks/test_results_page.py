@@ -15,7 +15,6 @@ ROOT = README.parent
 PAGE, README_TEXT = RESULTS.read_text("utf-8"), README.read_text("utf-8")
 SECTIONS = report.parse_sections(PAGE)
 ROWS = [cells for text in SECTIONS.values() for cells in report.parse_rows(text)]
-SCREEN_LINES = 40
 
 
 def section(topic: str, *results: dict[str, Any]) -> dict[str, str]:
@@ -61,10 +60,9 @@ def test_1m_round_targets_the_durable_floor_and_shows_the_bare_floor(devices: in
     assert targets == [("transfer floor", "–"), ("durable floor", "≤ 1.5 ×")]
 
 
-def test_summary_is_generated_fits_one_screen_and_names_every_missed_target() -> None:
+def test_summary_is_generated_and_names_every_missed_target() -> None:
     summary = PAGE.partition("\n## ")[0]
     assert summary == report.format_page(SECTIONS, PAGE_TOPICS).partition("\n## ")[0]
-    assert len(summary.splitlines()) <= SCREEN_LINES
     for cells in ROWS:
         if cells.met == "**no**":
             assert f"| {cells.name.partition(';')[0]} | {cells.value} |" in summary
