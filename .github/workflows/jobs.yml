@@ -38,7 +38,7 @@ jobs:
       # Tests create mount and network namespaces, and leave orphans for init to reap.
       options: --privileged --init --shm-size 2g
     steps:
-      - run: apt-get update -qq && apt-get install -y -qq ca-certificates git
+      - run: apt-get update -qq && apt-get install -y -qq ca-certificates git python3
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade tests run released commits

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.parts import CI_PARTS, RELEASE_PARTS, TESTS, quick_files
+from tests.support.platforms import linux_only
 from tests.support.site_sharing import GROUPS
 from tests.support.skips import COULD_NOT_RUN
 from tests.support.timings import recorded_seconds
@@ -41,6 +42,7 @@ def run_pytest(folder: Path, source: str, *options: str):
     return run(sys.executable, "-m", "pytest", f"--basetemp={folder / 'tmp'}", *options, cwd=folder)
 
 
+@linux_only
 @pytest.mark.parametrize(
     ("names", "code", "results"),
     [
@@ -53,8 +55,29 @@ def run_pytest(folder: Path, source: str, *options: str):
 def test_the_summary_and_exit_code_report_each_jobs_result(names, code, results):
     result = run("bash", "-c", JOBS, "jobs", *names)
     assert result.returncode == code
-    assert dict(re.findall(r"^(\w+) +(.+?) +\d+ s$", result.stdout, re.MULTILINE)) == results
+    assert dict(re.findall(r"^(\w+) +(\S.+?) +\d+ s ", result.stdout, re.MULTILINE)) == results
     assert "continued" not in result.stdout
+
+
+BUSY_JOB = """
+set -euo pipefail
+. .ci/jobs.sh
+JOBS=(busy-2)
+job_busy() {
+    for _ in $(seq "$1"); do ("$PYTHON" -c "$BUSY" &); done | cat
+}
+job_finished() { echo "finished: $1, $2, $4 CPU s, $5 interpreters"; }
+run_jobs
+"""
+
+
+@linux_only
+def test_a_job_counts_the_cpu_time_and_the_interpreters_of_its_orphans(monkeypatch):
+    monkeypatch.setenv("PYTHON", sys.executable)
+    monkeypatch.setenv("BUSY", "import time\nwhile time.process_time() < 0.9: pass")
+    output = run("bash", "-c", BUSY_JOB).stdout
+    assert "finished: busy-2, passed, 2 CPU s, 2 interpreters" in output
+    assert re.search(r"^total +\d+ s +2 CPU s +2 interpreters$", output, re.MULTILINE)
 
 
 @pytest.mark.parametrize(("name", "parts"), [("run", CI_PARTS), ("release-check", RELEASE_PARTS)])
