@@ -1,4 +1,6 @@
-"""A pytest plugin that extends pytest-timeout to the cleanup of a test that has failed.
+"""A pytest plugin that sets each test's time limit, and extends it to the cleanup after a failure.
+
+The limits grow with `TEST_TIMEOUT_SCALE`, so that they stay above the deadline in `waiting.py`.
 
 pytest-timeout fires once, and stops its timer at the first failure. A test that hangs on a process
 would then hang again, without a limit, in the `finally` block or fixture that waits for it.
@@ -8,6 +10,8 @@ import signal
 
 import pytest
 from pytest_timeout import Settings
+
+from tests.support.waiting import TIMEOUT_SCALE
 
 #: The limit for tests marked `slow` or `thorough`. pyproject.toml sets the default.
 SLOW_TIMEOUT_S = 900
@@ -24,6 +28,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         may_compile = "engine" in getattr(item, "fixturenames", ())
         if (may_compile or marks & {"slow", "thorough"}) and "timeout" not in marks:
             item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))
+        if TIMEOUT_SCALE != 1:
+            marker = item.get_closest_marker("timeout")
+            limit_s = marker.args[0] if marker else float(config.getini("timeout") or 0)
+            item.add_marker(pytest.mark.timeout(limit_s * TIMEOUT_SCALE), append=False)
 
 
 @pytest.hookimpl(wrapper=True)
