@@ -59,8 +59,14 @@ class _Client(aiomqtt.Client):
 
     @contextmanager
     def _pending_call(self, mid: int, value: Any, pending_dict: dict[int, Any]) -> Iterator[None]:
-        with super()._pending_call(mid, value, pending_dict):
-            yield
+        try:
+            with super()._pending_call(mid, value, pending_dict):
+                yield
+        except (asyncio.CancelledError, aiomqtt.MqttError):
+            # The request was sent, so the broker may still respond, for example while
+            # `asyncio.run` cancels all tasks. aiomqtt logs an error unless the ID stays pending.
+            pending_dict[mid] = value
+            raise
         if mid in self._refused:
             raise _PublishRejectedError(self._refused.pop(mid))
 
@@ -183,7 +189,7 @@ class AsyncioSession(SessionBase):
                     return
             except aiomqtt.MqttError:
                 pass  # The waiting caller reports the failure when it times out.
-            finally:  # Not earlier: aiomqtt logs an error for each response that nobody awaits.
+            finally:  # Not earlier, because responses can arrive until the connection has closed.
                 for job in self._jobs:
                     job.cancel()
             await asyncio.sleep(_RECONNECT_DELAY_S)
