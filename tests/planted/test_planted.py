@@ -1,43 +1,24 @@
-"""Bugs that were planted on purpose are found by the tests that say so.
+"""Each deliberately planted bug is detected by its designated test.
 
-Each patch names a bug as a user would see it, and the test that fails of it. After a change of the
-code around it, plant it anew: ``git apply --recount``, or by hand and ``git diff -U1``.
+A patch describes its bug as a user would see it, and names the test. When the surrounding code
+changes, recreate the patch with ``git apply --recount``, or by hand and ``git diff -U1``.
 """
 
-import os
 import re
 import shutil
 import subprocess
-import sys
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
+from tests.planted.detection import PlantedBug, Run, assert_detected, read_bugs, run_unpatched
 from tests.support.parts import quick_files
 
 ROOT = Path(__file__).parents[2]
-HERE = Path(__file__).parent
 LEAST = 40
 LEAST_QUICK = 30
 
-
-class Planted(NamedTuple):
-    """A bug, and what finds it."""
-
-    patch: Path
-    test: str
-    is_quick: bool
-
-
-def read(patch: Path) -> Planted:
-    """Read what stands above the changed lines."""
-    found = re.search(r"^Found by `make (test|test-all)`: (\S+)$", patch.read_text(), re.MULTILINE)
-    assert found is not None, f"{patch.name} does not say what finds it"
-    return Planted(patch, found[2], found[1] == "test")
-
-
-PLANTED = [read(patch) for patch in sorted(HERE.glob("*.patch"))]
+PLANTED = read_bugs()
 each_bug = pytest.mark.parametrize("bug", PLANTED, ids=lambda bug: bug.patch.stem)
 
 
@@ -47,7 +28,7 @@ def test_planted_bug_counts_meet_the_minimums() -> None:
 
 
 @each_bug
-def test_patch_applies_and_its_test_exists(bug: Planted) -> None:
+def test_patch_applies_and_its_test_exists(bug: PlantedBug) -> None:
     done = subprocess.run(
         ["git", "apply", "--check", str(bug.patch)],
         cwd=ROOT, capture_output=True, text=True, check=False,
@@ -72,20 +53,17 @@ def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.fixture(scope="module")
+def unpatched(request: pytest.FixtureRequest, copy: Path) -> Run:
+    """One run, without a patch, of the designated tests of the bugs that this session checks."""
+    items = [item for item in request.session.items if item.path == request.path]
+    bugs = [item.callspec.params["bug"] for item in items if "unpatched" in item.fixturenames]
+    return run_unpatched(copy, bugs)
+
+
 @pytest.mark.slow
 @pytest.mark.thorough
+@pytest.mark.timeout(900, func_only=True)  # Without --slice, `unpatched` takes much longer.
 @each_bug
-def test_planted_bug_fails_its_designated_test(bug: Planted, copy: Path) -> None:
-    apply = ["git", "apply", str(bug.patch)]
-    part = ["--part", "quick"] if bug.is_quick else []
-    sources = [*copy.glob("*/src"), *copy.glob("libs/*/src")]
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(map(str, sources))}
-    subprocess.run(apply, cwd=copy, check=True)
-    try:
-        ended = subprocess.run(
-            [sys.executable, "-m", "pytest", "-qx", "-p", "no:cacheprovider", *part, bug.test],
-            cwd=copy, env=environment, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-    finally:
-        subprocess.run([*apply, "--reverse"], cwd=copy, check=True)
-    assert ended.returncode == 1, ended.stdout[-3000:]
+def test_planted_bug_fails_its_designated_test(bug: PlantedBug, copy: Path, unpatched: Run) -> None:
+    assert_detected(copy, bug, unpatched)
