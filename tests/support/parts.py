@@ -1,13 +1,18 @@
 """A pytest plugin that divides the suite into the parts that CI and the release check run.
 
 Every test belongs to exactly one of `CI_PARTS` and `RELEASE_PARTS`. The part `quick` overlaps them:
-it is the selection of `make test`, from the files that tests/quick.txt lists.
+it is the selection of `make test`, from the files that tests/quick.txt lists. `--slice K/N`
+divides any selection further, so that a long part can run in several short jobs.
 """
 
+import argparse
+import re
+from collections import Counter
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
@@ -40,6 +45,39 @@ _RELEASE_PATHS = {
     "swift": ("swift/",),
 }
 RELEASE_PARTS = (*_RELEASE_PATHS, "extended")
+
+#: A test function with this many cases is a matrix, whose cases are spread over the slices.
+_MATRIX_CASES = 10
+
+
+class Slice(NamedTuple):
+    """One of `total` disjoint shares of a selection of tests, numbered from 1."""
+
+    number: int
+    total: int
+
+
+def _parse_slice(text: str) -> Slice:
+    found = re.fullmatch(r"(\d+)/(\d+)", text)
+    if found is None or not 1 <= int(found[1]) <= int(found[2]):
+        raise argparse.ArgumentTypeError(f"expected K/N with 1 <= K <= N, but got {text!r}")
+    return Slice(int(found[1]), int(found[2]))
+
+
+def select_slice(nodeids: Sequence[str], share: Slice) -> set[str]:
+    """Return the tests of one slice, whatever the order of `nodeids`.
+
+    Files are assigned to the slices in turn, because a file's tests share their fixtures. The cases
+    of a matrix are assigned one by one, because a matrix alone can exceed the time of a slice.
+    """
+    functions = {nodeid: nodeid.partition("[")[0] for nodeid in nodeids}
+    cases = Counter(functions.values())
+    units = {
+        nodeid: (True, nodeid) if cases[name] >= _MATRIX_CASES else (False, name.partition("::")[0])
+        for nodeid, name in functions.items()
+    }
+    chosen = set(sorted(set(units.values()))[share.number - 1 :: share.total])
+    return {nodeid for nodeid, unit in units.items() if unit in chosen}
 
 
 def part_of(path: str, marks: AbstractSet[str]) -> str:
@@ -84,9 +122,15 @@ def _is_in_part(item: pytest.Item, part: str) -> bool:
     return is_light and item.path in quick_files()
 
 
+def _keep_only(nodeids: AbstractSet[str], config: pytest.Config, items: list[pytest.Item]) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in nodeids])
+    items[:] = [item for item in items if item.nodeid in nodeids]
+
+
 def pytest_addoption(parser: pytest.Parser) -> None:
     choices = ["quick", *CI_PARTS, *RELEASE_PARTS]
     parser.addoption("--part", action="append", choices=choices, help="run this part; repeatable")
+    parser.addoption("--slice", type=_parse_slice, metavar="K/N", help="run slice K of N")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -103,11 +147,9 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 @pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select the tests of `--part`."""
+    """Select the tests of `--part`, and among them the tests of `--slice`."""
     if parts := config.getoption("--part"):
-        selected, deselected = [], []
-        for item in items:
-            is_selected = any(_is_in_part(item, part) for part in parts)
-            (selected if is_selected else deselected).append(item)
-        config.hook.pytest_deselected(items=deselected)
-        items[:] = selected
+        in_parts = {item.nodeid for item in items if any(_is_in_part(item, p) for p in parts)}
+        _keep_only(in_parts, config, items)
+    if share := config.getoption("--slice"):
+        _keep_only(select_slice([item.nodeid for item in items], share), config, items)
