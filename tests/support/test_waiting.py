@@ -31,7 +31,7 @@ def test_first_accepted_result_is_returned(pauses: list[float]) -> None:
 def test_pauses_grow_up_to_their_limit(pauses: list[float]) -> None:
     wait_until(lambda: len(pauses) == 20, "it has paused 20 times", max_pause_s=0.1)
     assert pauses == sorted(pauses)
-    assert (pauses[0], pauses[-1]) == (0.005, 0.1)
+    assert (pauses[0], pauses[-1]) == (0.01, 0.1)
 
 
 def test_failure_names_the_condition_and_the_last_result(pauses: list[float]) -> None:
@@ -53,7 +53,9 @@ def test_failure_quotes_a_probe_without_a_description(pauses: list[float]) -> No
     def count_devices() -> int:
         return 0
 
-    with pytest.raises(AssertionError, match=r"for `def count_devices.*return 0`; last seen: 0$"):
+    with pytest.raises(
+        AssertionError, match=r"`def count_devices.*return 0` succeeds; last seen: 0"
+    ):
         wait_until(count_devices, deadline_s=1)
 
 

@@ -20,8 +20,7 @@ DEADLINE_S: Final = 180 * TIMEOUT_SCALE
 Do not use it for a wait that is expected to expire, or for a timer of the product.
 """
 
-_FIRST_PAUSE_S: Final = 0.005
-_BACKOFF_FACTOR: Final = 1.5
+_FIRST_PAUSE_S: Final = 0.01
 
 _Value = TypeVar("_Value")
 
@@ -61,16 +60,17 @@ def wait_until(
             break
         pause_s = min(pause_s, max_pause_s)
         time.sleep(pause_s)
-        pause_s *= _BACKOFF_FACTOR
+        pause_s *= 2
     shown = seen if isinstance(seen, str) and seen else repr(seen)
-    awaited = f"for `{_describe(probe)}`" if what is None else f"until {what}"
-    message = f"timed out after {deadline_s:g} s waiting {awaited}; last seen: {shown}"
+    what = describe(probe) if what is None else what
+    message = f"timed out after {deadline_s:g} s waiting until {what}; last seen: {shown}"
     raise AssertionError(message if details is None else f"{message}\n{details()}")
 
 
-def _describe(probe: Callable[[], object]) -> str:
-    """Return a function's source code on one line, or another callable's representation."""
+def describe(probe: Callable[[], object]) -> str:
+    """Return the clause for a probe that has no description, which quotes its source code."""
+    quoted = repr(probe)
     if inspect.isfunction(probe):
         with suppress(OSError):  # The source is unavailable.
-            return " ".join(inspect.getsource(probe).split())
-    return repr(probe)
+            quoted = " ".join(inspect.getsource(probe).split())
+    return f"`{quoted}` succeeds"
