@@ -17,6 +17,7 @@ from roost.chassis.logs import set_level
 
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.registry import FakeRegistry
 
 CONFIG = """\
@@ -109,7 +110,7 @@ class Mosquitto:
     folder: Path
     port: int = field(default_factory=free_port)
     persistence: bool = False
-    process: subprocess.Popen[bytes] | None = None
+    process: Process[bytes] | None = None
 
     @property
     def url(self) -> str:
@@ -127,7 +128,7 @@ class Mosquitto:
             )
         )
         with (self.folder / "mosquitto.log").open("ab") as log:
-            self.process = subprocess.Popen([path, "-c", config], stdout=log, stderr=log)
+            self.process = Process([path, "-c", config], stdout=log, stderr=log)
         self._await_listening()
 
     def _await_listening(self) -> None:

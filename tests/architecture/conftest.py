@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 DEADLINE_S = 60.0
 
@@ -33,9 +34,7 @@ def start_mosquitto(mosquitto: str) -> Callable[[Path, str], Iterator[int]]:
             f"listener {port} 127.0.0.1\nallow_anonymous true\nlog_dest stderr\n{user}{more}"
         )
         log = (folder / "log").open("wb")
-        process = subprocess.Popen(
-            [mosquitto, "-c", folder / "mosquitto.conf"], stdout=log, stderr=log
-        )
+        process = Process([mosquitto, "-c", folder / "mosquitto.conf"], stdout=log, stderr=log)
         try:
             _await_listening(port, process, folder / "log")
             yield port
@@ -47,7 +46,7 @@ def start_mosquitto(mosquitto: str) -> Callable[[Path, str], Iterator[int]]:
     return start
 
 
-def _await_listening(port: int, process: "subprocess.Popen[bytes]", log: Path) -> None:
+def _await_listening(port: int, process: Process[bytes], log: Path) -> None:
     for _ in range(int(DEADLINE_S * 100)):
         with socket.socket() as probe:
             probe.settimeout(DEADLINE_S)

@@ -23,7 +23,7 @@ from roost.manager.bindings import load
 from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import mosquitto_acl
 
-from tests.support.forks import ServiceProcess, start_service
+from tests.support.processes import Process, start_service
 
 ROOT = Path(__file__).parents[2]
 GUEST = ROOT / "examples" / "word-count" / "word-count.wasm"
@@ -111,7 +111,7 @@ def services(tmp_path: Path, port: int) -> Iterator[None]:
         assert "refused" not in log, log
 
 
-def await_log_text(event: str, log: Path, process: "ServiceProcess") -> None:
+def await_log_text(event: str, log: Path, process: "Process[bytes]") -> None:
     """Wait until a service is connected; one that still loads is killed by a SIGTERM."""
     for _ in range(int(DEADLINE_S * 20)):
         if event in log.read_text():

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 from roost.client_wasm import guest_path
 
-from tests.support.forks import start_service
+from tests.support.processes import start_service
 from tests.support.releases import LAST_RELEASE, export_release
 from tests.support.uv import ROOT
 

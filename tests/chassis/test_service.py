@@ -26,6 +26,7 @@ from roost.chassis.storage.state_lock import lock_state
 from roost.chassis.storage.store import SqliteReader, Store
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 
 def test_broker_url_determines_host_port_and_tls(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -186,7 +187,7 @@ def test_metrics_report_the_outbox_size(tmp_path: Path) -> None:
         "ROOST_HTTP_PORT": str(port),
     }
     command = [sys.executable, "-m", "roost.model_server"]
-    with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE) as process:
+    with Process(command, env=environment, stderr=subprocess.PIPE) as process:
         assert process.stderr is not None
         for line in process.stderr:
             if b"service.started" in line:

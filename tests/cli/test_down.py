@@ -14,6 +14,8 @@ from roost.site.state_dir import StateDir
 from roost.supervisor import shutdown
 from roost.supervisor.detach import DetachedConsole, start_detached
 
+from tests.support.processes import Process
+
 HOLDER = """
 import fcntl, os, signal, sys
 lock = open(sys.argv[1], "w")
@@ -27,10 +29,10 @@ sys.stdin.read()
 
 
 @contextmanager
-def holding(folder, *words: str) -> Iterator[subprocess.Popen[bytes]]:
+def holding(folder, *words: str) -> Iterator[Process[bytes]]:
     folder.mkdir(exist_ok=True)
     argv = [sys.executable, "-c", HOLDER, folder / "lock", *words]
-    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with Process(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         process.stdout.readline()
         yield process
 

@@ -14,6 +14,8 @@ from roost.site.state_dir import StateDir
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.log_sink import LogSink, shorten_log_line
 
+from tests.support.processes import Process
+
 HOLD = """
 import sys
 from roost.site.state_dir import StateDir
@@ -25,7 +27,7 @@ with StateDir.at(sys.argv[1]).locked():
 
 def test_second_supervisor_is_rejected_with_the_running_pid(state: StateDir) -> None:
     argv = [sys.executable, "-c", HOLD, str(state.root)]
-    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+    with Process(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         assert holder.stdout is not None
         holder.stdout.readline()
         assert state.running_pid() == holder.pid

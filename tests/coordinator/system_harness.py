@@ -27,7 +27,7 @@ from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.wire.blob import INLINE_LIMIT, MANIFEST_CONTENT_TYPE
 from roost.wire.topic import matches
 
-from tests.support.forks import ServiceProcess, start_service
+from tests.support.processes import Process, start_service
 from tests.support.updates import encode_binary_update, encode_update
 
 DEADLINE_S = 60.0
@@ -40,7 +40,7 @@ class SystemHarness:
 
     def __init__(self, url: str, folder: Path) -> None:
         self.url, self.folder = url, folder
-        self.processes: dict[str, ServiceProcess] = {}
+        self.processes: dict[str, Process[bytes]] = {}
         self.session = Session(
             BrokerSettings(broker=url), "stage", rng=random.Random(1), clean=True
         )

@@ -18,6 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
 
+from tests.support.processes import Process
+
 from . import compose
 
 PROGRAMS: Final = Path.home() / ".cache/roost/docker"
@@ -101,7 +103,7 @@ def running_engine(archive: Path, folder: Path) -> Iterator[DockerHost]:
         }
         config.write_text(json.dumps(settings))
         with log.open("wb") as output:
-            engine = subprocess.Popen(
+            engine = Process(
                 ["unshare", "--net", "--mount", "sh", "-euc", _START, config],
                 env=environment, stdout=output, stderr=output,
             )  # fmt: skip

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.programs import require_program
 
 CHART = Path(__file__).parents[2] / "deploy" / "helm"
@@ -68,7 +69,7 @@ class Tools:
 def _server(folder: Path, program: str, *arguments: str) -> Iterator[None]:
     with (folder / f"{program}.log").open("wb") as log:
         command = [require_program(program), *arguments]
-        process = subprocess.Popen(command, cwd=folder, env={}, stdout=log, stderr=log)
+        process = Process(command, cwd=folder, env={}, stdout=log, stderr=log)
     try:
         yield
     finally:

@@ -18,6 +18,8 @@ from typing import Any
 
 import httpx
 
+from tests.support.processes import Process
+
 from . import dockerfile
 from .kubernetes import DEADLINE_S, Tools, eventually
 from .machine import ENTER
@@ -46,7 +48,7 @@ class Pod:
         words = [*self._container["command"], *self._container["args"]]
         argv = self._enter([_expand(word, self._env) for word in words])
         with (folder / "log").open("wb") as log:
-            self._process = subprocess.Popen(argv, stdout=log, stderr=log, start_new_session=True)
+            self._process = Process(argv, stdout=log, stderr=log, start_new_session=True)
 
     def log(self) -> str:
         """Return the end of the container's output."""

@@ -7,7 +7,6 @@ import json
 import os
 import re
 import shutil
-import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
@@ -21,6 +20,7 @@ from tests.support.enrolled_devices import command, json_result, proplet
 from tests.support.environment import minimal_environment
 from tests.support.ports import free_port
 from tests.support.postgresql import postgresql
+from tests.support.processes import Process
 from tests.support.programs import require_program
 from tests.support.proxied_network import BLOCKS
 from tests.support.seaweedfs import s3_bucket
@@ -95,7 +95,7 @@ def install(tools, image, tmp_path, s3_bucket):
 def broker_host(folder, store_url, address):
     argv = [sys.executable, "-m", "roost.cli", "broker", "serve", "--listen", address]
     env = {**os.environ, "ROOST_STORE_URL": store_url, "ROOST_STATE": str(folder)}
-    with subprocess.Popen(argv, env=env) as process:
+    with Process(argv, env=env) as process:
         try:
             yield
         finally:
@@ -115,7 +115,7 @@ def ingress_controller(folder, pod_port):
         f"daemon off; master_process off; pid {folder}/nginx.pid; error_log stderr; events {{}}\n"
         f"http {{ access_log off; upstream pods {{ {pods} }} {server} }}"
     )
-    with subprocess.Popen([require_program("nginx"), "-e", "stderr", "-c", config]) as process:
+    with Process([require_program("nginx"), "-e", "stderr", "-c", config]) as process:
         try:
             yield f"https://{address}"
         finally:

@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 from roost.site.broker_config.mosquitto import find_mosquitto
 
+from tests.support.processes import Process
+
 from . import units
 from .compose import ROOT
 from .machine import ENTER, may_make_containers
@@ -32,7 +34,7 @@ class Host:
     """A machine whose /var/lib/roost is a folder of the test, with a loopback of its own."""
 
     folder: Path
-    running: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
+    running: dict[str, Process[bytes]] = field(default_factory=dict)
     _count: int = 0
 
     @property
@@ -90,7 +92,7 @@ class Host:
         denied = unit.one("MemoryDenyWriteExecute") == "yes"
         argv = self.argv(unit.command, uid, environment, no_writable_code=denied)
         with (self.folder / f"{unit.name}.log").open("wb") as log:
-            self.running[unit.name] = subprocess.Popen(argv, stdout=log, stderr=log)
+            self.running[unit.name] = Process(argv, stdout=log, stderr=log)
 
     def await_online(self, proplet: str) -> None:
         """Wait until a proplet's presence is at the broker."""

@@ -68,6 +68,7 @@ from roost.wire.problems import Problem, ProblemList
 from tests.support.cli import Roost, start
 from tests.support.ports import free_port
 from tests.support.problems import make_problem
+from tests.support.processes import Process
 from tests.support.secured_broker import SecuredBroker, make_site, running_broker
 from tests.support.success_messages import breaks
 
@@ -170,9 +171,7 @@ def freeze(folder: Path, kept: ExitStack) -> None:
         "sys.stdin.read()",
     )
     command = [sys.executable, "-c", "\n".join(lines), folder]
-    program = kept.enter_context(
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    )
+    program = kept.enter_context(Process(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
     kept.callback(program.kill)
     assert program.stdout is not None
     program.stdout.readline()

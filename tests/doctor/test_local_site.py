@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import signal
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -28,6 +27,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.secured_broker import make_site, running_broker
 
 
@@ -245,7 +245,7 @@ def test_crash_looping_broker_is_reported_with_its_last_error(site: StateDir, ro
 
 def test_suspended_child_process_is_reported_with_a_resume_command() -> None:
     began = time.time()
-    with subprocess.Popen(["sleep", "60"]) as child:
+    with Process(["sleep", "60"]) as child:
         child.send_signal(signal.SIGSTOP)
         os.waitpid(child.pid, os.WUNTRACED)
         found = [*check_process_tree(os.getpid(), [])]

@@ -25,6 +25,7 @@ import pytest
 
 from tests.support.kafka import kafka_cluster
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 HERE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
 RUN = (sys.executable, HERE / "run.py")
@@ -177,7 +178,7 @@ def test_training_converges_when_a_node_is_killed_and_restarted(
     folder: Path, options: list[str]
 ) -> None:
     told, curve = [], {}
-    with subprocess.Popen(
+    with Process(
         # `timeout` lets it end what it started, which would outlive a process that is killed.
         ["timeout", "900", *RUN, *options],
         cwd=folder,

@@ -16,6 +16,7 @@ from roost.supervisor.background import running_roost
 from benchmarks.flower.on_roost import ADAPTER, COMMAND, allow_app, run_server
 from benchmarks.training.flower import deployment
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = [pytest.mark.extra, pytest.mark.system]
 
@@ -180,7 +181,7 @@ def test_a_device_that_dies_gets_an_error_reply_and_leaves_the_grid(site, tmp_pa
         "ROOST_PROGRAMS": str(programs),
         "ROOST_STATE_DIR": str(tmp_path / "state"),
     }
-    with subprocess.Popen([sys.executable, "-m", "roost.proplet"], env=env) as proplet:
+    with Process([sys.executable, "-m", "roost.proplet"], env=env) as proplet:
         try:
             config = f'scenario="lose_device" devices=1 pid={proplet.pid}'
             result = site.run("doomed", PROBE, config, "--node-timeout", "2")

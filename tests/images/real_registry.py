@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, load_pem_priv
 from roost.site.tls import certificates
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 WAIT_S: Final = 60.0
 USER, PASSWORD = "lager", "geheim"
@@ -60,7 +61,7 @@ def docker_registry(folder: Path, config: str = "", http: str = "") -> Iterator[
         f"storage: {{filesystem: {{rootdirectory: {folder}/blobs}}}}\n"
         f"http:\n  addr: {address}\n  secret: test\n{http}{config}"
     )
-    process = subprocess.Popen(
+    process = Process(
         [program, "serve", file], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
     )
     try:
@@ -71,7 +72,7 @@ def docker_registry(folder: Path, config: str = "", http: str = "") -> Iterator[
         process.wait(WAIT_S)
 
 
-def _await(address: str, process: "subprocess.Popen[bytes]") -> None:
+def _await(address: str, process: Process[bytes]) -> None:
     host, _, port = address.partition(":")
     end = time.monotonic() + WAIT_S
     while time.monotonic() < end and process.poll() is None:

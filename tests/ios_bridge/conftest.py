@@ -23,7 +23,7 @@ from roost.chassis.settings import BrokerSettings
 from roost.protocol.phone import topics
 from roost.protocol.phone.messages import InvitePhone
 
-from tests.support.forks import ServiceProcess, start_service
+from tests.support.processes import Process, start_service
 
 DEADLINE_S = 60.0
 TOKEN = "T" * 22
@@ -103,7 +103,7 @@ class Operator:
 class Bridge:
     """A bridge's process."""
 
-    process: ServiceProcess
+    process: Process[bytes]
     log: Path
     card: Any = None
 

@@ -21,7 +21,7 @@ from roost.protocol.phone import topics
 from roost.protocol.task.request import TaskRequest
 from roost.simulation.phones import WasmtimeRunner
 
-from tests.support.forks import start_service
+from tests.support.processes import start_service
 
 from .conftest import DEADLINE_S, Bridge, Operator
 

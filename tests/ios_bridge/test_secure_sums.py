@@ -33,7 +33,7 @@ from roost.sums.key_certificates import RENEW_AFTER_S, find_certificate_error
 from tests.proplet.guests import build
 from tests.sums.devices import cached_keys, plan_for
 from tests.sums.key_certificates import NOW, REGISTRAR, TRUST
-from tests.support.forks import start_service
+from tests.support.processes import start_service
 
 from .conftest import DEADLINE_S, Bridge, Operator
 from .test_simulator import paired

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 from .. import conftest as broker_setup  # noqa: TID252 - the tests are no package
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
@@ -64,7 +65,7 @@ def wait_for(half_known: Mosquitto, tmp_path: Path) -> Iterator[Callable[[str], 
         "ROOST_WORKLOADS": str(tmp_path / "workloads"),
         "ROOST_HTTP_PORT": str(port),
     }
-    with subprocess.Popen([sys.executable, "-m", "roost.manager"], env=environment) as process:
+    with Process([sys.executable, "-m", "roost.manager"], env=environment) as process:
 
         def wait(wanted: str) -> None:
             for _ in range(LOOKS):

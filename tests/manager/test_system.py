@@ -11,7 +11,7 @@ import pytest
 from roost.manager.adapters.wiring import forwarder_settings
 from roost.manager.settings import ManagerSettings
 
-from tests.support.forks import ServiceProcess, start_service
+from tests.support.processes import Process, start_service
 
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
 from .client import DEADLINE_S, Client
@@ -40,7 +40,7 @@ class Manager:
             "ROOST_LOG_LEVEL": "debug",
             "ROOST_LOG_FORMAT": "json",
         }
-        self.process: ServiceProcess | None = None
+        self.process: Process[bytes] | None = None
 
     def start(self) -> None:
         """Start the process."""

@@ -2,7 +2,6 @@
 
 import json
 import os
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,6 +22,7 @@ from roost.wire.topic import Topic
 
 from tests.support.cli import Roost, roost, up
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.releases import export_release
 
 __all__ = ["roost"]
@@ -45,7 +45,7 @@ def released_proplet(url: str, state: StateDir, path: str) -> Iterator[None]:
     }
     with BrokerConnection.connect(url) as connection:
         connection.subscribe("proplets/old/presence")
-        with subprocess.Popen([sys.executable, "-m", "roost.proplet"], env=env) as process:
+        with Process([sys.executable, "-m", "roost.proplet"], env=env) as process:
             try:
                 message = connection.await_message(lambda _: True, 60.0, "no presence")
                 presence = Presence.decode(message.payload)

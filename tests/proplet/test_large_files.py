@@ -16,7 +16,7 @@ from roost.protocol.task.proplet_requests import StopReason
 from roost.wire.blob import Manifest
 
 from . import programs
-from .test_system import WAIT_S, Operator, Process, operator, running
+from .test_system import WAIT_S, Operator, PropletProcess, operator, running
 
 __all__ = ["operator", "running"]
 pytestmark = pytest.mark.system
@@ -24,7 +24,7 @@ SIZE = 12_000_000
 
 
 def test_large_files_survive_kill_9(
-    running: Process, operator: Operator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    running: PropletProcess, operator: Operator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The download resumes, and the output is served again (TASK-241, TASK-243, TASK-244)."""
     body, source = random.Random(1).randbytes(SIZE), tmp_path / "source"

@@ -18,6 +18,7 @@ from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
 from roost.protocol.task.request import Limits
 
 from tests.support.platforms import linux_only
+from tests.support.processes import Process
 
 
 @pytest.fixture
@@ -70,7 +71,7 @@ def test_windows_crash_is_reported_in_hexadecimal(code, expected, tmp_path):
 def run_task(system: str, monkeypatch: pytest.MonkeyPatch, folder: Path, observe) -> object:
     """Run a stand-in for a worker and return what `observe` sees while it runs."""
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    worker = subprocess.Popen(["/bin/cat"], start_new_session=True, **pipes)
+    worker = Process(["/bin/cat"], start_new_session=True, **pipes)
     monkeypatch.setattr(cross_platform_process, "_start", lambda *_: worker)
     observed = []
     process = cross_platform_process.CrossPlatformWorkerProcess({}, folder)

@@ -15,7 +15,7 @@ from roost.client_wasm import guest_digest, guest_path
 from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.site.device.mount_rules import add_grant
 
-from tests.support.forks import start_service
+from tests.support.processes import start_service
 
 from ..ios_bridge.conftest import DEADLINE_S, Operator  # noqa: TID252 - as the other tests do
 from . import guests

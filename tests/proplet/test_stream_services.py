@@ -5,7 +5,6 @@ import re
 import shlex
 import shutil
 import signal
-import subprocess
 import threading
 import tomllib
 from collections import Counter
@@ -23,10 +22,11 @@ from roost.site.broker import plan_broker
 from roost.site.state_dir import StateDir
 
 from tests.proplet import guests, programs
-from tests.proplet.test_system import WAIT_S, Operator, Process
+from tests.proplet.test_system import WAIT_S, Operator, PropletProcess
 from tests.support.cli import roost  # noqa: F401 - fixture
 from tests.support.loopback_site import eventually
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 from tests.support.tcp_gate import TcpGate
 
 pytestmark = [pytest.mark.system, programs.sandboxed]
@@ -58,7 +58,7 @@ class Site:
         self.folder, self.cli, self.attempt, ports = folder, cli, 0, []
         for name in ("site", "local"):
             plan = plan_broker("auto", free_port(), StateDir.at(folder / name))
-            self.local_broker = stack.enter_context(subprocess.Popen(plan.argv))
+            self.local_broker = stack.enter_context(Process(plan.argv))
             stack.callback(self.local_broker.kill)
             assert wait_open(plan.host, plan.port, WAIT_S)
             ports.append(plan.port)
@@ -73,7 +73,7 @@ class Site:
             assert client.session.wait_subscribed(WAIT_S)
         self.gate, self.local_port = TcpGate(ports[0]), ports[1]
         stack.callback(self.gate.stop)
-        self.device = Process(folder, f"mqtt://127.0.0.1:{self.gate.port}")
+        self.device = PropletProcess(folder, f"mqtt://127.0.0.1:{self.gate.port}")
         stack.callback(self.device.log.close)
         stack.callback(self.device.stop, signal.SIGKILL)
         cooling = programs.entry(folder, ["/bin/sh", "-c", SCRIPT])

@@ -7,7 +7,6 @@ import queue
 import random
 import re
 import signal
-import subprocess
 import sys
 import threading
 import time
@@ -35,6 +34,7 @@ from roost.protocol.task.report import Report
 from roost.protocol.task.request import TaskSpec
 
 from tests.support.child_processes import workers
+from tests.support.processes import Process
 
 from . import guests
 
@@ -149,7 +149,7 @@ class Operator:
         self.session.publish(Publish(topic, StopTask(attempt=attempt, reason=reason).encode()))
 
 
-class Process:
+class PropletProcess:
     """One proplet process, and its restarts."""
 
     def __init__(self, folder: Path, url: str) -> None:
@@ -171,9 +171,9 @@ class Process:
         self.log = (folder / "log").open("ab")
         self.process = self.start()
 
-    def start(self) -> "subprocess.Popen[bytes]":
+    def start(self) -> Process[bytes]:
         """Start it."""
-        self.process = subprocess.Popen(
+        self.process = Process(
             [sys.executable, "-m", "roost.proplet"], env=self._env, stderr=self.log
         )
         return self.process
@@ -199,9 +199,9 @@ def operator(broker: Broker) -> Iterator[Operator]:
 
 
 @pytest.fixture
-def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[Process]:
+def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[PropletProcess]:
     """Return a proplet that is online."""
-    made = Process(tmp_path, broker.url)
+    made = PropletProcess(tmp_path, broker.url)
     try:
         operator.presence(lambda card: card.status is PresenceStatus.ONLINE)
         yield made
@@ -211,7 +211,9 @@ def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[Proc
         made.log.close()
 
 
-def test_task_runs_from_start_request_to_output(running: Process, operator: Operator) -> None:
+def test_task_runs_from_start_request_to_output(
+    running: PropletProcess, operator: Operator
+) -> None:
     image = running.image("a.wasm", guests.prints('{"n": 1}\n'))
     operator.start("t:1", image=image, outputs=[{"file": "f", "topic": "out/1"}])
     operator.report("t:1", "accepted")
@@ -232,14 +234,14 @@ def test_task_runs_from_start_request_to_output(running: Process, operator: Oper
     assert _resident_kb(running) < MAX_IDLE_KB
 
 
-def test_threads_share_one_malloc_arena(running: Process, operator: Operator) -> None:
+def test_threads_share_one_malloc_arena(running: PropletProcess, operator: Operator) -> None:
     """Regression: free memory accumulated in up to 16 arenas, so a busy proplet kept growing."""
     operator.start("t:1", image=running.image("a.wasm", guests.prints("hello")))
     operator.report("t:1", "succeeded")
     assert _count_thread_arenas(running) == 0
 
 
-def _count_thread_arenas(running: Process) -> int:
+def _count_thread_arenas(running: PropletProcess) -> int:
     """Count glibc's additional heaps. Each reserves the rest of an aligned block of 64 MiB."""
     maps = Path(f"/proc/{running.process.pid}/maps").read_text()
     reserved = re.findall(r"^(\w+)-(\w+) ---p 0+ 00:00 0 *$", maps, re.MULTILINE)
@@ -253,14 +255,14 @@ def nobody_runs(received: ReceivedMessage) -> bool | None:
     return True if is_sample and Telemetry.decode(received.payload).running == 0 else None
 
 
-def _resident_kb(running: Process) -> int:
+def _resident_kb(running: PropletProcess) -> int:
     status = Path(f"/proc/{running.process.pid}/status").read_text()
     [line] = [line for line in status.splitlines() if line.startswith("VmRSS:")]
     return int(line.split()[1])
 
 
 def test_each_failure_reports_its_reason_and_the_next_task_runs(
-    running: Process, operator: Operator
+    running: PropletProcess, operator: Operator
 ) -> None:
     """TASK-040."""
     bad = {
@@ -293,7 +295,7 @@ def test_each_failure_reports_its_reason_and_the_next_task_runs(
 
 
 def test_image_and_inputs_are_fetched_from_the_broker(
-    running: Process, operator: Operator, tmp_path: Path
+    running: PropletProcess, operator: Operator, tmp_path: Path
 ) -> None:
     body = random.Random(1).randbytes(3_000_000)
     files = {"image": guests.copies(4, "x"), "reader": guests.copies(4, "big"), "input": body}
@@ -320,7 +322,7 @@ def test_image_and_inputs_are_fetched_from_the_broker(
 
 
 def test_a_large_input_is_fetched_once(
-    running: Process, operator: Operator, tmp_path: Path
+    running: PropletProcess, operator: Operator, tmp_path: Path
 ) -> None:
     """The second task succeeds even after the broker has lost the chunks (BLOB-017)."""
     path = tmp_path / "input"
@@ -341,7 +343,7 @@ def test_a_large_input_is_fetched_once(
 
 
 def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
-    running: Process, operator: Operator, tmp_path: Path
+    running: PropletProcess, operator: Operator, tmp_path: Path
 ) -> None:
     """TASK-037, BLOB-001."""
     writes = guests.build(
@@ -381,7 +383,9 @@ def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
     assert gone.wait(WAIT_S)
 
 
-def test_stop_kills_the_guest_and_frees_its_slot(running: Process, operator: Operator) -> None:
+def test_stop_kills_the_guest_and_frees_its_slot(
+    running: PropletProcess, operator: Operator
+) -> None:
     image = running.image("a.wasm", guests.prints('{"n": 1}\n', then=guests.SLEEP))
     operator.start("t:1", image=image)
     operator.report("t:1", "progress")
@@ -396,7 +400,7 @@ def test_stop_kills_the_guest_and_frees_its_slot(running: Process, operator: Ope
 
 
 def test_killed_proplet_goes_offline_and_reruns_the_attempt_after_restart(
-    running: Process, operator: Operator
+    running: PropletProcess, operator: Operator
 ) -> None:
     """TASK-023, TASK-027."""
     image = running.image("a.wasm", guests.prints('{"n": 1}\n', then=guests.SLEEP))
@@ -413,7 +417,7 @@ def test_killed_proplet_goes_offline_and_reruns_the_attempt_after_restart(
 
 
 def test_proplet_republishes_online_presence_after_a_late_last_will(
-    running: Process, broker: Broker
+    running: PropletProcess, broker: Broker
 ) -> None:
     """TASK-028."""
     later = Operator(broker.url, "later")
@@ -428,7 +432,7 @@ def test_proplet_republishes_online_presence_after_a_late_last_will(
 
 
 def test_sigterm_exits_zero_and_reports_offline_without_waiting_for_guests(
-    running: Process, operator: Operator
+    running: PropletProcess, operator: Operator
 ) -> None:
     """TASK-023."""
     image = running.image("a.wasm", guests.prints('{"n": 1}\n', then=guests.SLEEP))
@@ -439,7 +443,7 @@ def test_sigterm_exits_zero_and_reports_offline_without_waiting_for_guests(
 
 
 def test_unrecorded_report_is_resent_after_a_broker_restart(
-    running: Process, operator: Operator, broker: Broker
+    running: PropletProcess, operator: Operator, broker: Broker
 ) -> None:
     """TASK-036."""
     operator.start("t:1", image=running.image("a.wasm", guests.prints("x")))

@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -22,6 +21,7 @@ from roost.simulation.runs.retention import enforce_disk_bound
 
 from tests.support.cli import CommandResult
 from tests.support.fault_injection import wait_until
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.usefixtures("in_tmp_path")
 
@@ -71,10 +71,10 @@ def test_interrupted_run_resumes_to_the_same_tensors(
     line = "train.py --devices 3 --rounds 4 --workers 1 --strategy fedavgm --update-type topk:0.2"
     options = [*line.split(), "--state", ".roost"]
     command = [sys.executable, "-m", "roost.cli", "try", *options]
-    with subprocess.Popen(
+    with Process(
         command,
         env={**os.environ, "STOP_CACHE": str(stop)},
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     ) as process:
         try:
             wait_until((stop / "reached").exists, "round 3 never began")

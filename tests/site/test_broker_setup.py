@@ -42,6 +42,7 @@ from roost.site.tls import certificates
 from roost.site.tls.certificates import create_ca, issue_certificate
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.secured_broker import NOW, WORKLOADS, make_site
 
 
@@ -416,7 +417,7 @@ def test_broker_started_with_a_relative_config_path_is_found(
     monkeypatch.chdir(tmp_path)
     waits = "import time; print(flush=True); time.sleep(60)"
     argv = [sys.executable, "-c", waits, "broker/mosquitto.conf"]
-    with subprocess.Popen(argv, cwd=tmp_path, stdout=subprocess.PIPE) as broker:
+    with Process(argv, cwd=tmp_path, stdout=subprocess.PIPE) as broker:
         assert broker.stdout is not None
         broker.stdout.readline()
         folder.paths.pid.write_text(f"{broker.pid}\n")

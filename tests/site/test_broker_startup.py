@@ -11,6 +11,7 @@ from roost.client.errors import RoostError
 from roost.site.broker_config import mosquitto_process
 from roost.site.broker_folder import BrokerFolder
 
+from tests.support.processes import Process
 from tests.support.secured_broker import DEADLINE_S
 
 STARTS = """
@@ -28,7 +29,7 @@ def test_reload_waits_until_a_starting_broker_handles_sighup(
 ) -> None:
     """Regression: adding a user during startup killed the broker (BROKER-007)."""
     argv = [sys.executable, "-c", STARTS, str(folder.paths.config)]
-    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as broker:
+    with Process(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as broker:
         stdin, stdout = broker.stdin, broker.stdout
         assert stdin is not None
         assert stdout is not None
@@ -51,7 +52,7 @@ def test_reload_times_out_without_signaling_an_unready_broker(
 ) -> None:
     """BROKER-007."""
     monkeypatch.setattr(mosquitto_process, "_STARTUP_TIMEOUT_S", 0.0)
-    with subprocess.Popen(["sleep", "60"]) as broker:
+    with Process(["sleep", "60"]) as broker:
         monkeypatch.setattr(mosquitto_process, "running_pid", lambda _paths: broker.pid)
         with pytest.raises(RoostError, match=f"kill -HUP {broker.pid}"):
             folder.reload()

@@ -4,7 +4,6 @@ import http.client
 import json
 import shutil
 import ssl
-import subprocess
 import threading
 import tomllib
 from collections.abc import Callable, Iterator
@@ -33,6 +32,7 @@ from tests.support.cli import CommandResult
 from tests.support.cluster_site import declare, login_endpoint
 from tests.support.loopback_site import eventually
 from tests.support.platforms import linux_only
+from tests.support.processes import Process
 from tests.support.secured_broker import DEADLINE_S, NOW, Serve
 
 pytestmark = [pytest.mark.system, linux_only]  # Other systems have one loopback address.
@@ -247,7 +247,7 @@ def test_balancer_leaves_the_join_port_free_at_roosts_address(tmp_path, address,
     """Regression: HAProxy took the port, and `roost up` did not start."""
     folder = declare(tmp_path / "state")
     command = [HAPROXY, "-f", folder.paths.cluster_settings / "haproxy.cfg"]
-    with subprocess.Popen(command, env={"ROOST_BALANCER_ADDRESS": address}) as balancer:
+    with Process(command, env={"ROOST_BALANCER_ADDRESS": address}) as balancer:
         try:
             process = psutil.Process(balancer.pid)
 

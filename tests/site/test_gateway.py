@@ -4,7 +4,6 @@ import asyncio
 import random
 import socket
 import ssl
-import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -20,6 +19,8 @@ from roost.chassis.network.route import TunnelRoute
 from roost.site.gateway.config import GatewayConfig
 from roost.site.gateway.server import Gateway
 from roost.site.tls import certificates
+
+from tests.support.processes import Process
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 DEADLINE_S = 60
@@ -123,7 +124,7 @@ tunnel = route.TunnelRoute({site.url!r}, {{}})
 with connector.open_connection({site.broker.getsockname()}, 60, tunnel) as connection:
     connection.sendall({TLS_START!r} * 200_000)
 """
-    with subprocess.Popen([sys.executable, "-c", script]):
+    with Process([sys.executable, "-c", script]):
         assert len(read(site.accept(site.broker))) == 200_000
 
 

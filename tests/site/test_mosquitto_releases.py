@@ -28,6 +28,7 @@ from roost.site.paths import SitePaths
 
 from tests.support.mosquitto_releases import mosquittos
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 from tests.support.secured_broker import (
     DEADLINE_S,
     NOT_AUTHORIZED,
@@ -110,7 +111,7 @@ def test_local_broker_starts_without_warnings_and_applies_the_packet_limit(
     config = tmp_path / "mosquitto.conf"
     config.write_text(mosquitto_config(tmp_path, port, detect_release(program)))
     argv = [program, "-c", str(config)]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+    with Process(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         listens = wait_open("127.0.0.1", port, DEADLINE_S)
         if listens:
             with BrokerConnection.connect(f"mqtt://127.0.0.1:{port}") as wire:

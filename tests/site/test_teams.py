@@ -26,6 +26,7 @@ from roost.site.state_dir import StateDir
 from roost.site.store.migrations import MIGRATIONS
 
 from tests.support.enrolled_devices import DEADLINE_S
+from tests.support.processes import Process
 from tests.support.secured_broker import (
     NOT_AUTHORIZED,
     NOW,
@@ -270,7 +271,7 @@ def test_site_backup_restores_teams_without_private_data(
 def background(argv: list[str], until: str) -> Iterator[None]:
     """Let a command run; go on once it has printed something."""
     said = ""
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
+    with Process(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
         try:
             assert run.stdout is not None
             while until not in said:

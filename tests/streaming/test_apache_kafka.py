@@ -10,7 +10,6 @@ import re
 import secrets
 import shlex
 import socket
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
@@ -35,6 +34,7 @@ from tests.conftest import Mosquitto
 from tests.support.cli import Roost, roost, start, state, up
 from tests.support.kafka import PASSWORD, SecuredKafka, login, secured_kafka
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 from .conftest import Log, MemoryLog
 from .test_tasks import make_task
@@ -245,7 +245,7 @@ def test_concurrent_unnamed_forwarders_write_to_their_own_kafka_topics(
     with BrokerConnection.connect(broker.url) as wire, ExitStack() as stack:
         for name in wanted:
             where = ["--broker", broker.url, "--topic", f"{name}-{run}", f"{name}/+"]
-            copying = stack.enter_context(subprocess.Popen([*command, *where]))
+            copying = stack.enter_context(Process([*command, *where]))
             stack.callback(copying.kill)
         records = {name: kafka.connect("reader").follow(f"{name}-{run}", 0.1) for name in wanted}
         for number in count():
@@ -270,7 +270,7 @@ def test_no_message_is_lost_when_the_forwarder_is_killed_repeatedly(
     wanted, found = {b"%d" % number for number in range(2000)}, set[bytes]()
     records = kafka.connect("reader").follow(topic, 2.0)
     with BrokerConnection.connect(broker.url) as wire, ExitStack() as stack:
-        copying = stack.enter_context(subprocess.Popen(command))
+        copying = stack.enter_context(Process(command))
         wire.publish("room/0", b"before", retain=True)
         assert next(filter(None, records)).value == b"before"
         copying.kill()
@@ -278,7 +278,7 @@ def test_no_message_is_lost_when_the_forwarder_is_killed_repeatedly(
             wire.publish("room/1", payload)
         kills = dice.sample(range(200, 1800), 6)
         for until in [*sorted(kills), 2000]:
-            copying, waited = stack.enter_context(subprocess.Popen(command)), 0
+            copying, waited = stack.enter_context(Process(command)), 0
             while len(found) < until:
                 record = next(records)
                 if record is None:

@@ -28,6 +28,7 @@ from roost.wire.blob import BLOB_MANIFEST
 from tests.conftest import Mosquitto
 from tests.support.enrolled_devices import command
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.system
 
@@ -45,7 +46,7 @@ def readiness(broker: BrokerLaunchPlan, images: Path) -> Iterator[IO[str]]:
         REPORT_FD: str(write_end),
     }  # fmt: skip
     argv = [sys.executable, "-m", "roost.cli.desk"]  # its earlier name, which installed units have
-    with subprocess.Popen(argv, env=env, pass_fds=[write_end]) as process:
+    with Process(argv, env=env, pass_fds=[write_end]) as process:
         os.close(write_end)
         ending = threading.Timer(DEADLINE_S, process.kill)
         ending.start()
@@ -96,11 +97,11 @@ def test_unadopted_models_are_reported_once_even_after_startup(
 
 
 @contextmanager
-def started_with(url: str, images: Path) -> Iterator[subprocess.Popen[str]]:
+def started_with(url: str, images: Path) -> Iterator[Process[str]]:
     """Run it with JSON logs on a pipe."""
     env = {**os.environ, "ROOST_BROKER": url, IMAGES_VARIABLE: str(images), PROPLETS_VARIABLE: ""}
     argv = [sys.executable, "-m", "roost.cli.readiness"]
-    with subprocess.Popen(
+    with Process(
         argv, env={**env, "ROOST_LOG_FORMAT": "json"}, stderr=subprocess.PIPE, text=True
     ) as process:
         try:

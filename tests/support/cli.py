@@ -23,6 +23,7 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 from tests.support.site_sharing import get_or_start_site
 
 BROKERS = ("mosquitto", "embedded")
@@ -71,16 +72,16 @@ def broker(request: pytest.FixtureRequest, state: StateDir) -> Iterator[BrokerLa
     if request.param == "mosquitto" and find_mosquitto() is None:
         pytest.skip("mosquitto is not installed: only the embedded broker is tested")
     plan = plan_broker(request.param, free_port(), state)
-    with subprocess.Popen(plan.argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+    with Process(plan.argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         assert wait_open(plan.host, plan.port, 60)
         yield plan
         process.terminate()
 
 
-def start(*args: object) -> subprocess.Popen[str]:
+def start(*args: object) -> Process[str]:
     """Start a `roost` command in a separate process."""
     argv = [sys.executable, "-m", "roost.cli", *map(str, args)]
-    return subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    return Process(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def kill_and_wait(pid: int) -> None:

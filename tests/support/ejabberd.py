@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -12,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 from tests.support.programs import require_program
 
 CONFIG = """\
@@ -39,7 +39,7 @@ class Ejabberd:
     folder: Path
     options: str = "{}"
     port: int = field(default_factory=free_port)
-    process: subprocess.Popen[bytes] | None = None
+    process: Process[bytes] | None = None
 
     @property
     def url(self) -> str:
@@ -67,9 +67,7 @@ class Ejabberd:
         database = ["-mnesia", "dir", f'"{self.folder / "database"}"']
         argv = [erl, "-noinput", *no_spinning, *database, "-s", "ejabberd"]
         with log.open("ab") as output:
-            self.process = subprocess.Popen(
-                argv, env=env, cwd=self.folder, stdout=output, stderr=output
-            )
+            self.process = Process(argv, env=env, cwd=self.folder, stdout=output, stderr=output)
         assert wait_open("127.0.0.1", self.port, _DEADLINE_S), log.read_text()
 
     def kill(self) -> None:

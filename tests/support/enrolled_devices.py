@@ -13,18 +13,18 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.processes import Process
+
 from .environment import minimal_environment
 from .secured_broker import await_connected
 
 DEADLINE_S = 120.0
 
 
-def command(*args: object, **more: Any) -> subprocess.Popen[str]:
+def command(*args: object, **more: Any) -> Process[str]:
     """Start a `roost` command in a separate process."""
     argv = [sys.executable, "-m", "roost.cli", *map(str, args)]
-    return subprocess.Popen(
-        argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **more
-    )
+    return Process(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **more)
 
 
 def json_result(*args: object, **more: Any) -> dict[str, Any]:
@@ -65,13 +65,13 @@ def await_online(name: str, *at: object) -> None:
 
 
 @contextmanager
-def proplet(settings: Path) -> Iterator[subprocess.Popen[bytes]]:
+def proplet(settings: Path) -> Iterator[Process[bytes]]:
     """Run a device's proplet with the settings that enrollment wrote."""
     lines = (line.partition("=") for line in settings.read_text().splitlines())
     env = {**minimal_environment(), **{key: value for key, _, value in lines}}
     argv = [sys.executable, "-m", "roost.proplet"]
     log = settings.with_name("log")
-    with log.open("wb") as out, subprocess.Popen(argv, env=env, stdout=out, stderr=out) as process:
+    with log.open("wb") as out, Process(argv, env=env, stdout=out, stderr=out) as process:
         try:
             await_connected(log, process)
             yield process
@@ -88,9 +88,7 @@ def supervised_proplet(settings: Path) -> Iterator[Path]:
     )
     log = settings.with_name("log")
     with log.open("wb") as out:
-        process = subprocess.Popen(
-            ["/bin/sh", "-c", loop], stdout=out, stderr=out, start_new_session=True
-        )
+        process = Process(["/bin/sh", "-c", loop], stdout=out, stderr=out, start_new_session=True)
         try:
             yield log
         finally:

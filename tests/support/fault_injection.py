@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import resource
 import signal
-import subprocess
 import sys
 import threading
 import time
@@ -20,6 +19,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.child_processes import children
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 from .cli import Roost, kill_and_wait, start
 
@@ -42,7 +42,7 @@ class FaultSite:
 
     state: StateDir
     terminal: Path
-    process: subprocess.Popen[bytes]
+    process: Process[bytes]
     port: int
 
     @property
@@ -80,9 +80,7 @@ class FaultSite:
         kill_and_wait(self.pid(program))
 
     @contextmanager
-    def extra_service(
-        self, module: str, log: Path, **settings: object
-    ) -> Iterator[subprocess.Popen[bytes]]:
+    def extra_service(self, module: str, log: Path, **settings: object) -> Iterator[Process[bytes]]:
         """Run an additional service on the same broker.
 
         Args:
@@ -93,7 +91,7 @@ class FaultSite:
         broker = {"ROOST_BROKER": f"mqtt://127.0.0.1:{self.port}"}
         env = {f"ROOST_{name.upper()}": str(value) for name, value in settings.items()}
         with log.open("wb") as out:
-            process = subprocess.Popen(
+            process = Process(
                 [sys.executable, "-m", f"roost.{module}"],
                 env={**os.environ, **broker, **env},
                 stdout=out,
@@ -165,7 +163,7 @@ def running_fault_site(folder: Path) -> Iterator[FaultSite]:
     broker = "mosquitto" if find_mosquitto() else "embedded"
     options = ["--proplets", 2, "--port", port, "--broker", broker, "--state", state.root]
     with terminal.open("wb") as out:
-        process = subprocess.Popen(
+        process = Process(
             [sys.executable, "-m", "roost.cli", "up", *map(str, options)], stdout=out, stderr=out
         )
     place = FaultSite(state, terminal, process, port)

@@ -2,7 +2,6 @@
 
 import json
 import os
-import subprocess
 import sys
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
@@ -13,6 +12,7 @@ from roost.chassis.effects import Publish
 from roost.chassis.transfer.fetcher import publish_all
 from roost.client.mqtt.connection import BrokerConnection
 
+from tests.support.processes import Process
 from tests.support.secured_broker import DEADLINE_S, SecuredBroker, await_connected
 
 
@@ -25,7 +25,7 @@ class Site:
             {"ROOST_GENERATED_ACL": "false"} if has_short_queue else {"ROOST_START_WINDOW": "0"}
         )
         self.url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
-        self.services: dict[str, subprocess.Popen[bytes]] = {}
+        self.services: dict[str, Process[bytes]] = {}
 
     def start(self, name: str) -> None:
         """Start a service, and wait until it is connected."""
@@ -39,7 +39,7 @@ class Site:
         }
         with log.open("wb") as out:
             command = [sys.executable, "-m", f"roost.{name.replace('-', '_')}"]
-            self.services[name] = subprocess.Popen(command, env=environment, stdout=out, stderr=out)
+            self.services[name] = Process(command, env=environment, stdout=out, stderr=out)
         await_connected(log, self.services[name])
 
     def kill(self, name: str) -> None:

@@ -3,7 +3,6 @@
 import json
 import os
 import signal
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -11,6 +10,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
+
+from tests.support.processes import Process
 
 SERVICES = ["manager", "coordinator", "model-server", "sum-server"]
 DEADLINE_S = 180.0
@@ -31,7 +32,7 @@ class Machine:
     """A running `roost up` or `roost broker serve`."""
 
     state: Path
-    process: subprocess.Popen[bytes]
+    process: Process[bytes]
 
     @property
     def at(self) -> tuple[object, ...]:
@@ -72,7 +73,7 @@ def machine(state: Path, env: dict[str, str], *args: object) -> Iterator[Machine
     """Run a `roost` command on a state folder, and kill it afterwards."""
     argv = [sys.executable, "-m", "roost.cli", *map(str, args), "--json", "--state", str(state)]
     with state.with_suffix(".out").open("wb") as out:
-        process = subprocess.Popen(argv, env={**os.environ, **env}, stdout=out, cwd=state.parent)
+        process = Process(argv, env={**os.environ, **env}, stdout=out, cwd=state.parent)
     running = Machine(state, process)
     try:
         yield running

@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from tests.support.processes import Process
+
 DEADLINE_S = 180.0
 _EMULATOR = Path(__file__).with_name("platform_emulation.py")
 
@@ -33,7 +35,7 @@ def run_on(system: str, *args: object, **more: Any) -> subprocess.CompletedProce
 class BackgroundCommand:
     """A running command that prints JSON lines."""
 
-    def __init__(self, process: subprocess.Popen[str]) -> None:
+    def __init__(self, process: Process[str]) -> None:
         self.process = process
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._heard: list[str] = []
@@ -68,7 +70,7 @@ def running_on(
     system: str, name: str, *args: object, cwd: Path, **settings: str
 ) -> Iterator[BackgroundCommand]:
     """Run a command while the block runs, and end it with Ctrl-C."""
-    with subprocess.Popen(
+    with Process(
         argv_on(system, name, "--json", *args), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         text=True, cwd=cwd, env={**os.environ, "ROOST_MDNS": "off", **settings},
     ) as process:  # fmt: skip

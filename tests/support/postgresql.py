@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 PASSWORD = "hunter2"
 _INITDB = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
@@ -35,12 +36,12 @@ class Server:
         self._numbers = itertools.count()
         self.command: list[Any] = []
         self.process_options: dict[str, Any] = {}
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Process[bytes] | None = None
 
     def start(self) -> None:
         """Start the server, and wait until it accepts connections."""
         quiet = self.process_options
-        self._process = subprocess.Popen(self.command, stderr=subprocess.DEVNULL, **quiet)
+        self._process = Process(self.command, stderr=subprocess.DEVNULL, **quiet)
         ready = [str(_INITDB[-1].with_name("pg_isready")), "-h", "127.0.0.1", "-p", str(self.port)]
         deadline, pause = time.monotonic() + 60, threading.Event()
         while subprocess.run(ready, check=False, **quiet).returncode:  # also while it starts up

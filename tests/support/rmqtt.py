@@ -6,7 +6,6 @@ Node N has the address 127.0.0.(N + 1) and the balancer 127.0.0.1, so all use th
 import json
 import os
 import shutil
-import subprocess
 import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -18,6 +17,7 @@ import pytest
 
 from tests.support.loopback_site import DEADLINE_S, eventually
 from tests.support.ports import wait_open
+from tests.support.processes import Process
 
 PROGRAM = Path.home() / ".cache" / "roost" / "rmqtt-0.24.0" / "bin" / "rmqttd"
 NODES = (1, 2, 3)
@@ -43,7 +43,7 @@ class Cluster:
     ports: Sequence[int]
     api_port: int
     token: str = ""
-    processes: dict[int, subprocess.Popen[bytes]] = field(default_factory=dict)
+    processes: dict[int, Process[bytes]] = field(default_factory=dict)
 
     @property
     def url(self) -> str:
@@ -54,7 +54,7 @@ class Cluster:
         """Start or restart a node, and wait until it has joined the cluster."""
         folder, log = self.root / f"node-{node}", self.root / f"node-{node}.log"
         with log.open("ab") as out:
-            process = self.processes[node] = subprocess.Popen(
+            process = self.processes[node] = Process(
                 [PROGRAM, "-f", "rmqtt.toml"],
                 cwd=folder,
                 env={"SSL_CERT_FILE": "ca.pem"},
@@ -113,7 +113,7 @@ def running_cluster(cluster: Cluster, nodes: Sequence[int] = NODES) -> Iterator[
     try:
         for node in nodes:
             cluster.start(node)
-        with subprocess.Popen(argv, env={"ROOST_BALANCER_ADDRESS": "127.0.0.1"}) as balancer:
+        with Process(argv, env={"ROOST_BALANCER_ADDRESS": "127.0.0.1"}) as balancer:
             try:
                 assert wait_open("127.0.0.1", cluster.ports[0], DEADLINE_S)
                 yield cluster

@@ -8,7 +8,6 @@ import atexit
 import itertools
 import json
 import shutil
-import subprocess
 import tempfile
 import time
 from collections.abc import Sequence
@@ -21,6 +20,7 @@ from typing import Any
 import pytest
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.programs import require_program
 
 ACCESS_KEY = "roost-test-key"
@@ -59,7 +59,7 @@ class SeaweedFS:
         self.folder, self.host, self._launcher = folder, host, launcher
         self._ports = {name: free_port(1) for name in ("master", "volume", "filer", "s3")}
         self.port = self._ports["s3"] = port or self._ports["s3"]
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: Process[bytes] | None = None
         self._numbers = itertools.count()
 
     @property
@@ -84,7 +84,7 @@ class SeaweedFS:
         for name, port in self._ports.items():
             command += [f"-{name}.port={port}", f"-{name}.port.grpc={port + 1}"]
         with (self.folder / "weed.log").open("ab") as log:
-            self.process = subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log)
+            self.process = Process(command, cwd=self.folder, stdout=log, stderr=log)
         if wait:
             self._create_bucket("roost")
 

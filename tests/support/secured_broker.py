@@ -28,6 +28,7 @@ from roost.site.settings import SiteSettings
 from roost.site.tls import certificates
 
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 
 DEADLINE_S = 60.0
 STARTED_WITHIN_S = 60.0
@@ -42,7 +43,7 @@ class SecuredBroker:
     """A running broker with users, and their passwords."""
 
     folder: BrokerFolder
-    process: subprocess.Popen[bytes]
+    process: Process[bytes]
     passwords: dict[str, str] = field(default_factory=dict)
 
     @property
@@ -97,7 +98,7 @@ def running_broker(
             config.write(f"max_queued_messages {max_queued}\n")
     log = root / "mosquitto.log"
     with log.open("ab") as out:
-        process = subprocess.Popen([program, "-c", folder.paths.config], stdout=out, stderr=out)
+        process = Process([program, "-c", folder.paths.config], stdout=out, stderr=out)
     secured = SecuredBroker(folder, process)
     for name in ("manager", "manager-fwd", "coordinator", "model-server"):
         secured.passwords[name] = secured.settings_of("services", name)["ROOST_PASSWORD"]
@@ -113,7 +114,7 @@ def running_broker(
         process.wait(DEADLINE_S)
 
 
-def await_connected(log: Path, process: subprocess.Popen[bytes]) -> None:
+def await_connected(log: Path, process: Process[bytes]) -> None:
     """Wait until a service is connected, since earlier requests are lost."""
     for _ in range(int(STARTED_WITHIN_S * 20)):
         if "broker.connected" in log.read_text():

@@ -10,6 +10,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.processes import Process
+
 PROGRAMS = ("munged", "slurmctld", "slurmd", "srun", "squeue", "nsenter", "ip")
 _DEADLINE_S = 120.0
 # The resolver returns no IPv4 address on a host that has only loopback.
@@ -75,7 +77,7 @@ def slurm_cluster(root: Path) -> Iterator[Slurm]:
     (root / "munge.key").write_bytes(os.urandom(128))
     with ExitStack() as stack:
         holder = stack.enter_context(
-            subprocess.Popen(
+            Process(
                 ["unshare", "--net", "sh", "-c", _NETWORK],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -90,7 +92,7 @@ def slurm_cluster(root: Path) -> Iterator[Slurm]:
 
         def start(name: str, *args: str) -> None:
             log = stack.enter_context((root / f"{name}.log").open("wb"))
-            daemon = subprocess.Popen([*inside, name, *args], stdout=log, stderr=log)
+            daemon = Process([*inside, name, *args], stdout=log, stderr=log)
             stack.enter_context(daemon)
             stack.callback(daemon.terminate)
 

@@ -17,6 +17,7 @@ from roost.site.state_dir import StateDir
 from scripts import swift_build
 from tests.ios_bridge.conftest import DEADLINE_S, Operator
 from tests.support.network import Network
+from tests.support.processes import Process
 
 WITH_SWIFT = [
     pytest.mark.system,
@@ -32,7 +33,7 @@ class Command:
     """A running `roost-phone`."""
 
     def __init__(self, *words: object, program: Path = swift_build.COMMAND) -> None:
-        self.process = subprocess.Popen(
+        self.process = Process(
             swift_build.with_swift(program, *words), text=True, bufsize=1,
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         )  # fmt: skip

@@ -22,6 +22,8 @@ from roost.protocol.round.formats.model import (
 from roost.protocol.round.formats.update import Update, parse_update
 from roost.train.weights.model_files import read_model
 
+from tests.support.processes import Process
+
 DEADLINE_S = 300.0
 #: Two at most: other tests run beside these.
 THREADS = {"OMP_NUM_THREADS": "2", "MKL_NUM_THREADS": "2"}
@@ -113,7 +115,7 @@ def run(
 class WarmScript:
     """A script that stays loaded."""
 
-    def __init__(self, process: subprocess.Popen[str], control: socket.socket) -> None:
+    def __init__(self, process: Process[str], control: socket.socket) -> None:
         self.process = process
         self._control = control
         self._lines = control.makefile("r")
@@ -148,7 +150,7 @@ def warm_script(
     ours, theirs = socket.socketpair()
     ours.settimeout(DEADLINE_S)
     with ours, theirs:
-        process = subprocess.Popen(
+        process = Process(
             [python, *words],
             env=environment(given, ROOST_CONTROL=str(theirs.fileno()), **env),
             pass_fds=(theirs.fileno(),),

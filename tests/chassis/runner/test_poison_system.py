@@ -5,7 +5,6 @@ import json
 import os
 import queue
 import random
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -21,6 +20,7 @@ from roost.chassis.settings import BrokerSettings
 from roost.chassis.storage.store import Store
 
 from tests.conftest import Mosquitto
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.system
 DEADLINE_S = 60.0
@@ -72,7 +72,7 @@ def operator(broker: Mosquitto) -> Iterator[Session]:
     session.stop()
 
 
-def start(broker: Mosquitto, folder: Path) -> "subprocess.Popen[bytes]":
+def start(broker: Mosquitto, folder: Path) -> Process[bytes]:
     """Start the service; its log goes on in one file."""
     environment = {
         **os.environ,
@@ -81,7 +81,7 @@ def start(broker: Mosquitto, folder: Path) -> "subprocess.Popen[bytes]":
         "ROOST_LOG_FORMAT": "json",
     }
     with (folder / "log").open("ab") as log:
-        return subprocess.Popen([sys.executable, "-c", SERVICE], env=environment, stderr=log)
+        return Process([sys.executable, "-c", SERVICE], env=environment, stderr=log)
 
 
 def await_answer(operator: Session, said: "queue.SimpleQueue[bytes]") -> None:

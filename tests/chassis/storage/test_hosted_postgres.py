@@ -1,7 +1,6 @@
 """PostgreSQL as providers offer it: poolers, logical replication, restricted users and URLs."""
 
 import os
-import subprocess
 from contextlib import closing, contextmanager
 from dataclasses import replace
 
@@ -16,6 +15,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.ports import free_port, wait_open
 from tests.support.postgresql import PASSWORD
+from tests.support.processes import Process
 from tests.support.programs import require_program
 from tests.support.stores import Location, fill
 
@@ -41,7 +41,7 @@ def pgbouncer(postgresql, mode):
         PGBOUNCER.format(server_port=postgresql.port, password=PASSWORD, port=port, mode=mode)
     )
     user = "nobody" if os.geteuid() == 0 else None
-    with subprocess.Popen([require_program("pgbouncer"), config], user=user) as process:
+    with Process([require_program("pgbouncer"), config], user=user) as process:
         try:
             wait_open("127.0.0.1", port, 60)
             yield postgresql.new_store_url().replace(f":{postgresql.port}/", f":{port}/")

@@ -5,7 +5,6 @@ import os
 import random
 import resource
 import signal
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -24,6 +23,7 @@ from tests.support.database_link import DatabaseLink
 from tests.support.fault_injection import limit_files
 from tests.support.ports import free_port
 from tests.support.postgresql import PASSWORD
+from tests.support.processes import Process
 from tests.support.stores import DEADLINE_S, LONG_LEASE_S, Location, eventually
 
 pytestmark = pytest.mark.system
@@ -45,9 +45,7 @@ class Service:
             "ROOST_LOG_FORMAT": "json",
         }
         with self.log.open("wb") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, SERVICE], env=os.environ | settings, stderr=log
-            )
+            self.process = Process([sys.executable, SERVICE], env=os.environ | settings, stderr=log)
 
     def events(self, name: str) -> list[dict[str, object]]:
         """Return the logged events with a name."""

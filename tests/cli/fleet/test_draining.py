@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import time
 from types import SimpleNamespace
 from typing import Any
@@ -17,6 +16,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
 from roost.site.fleet import draining
 
 from tests.support.cli import SLEEPER, Roost, RunningRoost, kill_and_wait, start, wasm
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.system
 
@@ -29,7 +29,7 @@ def row(roost: Roost, running: RunningRoost, name: str) -> dict[str, Any]:
     return next(each for each in rows if each["proplet"] == name)
 
 
-def ended(process: subprocess.Popen[str]) -> str:
+def ended(process: Process[str]) -> str:
     """What a command printed, once it has ended well."""
     out, err = process.communicate(timeout=DEADLINE_S)
     assert process.returncode == 0, out + err

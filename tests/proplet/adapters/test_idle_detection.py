@@ -11,11 +11,13 @@ from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
 from roost.proplet.device_resources import DISK_RESERVE_MB
 from roost.proplet.idle.__main__ import reclaimable_disk_mb
 
+from tests.support.processes import Process
+
 
 def test_zombie_child_does_not_count_as_activity() -> None:
     """Regression: a process that had started a guest stayed listed after it exited."""
     before = _has_children()
-    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child:
+    with Process([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child:
         assert any(_has_children() for _ in range(10_000)), "the kernel may leave one out at times"
         assert child.stdin is not None
         child.stdin.close()
@@ -39,7 +41,7 @@ def test_children_are_found_if_the_kernel_does_not_list_them(
     def missing(file: Path) -> str:
         raise FileNotFoundError(file)
 
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE), monkeypatch.context() as patch:
+    with Process(["cat"], stdin=subprocess.PIPE), monkeypatch.context() as patch:
         patch.setattr(Path, "read_text", missing)
         assert any(_has_children() for _ in range(100))
 

@@ -23,6 +23,8 @@ from roost.proplet.errors import PrivacyBudgetError
 from roost.protocol.task.accounting import epsilon, gaussian
 from roost.protocol.task.privacy_budgets import Budget, Cost, Gaussian, format_epsilon
 
+from tests.support.processes import Process
+
 THREE = {"m": PrivacyBudgetLimit(3, 1e-5)}
 NOISE = 2.905
 """Three such sums come to epsilon 2.64, and four to 3.1."""
@@ -205,7 +207,7 @@ def test_ledger_keeps_every_granted_charge_across_random_kills(tmp_path: Path) -
     chance, allowed = random.Random(29), set[str]()
     command, root = [sys.executable, "-c", SPENDER, str(tmp_path)], Path(__file__).parents[3]
     pipe = subprocess.PIPE
-    with subprocess.Popen(command, cwd=root, stdin=pipe, stdout=pipe, text=True) as lives:
+    with Process(command, cwd=root, stdin=pipe, stdout=pipe, text=True) as lives:
         assert lives.stdin is not None
         assert lives.stdout is not None
         for life in range(30):

@@ -18,6 +18,7 @@ from wasmtime import wat2wasm
 from tests.proplet import guests
 from tests.proplet.conftest import RunGuest
 from tests.support.child_processes import children, workers
+from tests.support.processes import Process
 
 
 def test_successful_guest_has_stdout_and_usage_recorded(run: RunGuest, tmp_path: Path) -> None:
@@ -246,9 +247,7 @@ run_guest(run, ModuleCache(folder), on_output=lambda *_: print("begun", flush=Tr
 def test_the_guest_dies_with_its_parent(tmp_path: Path) -> None:
     """Killing the proplet with ``kill -9`` leaves no guest behind (GUEST-030)."""
     (tmp_path / "guest.wasm").write_bytes(guests.prints("x", then="(loop (br 0))"))
-    parent = subprocess.Popen(
-        [sys.executable, "-c", _PARENT, tmp_path], stdout=subprocess.PIPE, text=True
-    )
+    parent = Process([sys.executable, "-c", _PARENT, tmp_path], stdout=subprocess.PIPE, text=True)
     assert parent.stdout is not None
     assert parent.stdout.readline() == "begun\n"
     (starter,) = children(parent.pid)

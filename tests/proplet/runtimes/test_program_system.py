@@ -9,7 +9,7 @@ import pytest
 from roost.protocol.task.proplet_requests import StopReason
 
 from tests.proplet.programs import PYTHON, allow, entry
-from tests.proplet.test_system import WAIT_S, Operator, Process, operator, running
+from tests.proplet.test_system import WAIT_S, Operator, PropletProcess, operator, running
 
 from .test_programs import find_processes
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 
 
 def test_program_can_be_allowed_run_and_revoked_without_a_restart(
-    running: Process, operator: Operator, tmp_path: Path
+    running: PropletProcess, operator: Operator, tmp_path: Path
 ) -> None:
     """PROG-001, PROG-033."""
     code = """
@@ -46,7 +46,7 @@ print(*(open(file).read() for file in files))
 
 
 def test_a_killed_proplet_leaves_no_orphan(
-    running: Process, operator: Operator, tmp_path: Path
+    running: PropletProcess, operator: Operator, tmp_path: Path
 ) -> None:
     """This covers running programs and idle warm processes (PROG-021)."""
     marks = [f"{name}-{tmp_path.name}" for name in ("runs", "waits")]

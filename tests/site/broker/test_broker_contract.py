@@ -22,6 +22,7 @@ from roost.site.state_dir import StateDir
 from roost.wire.mqtt_properties import varint
 
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 
 TIMEOUT_S = 20
 CONNECT = b"\x10\x0c\0\4MQTT\4\2\0\x3c\0\0"
@@ -36,7 +37,7 @@ def plan(
     if request.param == "mosquitto" and find_mosquitto() is None:
         pytest.skip("mosquitto is not installed: only the embedded broker is tested")
     plan = plan_broker(request.param, free_port(), StateDir.at(tmp_path_factory.mktemp("broker")))
-    with subprocess.Popen(plan.argv, stderr=subprocess.PIPE, text=True) as process:
+    with Process(plan.argv, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert wait_open(plan.host, plan.port, 60)
             yield plan

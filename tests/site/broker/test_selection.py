@@ -22,6 +22,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import BROKERS
 from tests.support.ports import wait_open
+from tests.support.processes import Process
 
 
 def test_auto_selects_mosquitto_when_installed(state: StateDir) -> None:
@@ -77,7 +78,7 @@ def test_startup_waits_for_an_orphaned_broker_to_exit(
         pytest.skip("mosquitto is not installed: only the embedded broker is tested")
     port = free_port()
     plan = plan_broker(kind, port, state)
-    with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as left, state.locked():
+    with Process(plan.argv, stdout=subprocess.DEVNULL) as left, state.locked():
         assert wait_open(plan.host, port, 60)
 
         def look(wanted: int) -> PortOwner | None:
@@ -95,7 +96,7 @@ def test_startup_stops_an_orphaned_mosquitto(state: StateDir) -> None:
         pytest.skip("mosquitto is not installed")
     port = free_port()
     plan = plan_broker("mosquitto", port, state)
-    with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as orphan, state.locked():
+    with Process(plan.argv, stdout=subprocess.DEVNULL) as orphan, state.locked():
         try:
             assert wait_open(plan.host, port, 60)
             assert plan_broker("mosquitto", port, state) == plan
@@ -210,7 +211,7 @@ def test_prolonged_broker_outage_raises_no_broker(
 ) -> None:
     monkeypatch.setattr("roost.client.mqtt.connection._MAX_OUTAGE_S", 0.1)
     plan = plan_broker("auto", free_port(), state)
-    with subprocess.Popen(plan.argv, stdout=subprocess.DEVNULL) as process:
+    with Process(plan.argv, stdout=subprocess.DEVNULL) as process:
         assert wait_open(plan.host, plan.port, 60)
         with BrokerConnection.connect(plan.url) as wire:
             process.terminate()

@@ -7,6 +7,8 @@ from collections.abc import Callable
 import pytest
 from roost.site.process_info import ProcessStats, StartupTimeout, has_exited, sample_process_tree
 
+from tests.support.processes import Process
+
 MB = 2**20
 
 
@@ -39,7 +41,7 @@ def test_startup_times_out_after_60_seconds_without_progress(
 def test_process_sampling_reports_memory_and_exit() -> None:
     code = "held = b'x' * 50 * 2**20; print(flush=True); input()"
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen([sys.executable, "-c", code], **pipes) as process:
+    with Process([sys.executable, "-c", code], **pipes) as process:
         assert process.stdout is not None
         process.stdout.readline()
         assert [each.bytes > 50 * MB for each in sample_process_tree(process.pid)] == [True]

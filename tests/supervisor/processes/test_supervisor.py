@@ -20,6 +20,7 @@ from roost.supervisor.processes.supervisor import Supervisor
 
 from tests.support.full_disk import file_size_limit
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 LISTENER = (
     "import socket,sys,signal;s=socket.create_server(('127.0.0.1',int(sys.argv[1])));"
@@ -215,7 +216,7 @@ sys.exit(Supervisor(None, [one], ("", 0), sink).run())
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_no_child_outlives_the_supervisor(tmp_path: Path, number: signal.Signals) -> None:
     """Ctrl-C, `kill` and `kill -9` all end the children."""
-    supervisor = subprocess.Popen(
+    supervisor = Process(
         [sys.executable, "-c", SUPERVISE, str(tmp_path)], stdout=subprocess.PIPE, text=True
     )
     assert supervisor.stdout is not None

@@ -24,8 +24,8 @@ from roost.tables import import_table, merge_schemas
 
 from tests.conftest import Mosquitto
 from tests.ios_bridge.conftest import DEADLINE_S, Bridge, Operator
-from tests.support.forks import ServiceProcess, start_service
 from tests.support.ports import free_port
+from tests.support.processes import Process, start_service
 
 LINUX: Final = ("proplet-1", "proplet-2")
 WORKLOADS: Final = Path(__file__).parents[3] / "workloads"
@@ -198,7 +198,7 @@ def _services(site: Deployment) -> dict[str, dict[str, str]]:
 
 
 @contextmanager
-def running_service(folder: Path, name: str, settings: dict[str, str]) -> Iterator[ServiceProcess]:
+def running_service(folder: Path, name: str, settings: dict[str, str]) -> Iterator[Process[bytes]]:
     """Run a service, or a proplet, while the block runs."""
     module = "proplet" if name in LINUX else name
     environment = {**os.environ, **settings, "ROOST_STATE_DIR": str(folder / "state" / name)}

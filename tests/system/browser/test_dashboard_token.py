@@ -1,7 +1,6 @@
 """The dashboard's page where it wants a token."""
 
 import os
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,6 +11,7 @@ from roost.dashboard.adapters.credentials import AccessTokens
 
 from tests.conftest import Mosquitto
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 from .dashboards import SAID, chromium, fill, serving, visit
 
@@ -34,7 +34,7 @@ def guarded(folder: Path, broker: str, port: int) -> Iterator[AccessTokens]:
         "ROOST_STATE_DIR": str(folder),
     }
     command = [sys.executable, "-c", _AS_IF_REACHED_BY_OTHERS]
-    with subprocess.Popen(command, env={**os.environ, **settings}) as process:
+    with Process(command, env={**os.environ, **settings}) as process:
         try:
             yield tokens
         finally:

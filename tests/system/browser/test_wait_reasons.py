@@ -33,6 +33,7 @@ from tests.conftest import mosquitto_path
 from tests.ios_bridge.conftest import DEADLINE_S
 from tests.proplet import guests
 from tests.proplet.test_noexec import IN_A_SPACE
+from tests.support.processes import Process
 
 from . import deployment as sites
 from .conftest import Phone
@@ -58,9 +59,7 @@ class Fleet:
         session.start()
         stack.callback(session.stop)
 
-    def start(
-        self, name: str, *before: str, version: int = 1, **settings: str
-    ) -> subprocess.Popen[bytes]:
+    def start(self, name: str, *before: str, version: int = 1, **settings: str) -> Process[bytes]:
         """Run one more proplet, with data, until it is online."""
         folder = self.site.folder / name
         import_table(self.site.csv, folder / "data" / "train", "side")
@@ -109,10 +108,10 @@ class Fleet:
 @contextmanager
 def speaking(
     module: str, version: int, environment: dict[str, str], log: Path, *before: str
-) -> Iterator[subprocess.Popen[bytes]]:
+) -> Iterator[Process[bytes]]:
     """Run a service of a Roost that has this version of the task protocol."""
     words = [*before, sys.executable, "-c", SPEAKING, f"roost.{module}", str(version)]
-    with log.open("wb") as file, subprocess.Popen(words, env=environment, stderr=file) as process:
+    with log.open("wb") as file, Process(words, env=environment, stderr=file) as process:
         try:
             yield process
         finally:

@@ -14,6 +14,7 @@ from typing import Any, Final
 import httpx
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 DEADLINE_S: Final = 60.0
 BLANK: Final = "about:blank"
@@ -381,8 +382,8 @@ def _answers(address: str) -> bool:
 
 
 @contextlib.contextmanager
-def _process(argv: list[str], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
-    process = subprocess.Popen(argv, stdin=subprocess.DEVNULL, **options)
+def _process(argv: list[str], **options: Any) -> Iterator[Process[bytes]]:
+    process = Process(argv, stdin=subprocess.DEVNULL, **options)
     try:
         yield process
     finally:

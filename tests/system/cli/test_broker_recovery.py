@@ -2,7 +2,6 @@
 
 import resource
 import socket
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -16,6 +15,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import RunningRoost, up
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.system
 
@@ -64,9 +64,7 @@ def test_publisher_outlasts_a_stalled_subscriber_in_512_mib(
 ) -> None:
     """BROKER-008."""
     port = free_port()
-    with subprocess.Popen(
-        [sys.executable, "-c", START_BROKER, kind, str(port), state.root]
-    ) as broker:
+    with Process([sys.executable, "-c", START_BROKER, kind, str(port), state.root]) as broker:
         try:
             assert wait_open("127.0.0.1", port, DEADLINE_S)
             for qos in levels:

@@ -25,6 +25,7 @@ from roost.site.workload_folders import find_workload_folders
 
 from tests.support.cli import PROPLETS, Roost, RunningRoost, kill_and_wait, start
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.success_messages import breaks
 
 pytestmark = pytest.mark.system
@@ -432,7 +433,7 @@ def test_killed_proplet_restarts_with_a_new_boot_id(running: RunningRoost) -> No
 def test_up_prints_next_steps_with_a_valid_round_request(tmp_path: Path) -> None:
     argv = [sys.executable, "-m", "roost.cli", "up", "--proplets", "1"]
     argv += ["--state", str(tmp_path / "s"), "--port", str(free_port())]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
+    with Process(argv, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         lines = []
         for line in process.stdout:

@@ -18,6 +18,7 @@ from roost.client.state.queries import model_index
 
 from tests.support.enrolled_devices import DEADLINE_S, up
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
@@ -41,7 +42,7 @@ sys.exit(main(sys.argv[1:]))' "$@"; }
 
 def start(folder, code, **options):
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    return subprocess.Popen(
+    return Process(
         ["bash", "-ec", code], cwd=folder, env=env, text=True, stdin=subprocess.DEVNULL, **options
     )
 

@@ -49,6 +49,7 @@ from roost.supervisor.startup_hints import format_model_adoption_hints, format_n
 from tests.support.cli import BROKERS, CommandResult, start, up
 from tests.support.parts import sample_for_ci
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = [pytest.mark.system]
 
@@ -168,7 +169,7 @@ def pub_sub(port: int) -> list[str]:
     return ["-h", "127.0.0.1", "-p", str(port)]
 
 
-def read_until(process: subprocess.Popen[bytes], wanted: bytes) -> bytes:
+def read_until(process: Process[bytes], wanted: bytes) -> bytes:
     """What a process prints up to `wanted`."""
     assert process.stdout is not None
     said = b""
@@ -181,7 +182,7 @@ def read_until(process: subprocess.Popen[bytes], wanted: bytes) -> bytes:
 
 def read_lines(options: list[str], wanted: list[bytes]) -> dict[bytes, bytes]:
     """The first line that begins with each of these, as a client prints them that comes now."""
-    with subprocess.Popen([*SUBSCRIBER, *options], stdout=subprocess.PIPE) as client:
+    with Process([*SUBSCRIBER, *options], stdout=subprocess.PIPE) as client:
         assert client.stdout is not None
         found: dict[bytes, bytes] = {}
         for line in client.stdout:
@@ -204,7 +205,7 @@ def test_round_can_be_run_with_plain_mosquitto_clients(
         model = ["model", "init", "--arch", "mlp", "--layers", "64,32,10"]
         assert roost(*model, *at).code == 0
         options = pub_sub(port)
-        watcher = subprocess.Popen([*SUBSCRIBER, *options, "-t", "fl/#"], stdout=subprocess.PIPE)
+        watcher = Process([*SUBSCRIBER, *options, "-t", "fl/#"], stdout=subprocess.PIPE)
         story = read_until(watcher, b"fl/models/global_model_v0 ")
         message = {
             "round_id": "r-0001",

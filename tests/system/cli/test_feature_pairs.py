@@ -37,6 +37,7 @@ from specs.generate.compatibility import ALTERNATIVES, find_conflict_between, wi
 from tests.support import cli
 from tests.support.cli import start, up
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -216,9 +217,9 @@ def run(*args: object) -> None:
     assert app.main([str(arg) for arg in args]) == 0, args
 
 
-def start_with_fast_clock(*args: object) -> subprocess.Popen[str]:
+def start_with_fast_clock(*args: object) -> Process[str]:
     argv = [sys.executable, "-m", "tests.system.cli.fast_clock", *map(str, args)]
-    return subprocess.Popen(argv, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+    return Process(argv, cwd=ROOT, stdout=subprocess.PIPE, text=True)
 
 
 def write_data(state: StateDir, devices: list[str]) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -15,17 +14,19 @@ from roost.protocol.task.proplet_requests import DrainProplet
 from roost.protocol.task.topics import DRAIN, FLEET_PACE, PRESENCE, TELEMETRY
 from roost.site.broker import BrokerLaunchPlan
 
+from tests.support.processes import Process
+
 pytestmark = pytest.mark.system
 
 DEADLINE_S = 60.0
 
 
-def runs(process: subprocess.Popen[bytes], module: str) -> bool:
+def runs(process: Process[bytes], module: str) -> bool:
     """Whether a process is this program now."""
     return module.encode() + b"\0" in Path(f"/proc/{process.pid}/cmdline").read_bytes()
 
 
-def wait_until(process: subprocess.Popen[bytes], module: str) -> None:
+def wait_until(process: Process[bytes], module: str) -> None:
     """Wait until it is."""
     ends = time.monotonic() + DEADLINE_S
     while not runs(process, module):
@@ -44,7 +45,7 @@ def test_sleeping_proplet_stays_online_and_handles_requests(
     }  # fmt: skip
     (tmp_path / "data").mkdir()
     argv = [sys.executable, "-m", "roost.proplet"]
-    with subprocess.Popen(argv, env={**os.environ, **settings}) as proplet:
+    with Process(argv, env={**os.environ, **settings}) as proplet:
         try:
             wait_until(proplet, "roost.proplet")
             wait_until(proplet, "roost.proplet.idle")

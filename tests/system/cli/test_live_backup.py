@@ -23,6 +23,7 @@ from roost.supervisor import readiness
 
 from tests.support.cli import GREETER, PROPLETS, CommandResult, start, up, wasm
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -113,7 +114,7 @@ def board(folder: Path, port: int) -> Iterator[None]:
         "ROOST_STATE_DIR": str(folder / "state"),
         "ROOST_DATA_DIR": str(folder / "data"),
     }
-    with subprocess.Popen(
+    with Process(
         [sys.executable, "-m", "roost.proplet"],
         env={**os.environ, **settings},
         stderr=subprocess.DEVNULL,

@@ -26,6 +26,7 @@ from roost.supervisor.background import running_roost
 
 from tests.support.fault_injection import pid_of, wait_until
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 
 DEADLINE_S = 60.0
 pytestmark = pytest.mark.system
@@ -37,7 +38,7 @@ def running_bridge(broker: Any, folder: Path, **settings: str) -> Iterator[str]:
     port = free_port()
     words = ["phone", "bridge", "--broker", broker.url, "--port", str(port)]
     with (folder / "bridge.log").open("wb") as log:
-        process = subprocess.Popen(
+        process = Process(
             [sys.executable, "-m", "roost.cli", *words, "--state", str(folder / "state")],
             env={**os.environ, "ROOST_PHONE_TRUST_PORT": "0", **settings}, stdout=log, stderr=log,
         )  # fmt: skip
@@ -93,7 +94,7 @@ def test_bridge_address_comes_from_environment_unless_options_override(
         ("127.0.0.2", elsewhere, []),
         ("127.0.0.1", said := str(free_port()), ["--host", "127.0.0.1", "--port", said]),
     ):
-        process = subprocess.Popen(
+        process = Process(
             [*command, *words, "--state", str(tmp_path / "state")],
             env={**os.environ, "ROOST_PHONE_HOST": "127.0.0.2", "ROOST_PHONE_PORT": elsewhere},
         )

@@ -14,7 +14,7 @@ from tests.support.cli import GREETER, kill_and_wait, up, wasm
 from tests.support.fault_injection import pid_of, wait_until
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.new_interpreters]
 _FORKED_WITHOUT_EXEC = 0x40
 
 

@@ -13,6 +13,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 
 from tests.support.cli import SLEEPER, Roost, RunningRoost, wasm
+from tests.support.processes import Process
 
 pytestmark = pytest.mark.system
 #: A proplet as it will be one day: all that it does is real but for the number.
@@ -41,7 +42,7 @@ def test_newer_protocol_proplet_is_reported_by_list_doctor_and_task_state(
         topic = PRESENCE.format(proplet_id="future")
         wire.subscribe(topic)
         command = [sys.executable, "-c", FROM_THE_FUTURE]
-        process = subprocess.Popen(command, env=env, stderr=subprocess.DEVNULL)
+        process = Process(command, env=env, stderr=subprocess.DEVNULL)
         try:
             wire.await_message(
                 lambda r: Presence.decode(r.payload).status is PresenceStatus.ONLINE, 60.0, "absent"

@@ -33,6 +33,7 @@ from specs.generate.metrics import counted_events, metrics
 from tests.manager.world import make_world
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 ROOT = Path(__file__).parents[3]
 GUIDES = ROOT / "docs" / "guides" / "operations"
@@ -173,9 +174,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
             "ROOST_HTTP_PORT": str(port),
         }
         command = [sys.executable, "-m", "roost.proplet"]
-        with subprocess.Popen(
-            command, env={**os.environ, **watched}, stderr=subprocess.PIPE
-        ) as process:
+        with Process(command, env={**os.environ, **watched}, stderr=subprocess.PIPE) as process:
             assert process.stderr is not None
             for line in process.stderr:
                 if b"broker.connected" in line:

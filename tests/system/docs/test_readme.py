@@ -24,6 +24,7 @@ from roost.client.modeling.architectures import init_mlp
 from roost.ios_bridge.simulator.client import pair
 from roost.protocol.round.formats.model import encode_safetensors
 
+from tests.support.processes import Process
 from tests.support.tutorial import Page, matches
 
 ROOT = Path(__file__).parents[3]
@@ -73,7 +74,7 @@ class Reader:
 
     home: Path
     port: int
-    background: list[subprocess.Popen[bytes]]
+    background: list[Process[bytes]]
     settings: dict[str, str] = field(default_factory=dict)
     instead: dict[str, str] = field(default_factory=dict)
 
@@ -113,7 +114,7 @@ class Reader:
         """Start a background block and return the file that gets what it prints."""
         log = self.home / f"{name}.log"
         with log.open("wb") as out:
-            process = subprocess.Popen(
+            process = Process(
                 ["bash", "-c", self.code(name)],
                 cwd=self.home,
                 env=self.environment,

@@ -13,6 +13,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.processes import Process
+
 pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
@@ -54,7 +56,7 @@ def test_thousand_pytorch_devices_with_live_curves(tmp_path: Path) -> None:
     cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
     lines, peak, live = [], 0, {}
-    with subprocess.Popen(
+    with Process(
         ["taskset", "-c", cores, "bash", "-ec", command],
         cwd=tmp_path,
         env=env,

@@ -31,6 +31,7 @@ from scripts.stats_driver import run_query
 from tests.support.cli import kill_and_wait
 from tests.support.enrolled_devices import DEADLINE_S, up
 from tests.support.ports import free_port
+from tests.support.processes import Process
 
 pytestmark = [
     pytest.mark.extra,
@@ -70,7 +71,7 @@ class Study:
         """Start a shell script in the study's folder."""
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         env = {**os.environ, "PATH": path}
-        return subprocess.Popen(["bash", "-ec", code], cwd=self.home, env=env, text=True, **options)
+        return Process(["bash", "-ec", code], cwd=self.home, env=env, text=True, **options)
 
     def run(self, code):
         """Run a shell script that must succeed, and return its output."""

@@ -9,7 +9,6 @@ import shutil
 import signal
 import socket
 import sqlite3
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
@@ -33,6 +32,7 @@ from tests.support.fault_injection import (
     wait_until,
 )
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 
 PAGE = Path(__file__).parents[3] / "docs/guides/operations/troubleshooting.md"
 ROW = re.compile(r"^\| `([^`]+)`(?: \(log\))? \| ([^|]+) \|$", re.MULTILINE)
@@ -443,7 +443,7 @@ def _(case: Case) -> str:
     config.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\nlog_dest stdout\n")
     few = 'ulimit -n 32; exec "$0" -c "$1"'
     with log.open("wb") as out:
-        broker = subprocess.Popen(["sh", "-c", few, program, str(config)], stdout=out, stderr=out)
+        broker = Process(["sh", "-c", few, program, str(config)], stdout=out, stderr=out)
     try:
         assert wait_open("127.0.0.1", port, DEADLINE_S)
         with ExitStack() as many:
@@ -532,7 +532,7 @@ def status(case: Case, proplet: str) -> str | None:
 @contextmanager
 def board(
     case: Case, name: str, data: Path | None = None, **more: object
-) -> Iterator[subprocess.Popen[bytes]]:
+) -> Iterator[Process[bytes]]:
     """Run a proplet by hand, by default with proplet-1's digits, and wait until it is online."""
     data = data or case.place.state.proplet("proplet-1") / "data"
     settings = {"proplet_id": name, "state_dir": case.tmp / name, "data_dir": data, **more}

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tests.support.environment import minimal_environment
 from tests.support.network_namespaces import DEADLINE_S, Host
+from tests.support.processes import Process
 
 
 class Machine:
@@ -39,7 +40,7 @@ class Machine:
             "HOME": str(self._mount),
             **env,
         }
-        self._processes: list[subprocess.Popen[bytes]] = []
+        self._processes: list[Process[bytes]] = []
 
     def _argv(self, script: str) -> list[str]:
         # `ip netns exec` gives the command a mount namespace, so these mounts are private to it.
@@ -69,7 +70,7 @@ class Machine:
     def start(self, script: str) -> None:
         """Run a script in the background."""
         with self.log.open("ab") as log:
-            process = subprocess.Popen(
+            process = Process(
                 self._argv(script), env=self._env, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         self._processes.append(process)

@@ -14,8 +14,8 @@ from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.postgres.transfer import export_state
 from roost.chassis.storage.postgres.url import parse_store_url
 
-from tests.support.forks import Fork
 from tests.support.network_namespaces import Host, Network
+from tests.support.processes import Process
 from tests.system.faults.fleet import Fleet
 from tests.system.faults.leftovers import entities
 from tests.system.faults.processes import DEADLINE_S, ManagedProcess, service, ticks
@@ -65,7 +65,7 @@ class ReplacedService(ManagedProcess):
     ) -> None:
         super().__init__(name, self._promote, fleet.folder / f"{name}.log")
         self._fleet, self._servers, self._settings = fleet, servers, settings
-        self._standby: Fork | None = None
+        self._standby: Process | None = None
 
     @property
     def folder(self) -> Path:
@@ -75,13 +75,11 @@ class ReplacedService(ManagedProcess):
     def _folder(self, number: int) -> Path:
         return self._fleet.folder / self.name / f"process-{number}"
 
-    def _fork(self, number: int) -> Fork:
+    def _start_process(self, number: int) -> Process:
         fleet, server = self._fleet, self._servers[number % len(self._servers)]
         settings = {**self._settings, "ROOST_STATE_DIR": self._folder(number)}
         life = service(self.name, fleet.broker.url, fleet.folder, server.path, **settings)
-        process = life.begin()
-        assert isinstance(process, Fork)
-        return process
+        return life.begin()
 
     def _count(self, event: str) -> int:
         return self.log.read_text().count(f'"{event}"') if self.log.exists() else 0
@@ -92,14 +90,14 @@ class ReplacedService(ManagedProcess):
         except AssertionError:
             raise AssertionError(f"no {event}\n{self.log_tail()}") from None
 
-    def _promote(self) -> Fork:
+    def _promote(self) -> Process:
         number = len(self.pids)
         shutil.rmtree(self.folder, ignore_errors=True)  # The leader's disk is lost.
-        leader, self._standby = self._standby or self._fork(number), None
+        leader, self._standby = self._standby or self._start_process(number), None
         os.kill(leader.pid, signal.SIGCONT)
         self._await_more("lease.acquired", number)
         waiting = self._count("lease.waiting")
-        self._standby = self._fork(number + 1)
+        self._standby = self._start_process(number + 1)
         self._await_more("lease.waiting", waiting)
         os.kill(self._standby.pid, signal.SIGSTOP)
         return leader

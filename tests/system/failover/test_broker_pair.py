@@ -24,6 +24,7 @@ from roost.site.broker_folder import BrokerFolder
 
 from tests.support.haproxy import CONFIG, read_backends
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 from tests.support.programs import require_program
 from tests.support.secured_broker import NOT_AUTHORIZED, NOW, Client, SecuredBroker, make_site
 from tests.system.faults.processes import DEADLINE_S, ManagedProcess, ticks
@@ -61,9 +62,9 @@ class Pair:
     ) -> ManagedProcess:
         log = self._root / f"{name}.log"
 
-        def begin() -> subprocess.Popen[bytes]:
+        def begin() -> Process[bytes]:
             with log.open("ab") as out:
-                process = subprocess.Popen(
+                process = Process(
                     list(map(str, argv)), stdout=out, stderr=out, env=env, start_new_session=True
                 )
             self._stack.callback(_kill_group, process)
@@ -144,7 +145,7 @@ class Pair:
     def connect(self, user: str | None, **options: str) -> Client:
         """Connect through the proxy once."""
         process = self.proxy.process
-        assert isinstance(process, subprocess.Popen)
+        assert isinstance(process, Process)
         return Client(SecuredBroker(self.folder, process, self.passwords), user, **options)
 
     def check_new_client_joins(self, name: str) -> None:
@@ -161,7 +162,7 @@ class Pair:
         os.kill(life.pids[-1], number)
 
 
-def _kill_group(process: subprocess.Popen[bytes]) -> None:
+def _kill_group(process: Process[bytes]) -> None:
     if process.poll() is None:
         os.killpg(process.pid, signal.SIGKILL)
     process.wait(DEADLINE_S)

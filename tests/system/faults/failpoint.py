@@ -7,6 +7,7 @@ request is deleted, and this process, or another one whose pid is in ``FOLDER/{i
 gets SIGKILL. The restarted process therefore runs normally until it gets a new request.
 """
 
+import ctypes
 import json
 import os
 import pkgutil
@@ -36,6 +37,7 @@ from roost.wire.blob import BLOB_PIECE, PIECE_HEADER
 from roost.wire.topic import matches
 
 SELF: Final = "self"
+_CLONE_NEWNET: Final = 0x40000000
 WINDOW_BYTES: Final = 131_072
 """The fixed window of a service that runs with ``FAULT_ON_DEMAND``."""
 
@@ -334,3 +336,10 @@ def serve(module: str, folder: Path, name: str) -> None:
         WATCHES[module](points)
     sys.argv[:] = [module]
     runpy.run_module(module, run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    service, folder, name, netns = sys.argv[1:]
+    if netns and ctypes.CDLL(None).setns(os.open(netns, os.O_RDONLY), _CLONE_NEWNET):
+        sys.exit(f"cannot enter the network namespace {netns}")
+    serve(service, Path(folder), name)

@@ -2,7 +2,7 @@
 
 import os
 import signal
-import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -13,14 +13,14 @@ from typing import Any
 
 from roost.site.broker_config.mosquitto import find_mosquitto, mosquitto_config
 
-from tests.support.forks import Fork
 from tests.support.ports import free_port, wait_open
-from tests.system.faults.failpoint import serve
+from tests.support.processes import Process
 
 DEADLINE_S = 60.0
 POLL_S = 0.02
 LOOPBACK = "127.0.0.1"
-WORKLOADS = Path(__file__).parents[3] / "workloads"
+ROOT = Path(__file__).parents[3]
+WORKLOADS = ROOT / "workloads"
 PROPLETS = ("proplet-1", "proplet-2", "proplet-3")
 SERVICES = ("manager", "model-server", "coordinator", *PROPLETS)
 
@@ -42,10 +42,10 @@ class ManagedProcess:
     """
 
     name: str
-    begin: "Callable[[], Fork | subprocess.Popen[bytes]]"
+    begin: Callable[[], Process[bytes]]
     log: Path
     pids: list[int] = field(default_factory=list)
-    process: "Fork | subprocess.Popen[bytes] | None" = None
+    process: Process[bytes] | None = None
 
     def start(self) -> None:
         """Start a new process, and write its pid to a file for the failpoints."""
@@ -99,10 +99,10 @@ class Broker(ManagedProcess):
         (folder / "mosquitto.conf").write_text(config)
         super().__init__("broker", partial(self._run, program), folder / "broker.log")
 
-    def _run(self, program: str) -> "subprocess.Popen[bytes]":
+    def _run(self, program: str) -> Process[bytes]:
         with self.log.open("ab") as log:
             argv = (program, "-c", self.folder / "mosquitto.conf")
-            return subprocess.Popen(argv, stdout=log, stderr=log)
+            return Process(argv, stdout=log, stderr=log)
 
     @property
     def url(self) -> str:
@@ -166,5 +166,19 @@ def service(
     }
     if is_proplet:
         env |= {"ROOST_PROPLET_ID": name, "ROOST_DATA_DIR": str(home / "data"), "ROOST_SLOTS": "2"}
-    run, log = partial(serve, module, folder, name), folder / f"{name}.log"
-    return ManagedProcess(name, lambda: Fork(run, os.environ | env, log, netns), log)
+    argv = [
+        sys.executable,
+        "-m",
+        "tests.system.faults.failpoint",
+        module,
+        folder,
+        name,
+        netns or "",
+    ]
+    log = folder / f"{name}.log"
+
+    def begin() -> Process[bytes]:
+        with log.open("ab") as file:
+            return Process(argv, cwd=ROOT, env=os.environ | env, stdout=file, stderr=file)
+
+    return ManagedProcess(name, begin, log)

@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import subprocess
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
@@ -20,6 +19,7 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from roost.sums.partners import format_partner
 
 from tests.proplet.programs import allow, entry
+from tests.support.processes import Process
 from tests.support.releases import export_release
 
 from .cases import Case, kill
@@ -72,10 +72,10 @@ class PartneredFleet(SummingFleet):
         if name in SUMMING:
             env |= {"ROOST_PROPLET_ID": name, "ROOST_DATA_DIR": str(self.folder / name / "data")}
 
-        def launch() -> subprocess.Popen[bytes]:
+        def launch() -> Process[bytes]:
             with current.log.open("ab") as log:
                 command = [sys.executable, "-m", module]
-                return subprocess.Popen(command, env=env, stdout=log, stderr=log)
+                return Process(command, env=env, stdout=log, stderr=log)
 
         return replace(current, begin=launch)
 

@@ -3,7 +3,6 @@
 import os
 import shutil
 import signal
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 from tests.manager.client import DEADLINE_S, Client, Message
 from tests.proplet import guests
 from tests.support.child_processes import workers
+from tests.support.processes import Process
 
 from .processes import Broker
 
@@ -27,7 +27,7 @@ pytestmark = [
 LEASE_S = 30.0
 
 
-class Process:
+class Service:
     """A service with a state folder of its own."""
 
     def __init__(self, module: str, folder: Path, broker: Broker, **more: str) -> None:
@@ -45,7 +45,7 @@ class Process:
 
     def start(self) -> None:
         """Begin."""
-        self.process = subprocess.Popen(self._argv, env=self._env, stderr=self._log)
+        self.process = Process(self._argv, env=self._env, stderr=self._log)
 
     def kill(self) -> None:
         """End it as ``kill -9`` does."""
@@ -70,7 +70,7 @@ class House:
         (folder / "workloads").mkdir()
         (folder / "images").mkdir()
         workloads = str(folder / "workloads")
-        self.manager = Process(
+        self.manager = Service(
             "manager", folder / "manager", self.broker, ROOST_WORKLOADS=workloads
         )
         self.proplets = {name: self._proplet(name) for name in ("p1", "p2")}
@@ -78,8 +78,8 @@ class House:
         for name in self.proplets:
             self.presence(name, lambda card: card["status"] == "online")
 
-    def _proplet(self, name: str) -> Process:
-        return Process(
+    def _proplet(self, name: str) -> Service:
+        return Service(
             "proplet",
             self._folder / name,
             self.broker,

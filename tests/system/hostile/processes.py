@@ -20,6 +20,8 @@ from roost.chassis.settings import BrokerSettings
 from roost.chassis.transfer.fetcher import publish_all
 from roost.wire.topic import matches
 
+from tests.support.processes import Process
+
 DEADLINE_S = 60.0
 _NO_ROOM = 1
 
@@ -59,11 +61,11 @@ class Service:
         self._start(["/bin/sh", "-c", 'ulimit -f 0; exec "$@"', "sh", *module])
 
     def _start(self, command: list[str]) -> None:
-        self.process = subprocess.Popen(command, env=self._environment, stderr=subprocess.PIPE)
+        self.process = Process(command, env=self._environment, stderr=subprocess.PIPE)
         self._lines: queue.SimpleQueue[str] = queue.SimpleQueue()
         threading.Thread(target=self._read, args=(self.process,), daemon=True).start()
 
-    def _read(self, process: subprocess.Popen[bytes]) -> None:
+    def _read(self, process: Process[bytes]) -> None:
         assert process.stderr is not None
         with process.stderr as stream:
             for line in stream:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from tests.support.processes import Process
 from tests.support.uv import uv
 
 NOBODY = 65534
@@ -99,7 +100,7 @@ class User:
         """Run commands in the background; yield their output's file once it contains `ready`."""
         log = self.home.with_name(f"{time.monotonic_ns()}.log")
         with log.open("wb") as out:
-            process = subprocess.Popen(
+            process = Process(
                 [*self.prefix, "bash", "-ec", script],
                 stdout=out,
                 start_new_session=True,

@@ -2,7 +2,6 @@
 
 import json
 import re
-import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
@@ -23,6 +22,7 @@ from roost.site.tls.key_certificate_issuer import certify_local_proplets
 from tests.support.cli import CommandResult, roost
 from tests.support.environment import minimal_environment
 from tests.support.ports import free_port, wait_open
+from tests.support.processes import Process
 from tests.support.secured_broker import (
     DEADLINE_S,
     NOT_AUTHORIZED,
@@ -106,7 +106,7 @@ def run_services(
             log = stack.enter_context((state.root / f"{name}.log").open("wb"))
             module = "proplet" if name in proplets else name.replace("-", "_")
             argv = [sys.executable, "-m", f"roost.{module}"]
-            processes[name] = stack.enter_context(subprocess.Popen(argv, stderr=log, env=env))
+            processes[name] = stack.enter_context(Process(argv, stderr=log, env=env))
             stack.callback(processes[name].kill)
         for name, process in processes.items():
             await_connected(state.root / f"{name}.log", process)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +17,7 @@ from roost.site.mdns import build_advertisement
 from tests.ios_bridge.test_http_api import connect as connect_packet
 from tests.ios_bridge.websocket import WebSocketClient
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.secured_broker import DEADLINE_S, SecuredBroker, await_connected
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def test_phones_connect_through_a_broker_discovered_by_mdns(
     advertiser = Advertiser(lambda: people, "127.0.0.1")
     advertiser.start()
     with log.open("wb") as out:
-        bridge = subprocess.Popen(
+        bridge = Process(
             [sys.executable, "-m", "roost.ios_bridge"], env=environment, stdout=out, stderr=out
         )
     try:

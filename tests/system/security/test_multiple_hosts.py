@@ -20,6 +20,7 @@ import numpy as np
 import pytest
 from roost.site.broker_config.mosquitto import find_mosquitto
 
+from tests.support.processes import Process
 from tests.support.secured_broker import WORKLOADS, await_connected
 
 DEADLINE_S = 120.0
@@ -110,9 +111,9 @@ def _ip(*args: str) -> None:
 
 
 @contextmanager
-def process(log: Path, argv: list[str], env: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
+def process(log: Path, argv: list[str], env: dict[str, str]) -> Iterator[Process[bytes]]:
     """A process, ended after the block."""
-    with log.open("wb") as out, subprocess.Popen(argv, stdout=out, stderr=out, env=env) as running:
+    with log.open("wb") as out, Process(argv, stdout=out, stderr=out, env=env) as running:
         try:
             yield running
         finally:
@@ -128,7 +129,7 @@ def up(hub: Host, state: Path) -> Iterator[None]:
         "--listen", hub.address, "--workloads", WORKLOADS,
     )  # fmt: skip
     env = {**os.environ, "ROOST_MDNS": "all"}  # a network of its own
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=env) as running:
+    with Process(argv, stdout=subprocess.PIPE, text=True, env=env) as running:
         assert running.stdout is not None
         try:
             events = [json.loads(line)["event"] for line in _until_ready(running.stdout)]
@@ -150,7 +151,7 @@ def _until_ready(lines: Any) -> Iterator[str]:
 def watching(hub: Host, topic: str, *more: str) -> Iterator[Iterator[dict[str, Any]]]:
     """What comes on a topic, read on the hub's loopback."""
     argv = hub.argv("mosquitto_sub", "-V", "5", "-t", topic, "-W", int(DEADLINE_S), *more)
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as running:
+    with Process(argv, stdout=subprocess.PIPE, text=True) as running:
         assert running.stdout is not None
         yield (json.loads(line) for line in running.stdout if line.strip())
         running.terminate()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +13,7 @@ from roost.ios_bridge.invitation import build_invite
 from roost.site.accounts.users import Role
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.secured_broker import DEADLINE_S, Client, SecuredBroker, await_connected
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def test_owntracks_battery_report_reaches_the_bridge(
         "ROOST_STATE_DIR": str(tmp_path / "bridge"),
     }  # fmt: skip
     with log.open("wb") as out:
-        bridge = subprocess.Popen(
+        bridge = Process(
             [sys.executable, "-m", "roost.ios_bridge"], env=environment, stdout=out, stderr=out
         )
     try:

@@ -17,6 +17,7 @@ from roost.client_wasm import guest_path
 
 from tests.support.environment import minimal_environment
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.secured_broker import (
     WORKLOADS,
     SecuredBroker,
@@ -74,7 +75,7 @@ def services(tmp_path: Path, broker: SecuredBroker) -> Iterator[list[Path]]:
         env = {**minimal_environment(), **environment[name], **own, **state}
         with logs[-1].open("wb") as log:
             argv = [sys.executable, "-m", f"roost.{module}"]
-            processes.append(subprocess.Popen(argv, stdout=log, stderr=log, env=env))
+            processes.append(Process(argv, stdout=log, stderr=log, env=env))
     for log, process in zip(logs, processes, strict=True):
         await_connected(log, process)
     yield logs
@@ -95,7 +96,7 @@ def phone(tmp_path: Path, broker: SecuredBroker, services: list[Path]) -> Iterat
     env = {**minimal_environment(), **broker.settings_of("people", "operator")}
     argv = [sys.executable, "-m", "roost.cli", "phone", "simulate", "1", "--json",
             "--state", str(tmp_path / "far")]  # fmt: skip
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=env) as process:
+    with Process(argv, stdout=subprocess.PIPE, text=True, env=env) as process:
         assert process.stdout is not None
         assert "ready" in process.stdout.readline()
         yield

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import psutil
 
+from tests.support.processes import Process
 from tests.support.uv import ROOT
 from tests.system.faults.processes import ticks
 
@@ -90,7 +91,7 @@ class Debian:
 
     def __init__(self, folder: Path) -> None:
         self.root, self._console = folder / "root", folder / "console.log"
-        self._container: subprocess.Popen[bytes] | None = None
+        self._container: Process[bytes] | None = None
         packages = _cached("packages", (ROOT / "uv.lock").read_bytes(), _download_packages)
         _call("cp", "-a", _cached("debian", _PACKAGES.encode(), _bootstrap), self.root)
         _call("cp", "-a", packages / "wheels", packages / "index", self.path("/srv"))
@@ -119,7 +120,7 @@ class Debian:
         """Start the machine, and wait until systemd has started its units."""
         options = ("--register=no", "--keep-unit", "--private-network", "--link-journal=no")
         with self._console.open("ab") as console:
-            self._container = subprocess.Popen(
+            self._container = Process(
                 ["systemd-nspawn", *options, "--directory", self.root, "--boot"],
                 stdin=subprocess.DEVNULL, stdout=console, stderr=console,
             )  # fmt: skip

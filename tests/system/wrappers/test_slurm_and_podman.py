@@ -16,6 +16,7 @@ from tests.support.enrolled_devices import DEADLINE_S, await_online, command, js
 from tests.support.environment import minimal_environment
 from tests.support.package_index import serve_index, write_files
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.restricted_user import as_ordinary_user
 from tests.support.secured_broker import WORKLOADS, await_connected
 from tests.support.slurm import PROGRAMS, slurm_cluster, wait_until
@@ -110,7 +111,7 @@ class Site:
         return list(connect(state=self.root / "state").models.pull(name="study")["w"])
 
     @contextmanager
-    def start(self, name: str, *options: object) -> Iterator[subprocess.Popen[str]]:
+    def start(self, name: str, *options: object) -> Iterator[Process[str]]:
         """Start an experiment, and follow it for the duration of a block."""
         start = ("experiment", "start", self.study, "--dataset", "scans", "--id", name)
         with command(*start, *options, *self.at) as process:
@@ -131,12 +132,12 @@ class Site:
 
 
 @contextmanager
-def proplet(folder: Path, prefix: list[str], index: str) -> Iterator[subprocess.Popen[bytes]]:
+def proplet(folder: Path, prefix: list[str], index: str) -> Iterator[Process[bytes]]:
     lines = (line.partition("=") for line in (folder / "proplet.env").read_text().splitlines())
     env = {**minimal_environment(), **{key: value for key, _, value in lines}}
     env |= {"ROOST_PACKAGE_INDEX": index, "ROOST_MDNS": "off"}
     argv, log = [*prefix, sys.executable, "-m", "roost.proplet"], folder / "log"
-    with log.open("wb") as out, subprocess.Popen(argv, env=env, stdout=out, stderr=out) as process:
+    with log.open("wb") as out, Process(argv, env=env, stdout=out, stderr=out) as process:
         try:
             await_connected(log, process)
             yield process
@@ -144,7 +145,7 @@ def proplet(folder: Path, prefix: list[str], index: str) -> Iterator[subprocess.
             process.terminate()
 
 
-def stop_like_systemd(main: subprocess.Popen[bytes]) -> None:
+def stop_like_systemd(main: Process[bytes]) -> None:
     """Stop a proplet, and kill its other processes once it has exited, as `KillMode=mixed` does."""
     others = psutil.Process(main.pid).children(recursive=True)
     main.terminate()

@@ -1,0 +1,321 @@
+"""The fork server, which imports Roost once and then runs each requested command in a fork.
+
+A new interpreter spends one to three seconds on Roost's imports, and the tests start thousands.
+A fork gets the arguments, environment, working directory, files, limits and ignored signals of
+its request, and `ps` shows it as the command. The server declines a request that a fork cannot
+imitate, such as one from another namespace, and the client then starts a new interpreter.
+
+There are two clients. `tests.support.processes.Process` gets a fork that is its own child.
+tests/as_installed/sitecustomize.py stands in for a `roost` command that another program started,
+and the server reports the fork's exit to it.
+
+This file runs as a script, also in an environment with the installed wheel.
+"""
+
+# ruff: noqa: SIM115 - the standard streams stay open
+import atexit
+import ctypes
+import gc
+import marshal
+import os
+import pkgutil
+import platform
+import resource
+import runpy
+import select
+import signal
+import socket
+import struct
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from fcntl import F_DUPFD, fcntl
+from importlib import import_module
+from pathlib import Path
+from typing import NamedTuple, NoReturn
+
+import pydantic
+import roost
+from roost.supervisor.processes.process_identity import set_process_identity
+
+#: Modules that import one of these are not preloaded: the libraries are slow or not fork-safe.
+_NOT_PRELOADED = {"jax", "mlflow", "ray", "torch", "transformers", "wasmtime"}
+#: Prefixes of the variables that Python, the C library or a preloaded module reads at startup.
+_STARTUP_VARIABLES = (
+    "PYTHON", "LD_", "GLIBC_", "MALLOC_", "OMP_NUM_", "OPENBLAS_NUM_", "COVERAGE_", "NO_COLOR",
+    "FORCE_COLOR", "ROOST_TASK=", "ROOST_CONTROL=", "TORCHELASTIC_",
+)  # fmt: skip
+_AS_INSTALLED = str(Path(__file__).parents[1] / "as_installed")
+_CREDENTIALS = ("Uid", "Gid", "Groups", "CapEff", "NoNewPrivs", "Seccomp", "Cpus_allowed")
+_LIMITS = {getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}
+_SYS_CLONE = {"x86_64": 56, "aarch64": 220}
+_CLONE_PARENT, _CLONE_CHILD_CLEARTID, _CLONE_CHILD_SETTID = 0x8000, 0x200000, 0x1000000
+_PR_SET_PDEATHSIG, _PR_GET_TID_ADDRESS = 1, 40
+_LIBC = ctypes.PyDLL(None)
+
+
+class Request(NamedTuple):
+    """A command to run.
+
+    Attributes:
+        argv: The interpreter, then `-m MODULE` or a script, then the arguments.
+        env: The complete environment.
+        cwd: The working directory.
+        fds: The number that each file descriptor of the message has in the fork.
+        role: `child` or `session leader` for a child of the client; `stand-in` otherwise.
+    """
+
+    argv: list[str]
+    env: dict[str, str]
+    cwd: str
+    fds: list[int]
+    role: str
+
+
+class _Skipped(BaseException):
+    """The end of an import that is not preloaded. No `except ImportError` can mistake it."""
+
+
+class _ImportGuard:
+    """An import hook that keeps the libraries of `_NOT_PRELOADED` out of the server."""
+
+    def find_spec(self, name: str, *_location: object) -> None:
+        if name in _NOT_PRELOADED:
+            raise _Skipped
+
+
+def _import_tree(package: str, path: list[str]) -> None:
+    for module in pkgutil.iter_modules(path, f"{package}."):
+        # Training scripts change the process on import, and examples are programs.
+        if module.name not in ("roost.train", "roost.cli.examples"):
+            with suppress(_Skipped, ImportError):  # An optional dependency may be missing.
+                _import_tree(module.name, getattr(import_module(module.name), "__path__", []))
+
+
+def _subclasses(parent: type) -> Iterator[type]:
+    for child in parent.__subclasses__():
+        yield child
+        yield from _subclasses(child)
+
+
+def preload() -> None:
+    """Import Roost and build its deferred validators, so that no fork repeats the work."""
+    sys.meta_path.insert(0, guard := _ImportGuard())
+    _import_tree("roost", roost.__path__)
+    sys.meta_path.remove(guard)
+    for model in _subclasses(pydantic.BaseModel):
+        if model.__module__.startswith("roost."):
+            model.model_rebuild(raise_errors=False)
+    for name in [name for name in sys.modules if name.endswith(".__main__")]:
+        del sys.modules[name]  # It runs again, as the main program.
+    gc.freeze()
+    if os.fork() == 0:  # This runs the handler that ends OpenBLAS's threads; `clone` would not.
+        os._exit(0)
+    os.wait()
+
+
+def _status(pid: int | str) -> dict[str, str]:
+    lines = Path(f"/proc/{pid}/status").read_text(errors="replace").splitlines()
+    return {name: value for name, _, value in (line.partition(":") for line in lines)}
+
+
+def _context(pid: int | str) -> list[object]:
+    """Return the properties of a process that a fork cannot take over."""
+    status, folder = _status(pid), Path(f"/proc/{pid}")
+    links = [folder / "root", *(folder / "ns" / name for name in ("mnt", "net", "user", "uts"))]
+    return [
+        *map(status.get, _CREDENTIALS),
+        *map(os.readlink, links),
+        (folder / "cgroup").read_text(),
+    ]
+
+
+def _startup_settings(env: Mapping[str, str]) -> set[str]:
+    paths = [path for path in env.get("PYTHONPATH", "").split(":") if path != _AS_INSTALLED]
+    variables = {**env, "PYTHONPATH": ":".join(paths), "PYTHONUNBUFFERED": ""}
+    settings = {f"{name}={value}" for name, value in variables.items()}
+    return {setting for setting in settings if setting.startswith(_STARTUP_VARIABLES)}
+
+
+def _locale(env: Mapping[str, str]) -> str:
+    return env.get("LC_ALL") or env.get("LC_CTYPE") or env.get("LANG") or "C.UTF-8"
+
+
+def _can_imitate(request: Request, client: int, fds: list[int]) -> bool:
+    """Return whether a fork would behave like a new interpreter that the client starts."""
+    return (
+        Path(request.argv[0]).parent == Path(sys.executable).parent
+        and _startup_settings(request.env) == _startup_settings(os.environ)
+        and _locale(request.env).endswith(".UTF-8")
+        and _context(client) == _context("self")
+        and not any(map(os.isatty, fds))
+    )
+
+
+def _fork_sibling() -> int:
+    """Fork as `os.fork` does, but as a child of this process's parent. Return -1 on failure.
+
+    The parent can then wait for the fork, and is charged with its CPU time, as with any child.
+    """
+    thread_id, word = ctypes.c_void_p(), ctypes.c_long
+    number = _SYS_CLONE.get(platform.machine())
+    if number is None or _LIBC.prctl(_PR_GET_TID_ADDRESS, ctypes.byref(thread_id), 0, 0, 0):
+        return -1
+    flags = _CLONE_PARENT | _CLONE_CHILD_SETTID | _CLONE_CHILD_CLEARTID | signal.SIGCHLD
+    ctypes.pythonapi.PyOS_BeforeFork()
+    # The kernel updates the C library's copy of the thread ID. Architectures disagree on whether
+    # its address is the fourth argument or the fifth, and ignore the other.
+    pid = _LIBC.syscall(word(number), word(flags), None, None, thread_id, thread_id)
+    (ctypes.pythonapi.PyOS_AfterFork_Parent if pid else ctypes.pythonapi.PyOS_AfterFork_Child)()
+    return pid
+
+
+def _inherit_from(client: int) -> None:
+    """Take over the client's umask, resource limits and ignored signals."""
+    status = _status(client)
+    os.umask(int(status["Umask"], 8))
+    for limit in _LIMITS:
+        resource.setrlimit(limit, resource.prlimit(client, limit))
+    signal.set_wakeup_fd(-1)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+        default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+        is_ignored = int(status["SigIgn"], 16) >> (number - 1) & 1
+        signal.signal(number, signal.SIG_IGN if is_ignored else default)
+
+
+def _replace_files(sources: list[int], targets: list[int]) -> None:
+    """Give the received file descriptors their numbers, and close all others."""
+    copies = [fcntl(fd, F_DUPFD, max(targets) + 1) for fd in sources]
+    for copy, target in zip(copies, targets, strict=True):
+        os.dup2(copy, target)
+    for fd in {int(entry.name) for entry in Path("/proc/self/fd").iterdir()} - set(targets):
+        with suppress(OSError):
+            os.close(fd)
+
+
+def _open_streams(env: Mapping[str, str]) -> None:
+    errors = "surrogateescape" if _locale(env) == "C.UTF-8" else "strict"
+    buffering = 1 if env.get("PYTHONUNBUFFERED") else -1
+    sys.stdin = sys.__stdin__ = open(0, encoding="utf-8", errors=errors, closefd=False)
+    sys.stdout = sys.__stdout__ = open(1, "w", buffering, "utf-8", errors, closefd=False)
+    sys.stderr = sys.__stderr__ = open(2, "w", 1, "utf-8", "backslashreplace", closefd=False)
+
+
+def _become(request: Request, client: int, fds: list[int], link: socket.socket) -> None:
+    """Turn this fork into the requested process, and send its ID to the client."""
+    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # It must not outlive the tests.
+    if request.role != "child":  # A stand-in forwards the signals that its group receives.
+        os.setsid()
+    _inherit_from(client)
+    os.chdir(request.cwd)
+    program = request.argv[0 if request.argv[1] == "-m" else 1]
+    set_process_identity(Path(program).name, request.argv, request.env)
+    link.send(b"%d" % os.getpid())
+    _replace_files(fds, request.fds)
+    _open_streams(request.env)
+    os.environ.clear()
+    os.environ.update(request.env)
+    time.tzset()
+    tempfile.tempdir = None
+    if generator := sys.modules.get("numpy.random"):
+        generator.seed()
+    gc.enable()
+
+
+def _run_main(argv: list[str]) -> int:
+    """Run a module or a script as the main program, and return its exit code."""
+    sys.orig_argv = argv
+    try:
+        if argv[1] == "-m":
+            sys.argv = argv[2:]
+            sys.path.insert(0, str(Path.cwd()))
+            if not hasattr(sys.modules.get(argv[2]), "__path__"):
+                sys.modules.pop(argv[2], None)  # It runs again, as the main program.
+            runpy.run_module(argv[2], run_name="__main__", alter_sys=True)
+        else:
+            sys.argv = argv[1:]
+            runpy.run_path(argv[1], run_name="__main__")
+    except SystemExit as end:
+        if end.code is None or isinstance(end.code, int):
+            return end.code or 0
+        print(end.code, file=sys.stderr)
+        return 1
+    return 0
+
+
+def _run_fork(request: Request, client: int, fds: list[int], link: socket.socket) -> NoReturn:
+    """Run a request in this fork, and exit as an interpreter does, without freeing each object."""
+    code = 1
+    try:
+        _become(request, client, fds, link)
+        code = _run_main(request.argv)
+    except BaseException as error:  # noqa: BLE001 - it must not unwind into the server's loop
+        sys.excepthook(*sys.exc_info())
+        code = -signal.SIGINT if isinstance(error, KeyboardInterrupt) else 1
+    finally:
+        with suppress(BaseException):
+            threading._shutdown()
+            atexit._run_exitfuncs()
+            sys.stdout.flush()
+            sys.stderr.flush()
+        if code == -signal.SIGINT:
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            signal.raise_signal(signal.SIGINT)
+        os._exit(code)
+
+
+def _handle(link: socket.socket, stand_ins: dict[int, socket.socket]) -> None:
+    """Start the fork that a new connection requests, or decline by closing the connection."""
+    credentials = link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+    client, pid, fds = struct.unpack("3i", credentials)[0], -1, []
+    with suppress(OSError, EOFError):  # The client may have been killed.
+        message, fds, *_ = socket.recv_fds(link, 1 << 18, 64)
+        request = Request(*marshal.loads(message))
+        if _can_imitate(request, client, fds):
+            pid = os.fork() if request.role == "stand-in" else _fork_sibling()
+    if pid == 0:
+        _run_fork(request, client, fds, link)
+    for fd in fds:
+        os.close(fd)
+    if pid > 0 and request.role == "stand-in":
+        stand_ins[pid] = link
+    else:
+        link.close()
+
+
+def _report_exits(stand_ins: dict[int, socket.socket]) -> None:
+    with suppress(ChildProcessError):
+        while (exited := os.waitpid(-1, os.WNOHANG))[0]:
+            if link := stand_ins.pop(exited[0], None):
+                with link, suppress(OSError):
+                    link.send(b"exit %d" % os.waitstatus_to_exitcode(exited[1]))
+
+
+def serve(listener: socket.socket) -> NoReturn:
+    """Answer requests until this process is killed."""
+    stand_ins: dict[int, socket.socket] = {}
+    wakeup, notifier = os.pipe2(os.O_NONBLOCK)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    signal.set_wakeup_fd(notifier, warn_on_full_buffer=False)
+    while True:
+        readable = select.select([listener, wakeup, *stand_ins.values()], [], [])[0]
+        for pid in [pid for pid, link in stand_ins.items() if link in readable]:
+            os.kill(pid, signal.SIGKILL)  # Its stand-in was killed.
+            stand_ins.pop(pid).close()
+        if wakeup in readable:
+            os.read(wakeup, 4096)
+            _report_exits(stand_ins)
+        if listener in readable:
+            _handle(listener.accept()[0], stand_ins)
+
+
+if __name__ == "__main__":
+    gc.disable()
+    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then cleans up.
+    preload()
+    serve(socket.socket(fileno=int(sys.argv[1])))

@@ -1,0 +1,102 @@
+"""Starts the processes of the tests, and runs Roost's own programs in forks of the fork server."""
+
+import marshal
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from inspect import signature
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final
+
+FORK_SERVER: Final = "TESTS_FORK_SERVER"
+"""The variable that holds the fork server's address. Without it, nothing is forked."""
+
+#: Prefixes of the modules whose `python -m` runs in a fork.
+_FORKED_MODULES: Final = ("roost.", "tests.system.faults.failpoint", "tests.system.cli.fast_clock")
+#: The arguments of `Popen` that a fork does not imitate, with their defaults.
+_NOT_IMITATED: Final = {
+    "executable": None, "preexec_fn": None, "shell": False, "close_fds": True, "uid": None,
+    "gid": None, "gids": None, "umask": -1, "process_group": -1,
+}  # fmt: skip
+_EXECUTE_CHILD: Final = signature(subprocess.Popen._execute_child)
+
+
+class Process(subprocess.Popen):
+    """A `subprocess.Popen` that starts `roost` and `python -m roost.…` without importing them.
+
+    The fork is an ordinary child process, so waiting, signals and pipes work as usual. Any other
+    program is executed, as is Roost in a test that is marked `new_interpreters`.
+    """
+
+    def _execute_child(self, *args: Any) -> None:
+        options = _EXECUTE_CHILD.bind(self, *args).arguments
+        if (pid := _request_fork(options)) is None:
+            super()._execute_child(*args)
+            return
+        self.pid, self._child_created = pid, True
+        pipes = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
+        self._close_pipe_fds(*(options[name] for name in pipes))
+
+
+def _python_arguments(command: Sequence[object]) -> list[str] | None:
+    """Return the interpreter and the arguments of a program to fork, or None for any other."""
+    argv = list(map(os.fsdecode, command))
+    if argv[0] == str(Path(sys.executable).with_name("roost")):
+        return [sys.executable, *argv]
+    module = "".join(argv[2:3]) if argv[:2] == [sys.executable, "-m"] else ""
+    return argv if module.startswith(_FORKED_MODULES) and module != "roost.train" else None
+
+
+def _request_fork(options: Mapping[str, Any]) -> int | None:
+    """Start a fork with the options of `Popen`. Return its ID, or None if it cannot be a fork."""
+    if FORK_SERVER not in os.environ or isinstance(options["args"], str | bytes | os.PathLike):
+        return None
+    argv, cwd = _python_arguments(options["args"]), Path(options["cwd"] or ".").absolute()
+    if not argv or any(options[name] != default for name, default in _NOT_IMITATED.items()):
+        return None
+    streams = enumerate(options[name] for name in ("p2cread", "c2pwrite", "errwrite"))
+    fds = {target: target if fd == -1 else fd for target, fd in streams}
+    fds |= {fd: fd for fd in options["pass_fds"]}
+    given = os.environ if options["env"] is None else options["env"]
+    env = {name: os.fsdecode(value) for name, value in given.items()}
+    role = "session leader" if options["start_new_session"] else "child"
+    request = marshal.dumps((argv, env, str(cwd), list(fds), role))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link, suppress(OSError):
+        if cwd.is_dir():
+            link.connect(os.environ[FORK_SERVER])
+            socket.send_fds(link, [request], list(fds.values()))
+            return int(link.recv(32) or 0) or None
+    return None
+
+
+@contextmanager
+def fork_server(
+    python: Path | str = sys.executable, env: Mapping[str, str] | None = None
+) -> Iterator[str]:
+    """Run a fork server, and yield its address. Requests wait until it has imported Roost."""
+    script = Path(__file__).with_name("fork_server.py")
+    with TemporaryDirectory(prefix="forks-") as folder:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
+            listener.bind(f"{folder}/socket")
+            listener.listen()
+            server = Process(
+                [python, "-P", script, str(listener.fileno())], pass_fds=[listener.fileno()],
+                env=env, cwd="/", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+            )  # fmt: skip
+        try:
+            yield f"{folder}/socket"
+        finally:
+            has_failed = server.poll() is not None
+            server.kill()
+            server.wait()
+        assert not has_failed, f"the fork server exited with {server.returncode}"
+
+
+def start_service(module: str, env: Mapping[str, str], log: Path | str) -> Process:
+    """Run `python -m MODULE`, and append its output to `log`."""
+    with Path(log).open("ab") as file:
+        return Process([sys.executable, "-m", module], env=env, stdout=file, stderr=file)
