@@ -12,7 +12,7 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.protocol.task import topics
-from roost.protocol.task.request import TaskOutput, TaskRequest
+from roost.protocol.task.request import CancelTask, TaskOutput, TaskRequest
 from roost.protocol.task.secure_sum.sum_thresholds import CellRange, CellRule, SumThresholds
 from roost.protocol.task.secure_sum.sums import PrivateSum, SumStatus
 from roost.site.broker_config.mosquitto import find_mosquitto
@@ -21,9 +21,10 @@ from roost.sums.partners import format_partner
 from tests.proplet.programs import allow, entry
 from tests.support.processes import Process
 from tests.support.releases import export_release
+from tests.support.waiting import DEADLINE_S
 
 from .cases import Case, kill
-from .processes import DEADLINE_S, ManagedProcess
+from .processes import ManagedProcess
 from .secure_sums import SERVER, SUMMING, WITHIN_S, SummingFleet, kill_at
 
 pytestmark = [
@@ -150,8 +151,12 @@ def test_a_partner_that_dies_after_the_plan_fails_the_sum(fleet: PartneredFleet)
     """The three other devices would have been enough (SUM-073)."""
     case = kill_at(PARTNERS[1], "lost", "publish", "publish", "parts/{me}")
     fleet.arm_case(case)
-    fleet.launch(case.name, None, within_s=8.0)
+    fleet.launch(case.name, None, within_s=DEADLINE_S)
     fleet.await_kills({case.at: case.victim})
+    # End only the dead partner's task, so that the sum closes when the others have submitted.
+    # A short deadline would close it too, but on a busy machine before their inputs arrive.
+    cancel = CancelTask(reason="the device was killed").encode()
+    fleet.operator.send(Publish(topics.CANCEL.format(task_id=f"{case.name}:{case.victim}"), cancel))
     ended = fleet.await_sum(case.name)
     fleet.restart_stopped()
     assert (ended.reason, fleet.operator.last(f"totals/{case.name}")) == ("partner_missing", None)
