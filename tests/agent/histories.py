@@ -36,7 +36,7 @@ from .agents import PLAIN, SPEC
 from .world import World
 
 TASKS = ("a", "b", "c", "d")
-DEADLINE_S = 100.0
+TASK_DEADLINE_S = 100.0
 FAILED = AttemptOutcome(FailureReason.TRAP, "trap")
 DONE = AttemptOutcome(None, exit_code=0)
 Key = tuple[str, int]
@@ -197,8 +197,10 @@ class Histories(RuleBasedStateMachine):
     def start(self, task_id: str, spec: TaskSpec) -> None:
         """The manager starts a new attempt."""
         attempt = self.newest(task_id) + 1
-        self.attempts[task_id, attempt] = Attempt(spec, self.now + DEADLINE_S)
-        self.do(StartRequested(self.now, task_id, attempt, DEADLINE_S, spec, device=self.device))
+        self.attempts[task_id, attempt] = Attempt(spec, self.now + TASK_DEADLINE_S)
+        self.do(
+            StartRequested(self.now, task_id, attempt, TASK_DEADLINE_S, spec, device=self.device)
+        )
         held = self.held(task_id)
         assert (held.attempt, held.phase.is_listed) == (attempt, True), "a new attempt is not held"
 
@@ -220,7 +222,7 @@ class Histories(RuleBasedStateMachine):
         """The manager stops the newest attempt; the stop may overtake the start."""
         attempt = self.newest(task_id) + ahead
         if (task_id, attempt) not in self.attempts:
-            self.attempts[task_id, attempt] = Attempt(SPEC, self.now + DEADLINE_S)
+            self.attempts[task_id, attempt] = Attempt(SPEC, self.now + TASK_DEADLINE_S)
         for (task, number), known in self.attempts.items():
             known.stopped = known.stopped or (task == task_id and number <= attempt)
         self.do(StopRequested(self.now, task_id, attempt, reason, device=self.device))

@@ -1,17 +1,14 @@
 """A real Mosquitto with a test-specific configuration."""
 
 import shutil
-import socket
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.ports import free_port
+from tests.support.ports import free_port, is_open
 from tests.support.processes import Process
-
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S, wait_until
 
 
 @pytest.fixture(scope="session")
@@ -47,14 +44,9 @@ def start_mosquitto(mosquitto: str) -> Callable[[Path, str], Iterator[int]]:
 
 
 def _await_listening(port: int, process: Process[bytes], log: Path) -> None:
-    for _ in range(int(DEADLINE_S * 100)):
-        with socket.socket() as probe:
-            probe.settimeout(DEADLINE_S)
-            if probe.connect_ex(("127.0.0.1", port)) == 0:
-                return
-        try:
-            process.wait(0.01)
-        except subprocess.TimeoutExpired:
-            continue
-        raise AssertionError(log.read_text())
-    raise AssertionError("mosquitto does not listen")
+
+    def is_listening() -> bool:
+        assert process.poll() is None, log.read_text()
+        return is_open("127.0.0.1", port)
+
+    wait_until(is_listening, "Mosquitto listens", details=log.read_text, max_pause_s=0.02)

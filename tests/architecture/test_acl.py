@@ -27,7 +27,8 @@ from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
 from roost.wire.topic import Topic
 
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
+
 NOT_AUTHORIZED = 135
 WORKLOADS = Path(__file__).parents[2] / "workloads"
 OTHER_BINDING = """

@@ -7,7 +7,6 @@ Real services, a real mosquitto with the ACL, and an operator with an operator's
 import json
 import os
 import queue
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -24,10 +23,11 @@ from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import mosquitto_acl
 
 from tests.support.processes import Process, start_service
+from tests.support.waiting import DEADLINE_S, wait_until
 
 ROOT = Path(__file__).parents[2]
 GUEST = ROOT / "examples" / "word-count" / "word-count.wasm"
-DEADLINE_S = 60.0
+ROUND_TIMEOUT_S = 60.0
 PREFIX = "house-7/"
 BINDING = """
 [[launch]]
@@ -113,15 +113,13 @@ def services(tmp_path: Path, port: int) -> Iterator[None]:
 
 def await_log_text(event: str, log: Path, process: "Process[bytes]") -> None:
     """Wait until a service is connected; one that still loads is killed by a SIGTERM."""
-    for _ in range(int(DEADLINE_S * 20)):
-        if event in log.read_text():
-            return
-        try:
-            process.wait(0.05)
-        except subprocess.TimeoutExpired:
-            continue
-        break
-    raise AssertionError(log.read_text())
+
+    def is_logged() -> bool:
+        found = event in log.read_text()
+        assert found or process.poll() is None, log.read_text()
+        return found
+
+    wait_until(is_logged, f"the service logs {event}", details=log.read_text)
 
 
 class Client:
@@ -189,7 +187,7 @@ def test_a_round_runs_under_the_acl(port: int, services: None) -> None:
     model = {"w": [0.0, 0.0], "b": 0.0, "version": 0}
     start = {
         "round_id": "r1", "model_uri": "fl/models/global_model_v0", "participants": ["p1"],
-        "task_wasm_image": f"file:{guest_path()}", "k_of_n": 1, "timeout_s": DEADLINE_S,
+        "task_wasm_image": f"file:{guest_path()}", "k_of_n": 1, "timeout_s": ROUND_TIMEOUT_S,
     }  # fmt: skip
     try:
         operator.wait(

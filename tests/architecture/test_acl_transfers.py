@@ -20,8 +20,10 @@ from roost.manager.bindings import load
 from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import mosquitto_acl
 
+from tests.support.waiting import DEADLINE_S
+
 CONTENT = random.Random(1).randbytes(100_000)
-WAIT_S = 20.0
+FETCH_TIMEOUT_S = 20.0
 DENIED_S = 0.3
 WORKLOADS = Path(__file__).parents[2] / "workloads"
 USERS = {"phone-1": "ios-bridge"}
@@ -51,7 +53,7 @@ def port(
 
 
 def transfer(
-    port: int, folder: Path, owner: str, user: str, reader: str, timeout_s: float = WAIT_S
+    port: int, folder: Path, owner: str, user: str, reader: str, timeout_s: float = FETCH_TIMEOUT_S
 ) -> bytes:
     """Offer a blob as its owner, and fetch it as a user that requests under a reader's name."""
     (folder / "blob").write_bytes(CONTENT)
@@ -63,13 +65,13 @@ def transfer(
             session = Session(settings, name, rng=random.Random(1), clean=True)
             session.start()
             stack.callback(session.stop)
-            assert session.wait_connected(WAIT_S)
+            assert session.wait_connected(DEADLINE_S)
             return session
 
         server = BlobServer(serving := connect(USERS.get(owner, owner)))
         server.offer(manifest, folder / "blob")
         stack.callback(server.withdraw, manifest)
-        assert serving.wait_subscribed(WAIT_S)
+        assert serving.wait_subscribed(DEADLINE_S)
         return bytes(RetainedFetcher(connect(user), reader=reader).fetch_bytes(manifest, timeout_s))
 
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.uv import LIMIT_S, uv
+from tests.support.uv import uv
+from tests.support.waiting import DEADLINE_S
 
 from .task_side import ROOT
 
@@ -47,7 +48,7 @@ def test_manager_tests_pass_with_only_the_manager_installed(python: str) -> None
     ended = subprocess.run(
         [python, "-m", "pytest", "tests/manager", *chosen],
         env={**os.environ, "EXAMPLES": "0.1"},  # all of them are tried where all is installed
-        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+        cwd=ROOT, capture_output=True, text=True, check=False, timeout=4 * DEADLINE_S,
     )  # fmt: skip
     assert ended.returncode == 0, ended.stdout[-5000:] + ended.stderr[-2000:]
     passed = re.search(r"(\d+) passed", ended.stdout)
@@ -63,7 +64,7 @@ def test_manager_process_starts_with_only_the_manager_installed(
     (tmp_path / "bad.toml").write_text("x = 1\n")
     ended = subprocess.run(
         [python, "-m", "roost.manager"], env={"ROOST_WORKLOADS": str(tmp_path)},
-        capture_output=True, text=True, check=False, timeout=LIMIT_S,
+        capture_output=True, text=True, check=False, timeout=4 * DEADLINE_S,
     )  # fmt: skip
     assert ended.returncode == 2
     assert "bad.toml:1: unknown key 'x'" in ended.stderr

@@ -12,8 +12,9 @@ from roost.client_wasm import guest_path
 from tests.support.processes import start_service
 from tests.support.releases import LAST_RELEASE, export_release
 from tests.support.uv import ROOT
+from tests.support.waiting import DEADLINE_S
 
-from .test_acl_suffices import DEADLINE_S, await_log_text
+from .test_acl_suffices import await_log_text
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

@@ -14,6 +14,7 @@ from roost.chassis.metrics import Metrics
 from roost.wire.service_messages import LOG_LEVEL, LOG_LEVEL_NOW, Level, LogLevelNow, SetLogLevel
 
 from tests.support.memory_broker import MemoryBroker
+from tests.support.waiting import DEADLINE_S
 
 ORDER = LOG_LEVEL.format(service="attic")
 
@@ -195,5 +196,5 @@ def test_call_later_fires_unless_cancelled() -> None:
     gone, never = threading.Event(), threading.Event()
     call_later(3600.0, never.set).cancel()
     call_later(0.01, gone.set)
-    assert gone.wait(30)
+    assert gone.wait(DEADLINE_S)
     assert not never.is_set()

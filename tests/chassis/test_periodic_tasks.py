@@ -7,8 +7,7 @@ from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.service import PeriodicTask, publish_final_message
 
 from tests.support.memory_broker import MemoryBroker
-
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
 
 
 def test_periodic_task_repeats_until_stopped() -> None:

@@ -27,6 +27,7 @@ from roost.chassis.storage.store import SqliteReader, Store
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 
 def test_broker_url_determines_host_port_and_tls(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,7 +104,7 @@ def test_unusable_state_folder_error_names_the_setting(tmp_path: Path) -> None:
 def get(port: int, path: str) -> tuple[int, str]:
     """Fetch a page of the health server."""
     try:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=60) as answer:
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=DEADLINE_S) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
         with error:
@@ -133,7 +134,7 @@ def test_health_server_closes_idle_connections(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(health_server, "IDLE_TIMEOUT_S", 0.1)
     server = HealthServer("127.0.0.1", 0, Metrics().registry, lambda: None)
     server.start()
-    with socket.create_connection(("127.0.0.1", server.port), timeout=60) as silent:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=DEADLINE_S) as silent:
         assert silent.recv(1) == b"", "hung up"
     server.stop()
 
@@ -219,7 +220,7 @@ sys.exit(serve("test", settings, lambda _: ServiceComponents(core, lambda *_: No
 def test_full_disk_exits_with_a_message_and_no_traceback(tmp_path: Path) -> None:
     """WIRE-034."""
     command = [sys.executable, "-c", FULL_DISK, str(tmp_path)]
-    ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
+    ended = subprocess.run(command, capture_output=True, check=False, timeout=DEADLINE_S)
     said = (ended.stdout + ended.stderr).decode()
     assert ended.returncode == 1, said
     assert f"cannot write to {tmp_path}" in said
@@ -264,7 +265,7 @@ sys.exit(serve("test", settings, build))
 def test_fatal_error_exits_even_if_effects_are_blocked(tmp_path: Path) -> None:
     """Otherwise the supervisor would never restart the service (WIRE-034)."""
     command = [sys.executable, "-c", BROKEN, str(tmp_path)]
-    ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
+    ended = subprocess.run(command, capture_output=True, check=False, timeout=DEADLINE_S)
     said = ended.stderr.decode()
     assert ended.returncode == 1, said
     assert "the disk lost it" in said
@@ -292,7 +293,7 @@ sys.exit(serve("test", settings, lambda _: wiring))
 def test_thread_crash_terminates_the_service(tmp_path: Path) -> None:
     """Otherwise the service would appear healthy without the thread's work (WIRE-034)."""
     command = [sys.executable, "-c", DEAF, str(tmp_path)]
-    ended = subprocess.run(command, capture_output=True, check=False, timeout=60)
+    ended = subprocess.run(command, capture_output=True, check=False, timeout=DEADLINE_S)
     said = ended.stderr.decode()
     assert ended.returncode == 1, said
     assert "thread 'listener' crashed: KeyError('planted')" in said

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+from tests.support.waiting import DEADLINE_S
+
 SECOND_SIGNAL = """
 import signal, threading
 from roost.chassis.service import _Process
@@ -17,4 +19,4 @@ process._stopping.wait()
 
 
 def test_a_signal_during_the_shutdown_does_not_deadlock():
-    assert subprocess.call([sys.executable, "-c", SECOND_SIGNAL], timeout=60) == 0
+    assert subprocess.call([sys.executable, "-c", SECOND_SIGNAL], timeout=DEADLINE_S) == 0

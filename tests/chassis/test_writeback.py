@@ -9,6 +9,8 @@ from roost.chassis import writeback
 from roost.chassis.file_locks import try_lock
 from roost.chassis.writeback import STEP_BYTES, Writeback
 
+from tests.support.waiting import DEADLINE_S
+
 
 def test_the_disk_write_starts_after_each_step(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -34,7 +36,7 @@ def test_a_busy_disk_blocks_neither_the_writer_nor_the_files_lock(
     is_free, results, start_writing = threading.Event(), [], writeback._load_sync_file_range()
 
     def wait_for_disk(descriptor: int) -> None:
-        is_free.wait(60)
+        is_free.wait(DEADLINE_S)
         results.append(start_writing(descriptor))
 
     monkeypatch.setattr(writeback, "_load_sync_file_range", lambda: wait_for_disk)

@@ -16,8 +16,7 @@ from roost.chassis.storage.store import Store
 from roost.wire.refusal import MALFORMED, RejectedError
 
 from tests.support.memory_broker import MemoryBroker, MemorySession
-
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
 
 
 @dataclass(frozen=True)

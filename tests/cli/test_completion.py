@@ -27,6 +27,7 @@ from tests.dashboard import messages
 from tests.support.environment import minimal_environment
 from tests.support.platforms import linux_only
 from tests.support.ports import free_port, wait_open
+from tests.support.waiting import DEADLINE_S
 
 LAUNCHER = """#!/bin/sh
 exec "{python}" -c '
@@ -60,7 +61,7 @@ def site():
     with ThreadPoolExecutor(1) as pool:
         pool.submit(asyncio.run, run())
         try:
-            assert wait_open("127.0.0.1", port, 60)
+            assert wait_open("127.0.0.1", port, DEADLINE_S)
             with BrokerConnection.connect(url := f"mqtt://127.0.0.1:{port}") as connection:
                 for message in (
                     messages.presence("attic"),
@@ -183,13 +184,13 @@ def test_lookup_is_abandoned_at_the_deadline(complete, monkeypatch):
 
     def hang(_call):
         entered.set()
-        released.wait(10)
+        released.wait(DEADLINE_S)
         returned.set()
 
     monkeypatch.setattr(CommandContext, "connect", hang)
     monkeypatch.setattr(candidates, "DEADLINE_S", 0.05)
     assert complete("device show ") == []
-    assert entered.wait(60)
+    assert entered.wait(DEADLINE_S)
     assert not returned.is_set()
     released.set()
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import GREETER, RunningRoost, wasm
+from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[2]
 SYSTEMS = ("darwin", "win32")
@@ -53,7 +54,8 @@ def play(
     return subprocess.run(
         [sys.executable, "-X", "warn_default_encoding", "-W", "error::EncodingWarning",
          "-m", "tests.support.platform_emulation", system, "program.py"],
-        input="\n".join(said), capture_output=True, text=True, check=False, cwd=folder, timeout=300,
+        input="\n".join(said), capture_output=True, text=True, check=False, cwd=folder,
+        timeout=2 * DEADLINE_S,
         env={**variables, "PYTHONPATH": str(ROOT), "ROOST_MDNS": "127.0.0.1", **settings},
     )  # fmt: skip
 

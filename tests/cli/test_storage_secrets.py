@@ -14,6 +14,8 @@ from roost.site.state_dir import StateDir
 from roost.supervisor.local_roost import build_process_specs
 from roost.supervisor.processes.child_process import ChildProcess
 
+from tests.support.waiting import DEADLINE_S
+
 SECRETS = ("ROOST_STORE_URL", "ROOST_BLOB_URL", "PGPASSWORD", "AWS_SECRET_ACCESS_KEY")
 
 
@@ -33,7 +35,7 @@ def test_only_services_inherit_the_storage_settings(
     child.start()
     assert child.process is not None
     with child.stdout as output:
-        child.process.wait(60)
+        child.process.wait(DEADLINE_S)
         inherited = output.read().decode().split()
     assert tuple(variable for variable in SECRETS if variable in inherited) == expected
 

@@ -20,9 +20,9 @@ from tests import conftest
 from tests.conftest import Mosquitto, mosquitto_path
 from tests.support.cli import PROPLETS, RunningRoost
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 NOTEBOOK = Path(__file__).parents[2] / "examples/digits.ipynb"
-DEADLINE_S = 120.0
 LEAVES = """
 import asyncio, sys
 from roost.client import aio
@@ -175,6 +175,7 @@ def test_the_notebook_draws_the_curve(running: RunningRoost) -> None:
         "assert frame.accuracy.iloc[-1] > max(0.8, frame.accuracy.iloc[0]), frame.accuracy"
     )
     notebook.cells.append(nbformat.v4.new_code_cell(checked))
-    nbclient.NotebookClient(notebook, timeout=300, startup_timeout=300).execute()
+    limit_s = round(2 * DEADLINE_S)
+    nbclient.NotebookClient(notebook, timeout=limit_s, startup_timeout=limit_s).execute()
     shown: list[Any] = [each for cell in notebook.cells for each in cell.get("outputs", ())]
     assert any("image/png" in each.get("data", ()) for each in shown)

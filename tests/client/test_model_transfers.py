@@ -27,6 +27,7 @@ from roost.wire.transfers import TransferDirection
 
 from tests.support.checkpoints import language_model_tensors, write_checkpoint
 from tests.support.cli import CommandResult, RunningRoost
+from tests.support.waiting import DEADLINE_S
 
 TENSORS = language_model_tensors(vocabulary=24_000, width=128)  # 6 MB
 
@@ -205,11 +206,11 @@ def test_dashboard_streams_a_version_and_a_range(
     """More requests than the concurrency limit show that each one releases its slot."""
     url = f"{running.ready['dashboard']}/api/v1/models/lm/versions/0/file"
     content = connect(state=running.state.root).models.fetch(0, "lm")[1]
-    assert httpx.get(url, timeout=60).content == content
+    assert httpx.get(url, timeout=DEADLINE_S).content == content
     for _ in range(9):
-        rest = httpx.get(url, headers={"Range": f"bytes={pushed.size - 10}-"}, timeout=60)
+        rest = httpx.get(url, headers={"Range": f"bytes={pushed.size - 10}-"}, timeout=DEADLINE_S)
         assert (rest.status_code, rest.content) == (206, content[-10:])
-    assert "roost model pull" in httpx.get(url, params={"format": "onnx"}, timeout=60).text
+    assert "roost model pull" in httpx.get(url, params={"format": "onnx"}, timeout=DEADLINE_S).text
 
 
 def test_a_huge_blob_is_not_loaded_into_memory(monkeypatch: pytest.MonkeyPatch) -> None:

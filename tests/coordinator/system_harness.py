@@ -29,8 +29,8 @@ from roost.wire.topic import matches
 
 from tests.support.processes import Process, start_service
 from tests.support.updates import encode_binary_update, encode_update
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 60.0
 READY = {"model_server": "fl/models/index", "coordinator": "fl/coordinator/state"}
 IMAGE = "oci://example/fl-client-wasm:latest"
 

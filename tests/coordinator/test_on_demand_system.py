@@ -15,8 +15,9 @@ from roost.protocol.round.messages import RoundStatus
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 
 from tests.support.tensor_files import update_metadata
+from tests.support.waiting import DEADLINE_S
 
-from .system_harness import DEADLINE_S, running_harness, start
+from .system_harness import running_harness, start
 
 pytestmark = pytest.mark.system
 

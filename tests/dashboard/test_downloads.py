@@ -10,12 +10,13 @@ from roost.client.errors import RoostError
 from roost.client.tasks import Tasks
 from roost.protocol.task.topics import CANCEL
 
+from tests.support.waiting import DEADLINE_S
+
 from .conftest import DashboardHarness
 from .messages import task
 from .test_actions import stub_responder
 
 CLICKS = 20
-DEADLINE_S = 60.0
 
 
 @pytest.mark.parametrize(

@@ -9,6 +9,8 @@ import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.dashboard.adapters.http_server import WebServer
 
+from tests.support.waiting import DEADLINE_S
+
 from .conftest import NAME, DashboardHarness
 from .messages import experiment, presence, round_outcome, task, telemetry
 
@@ -98,7 +100,7 @@ def test_shutdown_ends_open_event_streams_without_an_error(
     server = WebServer(harness.app, listening, lambda: None)
     server.start()
     url = f"http://127.0.0.1:{listening.getsockname()[1]}/api/v1/events"
-    with httpx.stream("GET", url, headers={"Host": NAME}, timeout=60) as response:
+    with httpx.stream("GET", url, headers={"Host": NAME}, timeout=DEADLINE_S) as response:
         chunks = response.iter_bytes()
         next(chunks)
         server.stop()
@@ -114,6 +116,6 @@ def test_server_responds_only_after_retained_state_is_loaded(harness: DashboardH
     server.start()
     try:
         url = f"http://127.0.0.1:{listening.getsockname()[1]}/api/v1/proplets"
-        assert httpx.get(url, headers={"Host": NAME}, timeout=60).json()["total"] == 1
+        assert httpx.get(url, headers={"Host": NAME}, timeout=DEADLINE_S).json()["total"] == 1
     finally:
         server.stop()

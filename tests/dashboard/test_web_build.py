@@ -9,6 +9,7 @@ from roost.coordinator.core.strategy_loader import strategy_names
 from roost.dashboard.adapters.app import PAGE_DIR
 
 from tests.support.built_pages import ROOT, checked_page, read
+from tests.support.waiting import DEADLINE_S
 
 from .conftest import DashboardHarness
 
@@ -40,7 +41,11 @@ def test_javascript_unit_tests_pass() -> None:
         pytest.skip("SKIPPED LOUDLY: Node is not installed, the page's words were not tested")
     tests = sorted((WEB / "src").rglob("*.test.js"))
     ended = subprocess.run(
-        [node, "--test", *tests], capture_output=True, text=True, check=False, timeout=300
+        [node, "--test", *tests],
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=2 * DEADLINE_S,
     )
     assert ended.returncode == 0, ended.stdout
 

@@ -11,14 +11,14 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from . import compose
 
@@ -27,8 +27,6 @@ DOCKERD: Final = PROGRAMS / "engine/usr/sbin/dockerd"
 COMPOSE_PLUGIN: Final = PROGRAMS / "compose/bin/docker-compose"
 ADDRESS: Final = "10.78.0.1"
 """The address at which other machines would reach the engine's host."""
-DEADLINE_S: Final = 400.0
-_BUILD_S: Final = 1800.0
 _PODMAN_PREFIX: Final = "localhost/roost-test/"
 # An empty /run hides the sockets of any Docker or containerd that this machine runs.
 _START: Final = f"""
@@ -37,16 +35,6 @@ ip link set lo up
 ip address add {ADDRESS}/32 dev lo
 exec dockerd --config-file "$0"
 """
-T = TypeVar("T")
-
-
-def eventually(probe: Callable[[], T], explain: Callable[[], str]) -> T:
-    """Return the first true result of `probe`, or fail with `explain()` after the deadline."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not (result := probe()):
-        assert time.monotonic() < deadline, explain()
-        time.sleep(0.5)
-    return result
 
 
 @dataclass(frozen=True)
@@ -68,7 +56,7 @@ class DockerHost:
         return subprocess.run(
             ["nsenter", f"--target={self.pid}", "--net", "bash", "-euo", "pipefail", "-c", script],
             cwd=self.folder, env=self.environment, stdin=subprocess.DEVNULL, capture_output=True,
-            text=True, check=False, timeout=DEADLINE_S,
+            text=True, check=False, timeout=3 * DEADLINE_S,
         )  # fmt: skip
 
     def run(self, script: str) -> str:
@@ -84,10 +72,10 @@ def build_images(archive: Path) -> None:
         options = [f"--build-arg={name}={value}" for name, value in build.get("args", {}).items()]
         options += [f"--target={build['target']}"] if "target" in build else []
         command = ["podman", "build", "--network=host", f"--tag={_PODMAN_PREFIX}{tag}", *options]
-        subprocess.run([*command, compose.ROOT], check=True, timeout=_BUILD_S)
+        subprocess.run([*command, compose.ROOT], check=True, timeout=10 * DEADLINE_S)
     names = [_PODMAN_PREFIX + tag for tag in compose.builds()]
     command = ["podman", "save", "--multi-image-archive", f"--output={archive}", *names]
-    subprocess.run(command, check=True, timeout=_BUILD_S)
+    subprocess.run(command, check=True, timeout=10 * DEADLINE_S)
 
 
 @contextmanager
@@ -109,9 +97,11 @@ def running_engine(archive: Path, folder: Path) -> Iterator[DockerHost]:
             )  # fmt: skip
         host = DockerHost(engine.pid, folder, environment)
         try:
-            eventually(
+            wait_until(
                 lambda: engine.poll() is not None or "API listen on" in log.read_text(),
-                log.read_text,
+                details=log.read_text,
+                deadline_s=3 * DEADLINE_S,
+                max_pause_s=0.5,
             )
             assert engine.poll() is None, log.read_text()
             host.run(f"docker load --input {archive}")
@@ -120,7 +110,7 @@ def running_engine(archive: Path, folder: Path) -> Iterator[DockerHost]:
             yield host
         finally:
             engine.terminate()  # It stops its containers first.
-            engine.wait(DEADLINE_S)
+            engine.wait(3 * DEADLINE_S)
 
 
 def _environment(root: Path) -> dict[str, str]:

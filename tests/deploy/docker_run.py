@@ -19,8 +19,10 @@ from typing import Any, Final
 
 import pytest
 
+from tests.support.waiting import DEADLINE_S, wait_until
+
 from . import compose, docker_engine
-from .docker_engine import ADDRESS, DockerHost, eventually
+from .docker_engine import ADDRESS, DockerHost
 
 GUIDE: Final = "docs/guides/operations/deployment.md"
 PROPLETS: Final = ("proplet-1", "proplet-2", "proplet-3")
@@ -60,9 +62,11 @@ def run_round(host: DockerHost, *devices: str, options: str = "") -> dict[str, A
 
 def await_online(host: DockerHost, device: str, container: str) -> None:
     watch = f"mosquitto_sub -t proplets/{device}/presence -C 1 -W 5"
-    eventually(
+    wait_until(
         lambda: '"online"' in host.attempt(f"docker compose exec -T broker {watch}").stdout,
-        lambda: host.run(f"docker logs {container} 2>&1"),
+        details=lambda: host.run(f"docker logs {container} 2>&1"),
+        deadline_s=3 * DEADLINE_S,
+        max_pause_s=0.5,
     )
 
 
@@ -133,9 +137,11 @@ class TestDemonstration:
         assert outcome["outcome"] == "completed", outcome
         assert outcome["verdicts"] == dict.fromkeys(PROPLETS, "accepted")
         story = r"round\.started.*r-0001(.*update\.accepted){3}.*round\.completed.*global_model_v1"
-        eventually(
+        wait_until(
             lambda: re.search(story, logs(demo, "coordinator"), re.DOTALL),
-            lambda: logs(demo, "coordinator"),
+            details=lambda: logs(demo, "coordinator"),
+            deadline_s=3 * DEADLINE_S,
+            max_pause_s=0.5,
         )
 
     def test_only_the_anonymous_port_ignores_the_address(self, demo: DockerHost) -> None:
@@ -245,7 +251,12 @@ class TestDeployment:
         inspect = "docker inspect --format '{{.State.Pid}}' $(docker compose ps -aq coordinator)"
         pid = int(site.run(inspect))
         site.run(f"kill -KILL {pid}")
-        eventually(lambda: int(site.run(inspect)) not in (0, pid), lambda: logs(site))
+        wait_until(
+            lambda: int(site.run(inspect)) not in (0, pid),
+            details=lambda: logs(site),
+            deadline_s=3 * DEADLINE_S,
+            max_pause_s=0.5,
+        )
         run_round(site, *PROPLETS)
 
     def test_doctor_gives_compose_commands(self, site: DockerHost) -> None:

@@ -10,11 +10,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support.waiting import DEADLINE_S
+
 from . import dockerfile
 from .compose import ROOT
 from .machine import ENTER
-
-_LIMIT_S = 300
 
 
 def find_uv() -> Path | None:
@@ -76,7 +76,7 @@ def build(package: str, source: Path, folder: Path, uv: Path) -> Path:
         file.write_text(json.dumps(spec))
         told = subprocess.run(
             ["unshare", "--mount", sys.executable, str(ENTER), str(file)],
-            capture_output=True, text=True, check=False, timeout=_LIMIT_S,
+            capture_output=True, text=True, check=False, timeout=2 * DEADLINE_S,
         )  # fmt: skip
         assert told.returncode == 0, told.stdout + told.stderr
     return place

@@ -4,8 +4,7 @@ import json
 import os
 import secrets
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,18 +16,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.programs import require_program
+from tests.support.waiting import DEADLINE_S, wait_until
 
 CHART = Path(__file__).parents[2] / "deploy" / "helm"
-DEADLINE_S = 180
-
-
-def eventually(condition: Callable[[], Any], describe: Callable[[], str] = str) -> Any:
-    """Return the first true result of a condition."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, describe()
-        time.sleep(0.5)
-    return result
 
 
 @dataclass
@@ -117,9 +107,9 @@ def running_api_server(folder: Path) -> Iterator[Tools]:
         stack.enter_context(_server(folder, "etcd", *etcd_options))
         stack.enter_context(_server(folder, "kube-apiserver", *api_options))
         tools = Tools(folder)
-        eventually(
+        wait_until(
             lambda: tools.run("kubectl", "get", "--raw=/readyz").returncode == 0,
-            lambda: (folder / "kube-apiserver.log").read_text()[-3000:],
+            details=lambda: (folder / "kube-apiserver.log").read_text()[-3000:],
         )
         tools.output("kubectl", "create", "namespace", "roost")
         label = "pod-security.kubernetes.io/enforce=restricted"

@@ -19,9 +19,10 @@ from typing import Any
 import httpx
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from . import dockerfile
-from .kubernetes import DEADLINE_S, Tools, eventually
+from .kubernetes import Tools
 from .machine import ENTER
 
 
@@ -66,7 +67,7 @@ class Pod:
     def await_probe(self, name: str) -> None:
         """Wait until one of the container's probes succeeds."""
         probe = self._container[name]["httpGet"]
-        eventually(lambda: self.get(probe["port"], probe["path"]).is_success, self.log)
+        wait_until(lambda: self.get(probe["port"], probe["path"]).is_success, details=self.log)
 
     def exec(self, *words: object, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run a command in the container, like `kubectl exec`."""

@@ -24,9 +24,10 @@ from tests.support.processes import Process
 from tests.support.programs import require_program
 from tests.support.proxied_network import BLOCKS
 from tests.support.seaweedfs import s3_bucket
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from . import images
-from .kubernetes import CHART, DEADLINE_S, eventually, running_api_server
+from .kubernetes import CHART, running_api_server
 from .machine import may_make_containers
 from .pod import Pod
 
@@ -129,9 +130,9 @@ def metrics(pod, service):
 
 
 def await_role(pod, leader):
-    eventually(
+    wait_until(
         lambda: all(metrics(pod, name).get(("roost_leader", None)) == leader for name in LEASED),
-        pod.log,
+        details=pod.log,
     )
 
 
@@ -146,7 +147,9 @@ def create_digits(folder: Path) -> Path:
 
 
 def run_round(pod, *options):
-    eventually(lambda: '"online"' in pod.exec("roost", "proplet", "list", "--json").stdout, pod.log)
+    wait_until(
+        lambda: '"online"' in pod.exec("roost", "proplet", "list", "--json").stdout, details=pod.log
+    )
     output = pod.exec("roost", "round", "start", "--participants=attic", "--json", *options).stdout
     return json.loads(output.splitlines()[-1])
 
@@ -181,7 +184,7 @@ def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_
                 process.communicate(timeout=DEADLINE_S)
             return process.returncode == 0
 
-        eventually(join, first.log)
+        wait_until(join, details=first.log)
         shutil.copytree(create_digits(tmp_path / "digits"), device / "data", dirs_exist_ok=True)
         stack.enter_context(proplet(device / "proplet.env"))
         first.exec("roost", "model", "init", "--arch=mlp", "--layers=64,32,10")
@@ -202,9 +205,9 @@ def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_
         failing = ("--participants=attic", "--rounds=1", '--hyperparams={"dataset": "missing"}')
         assert ("roost_model_accuracy", "global_model") in metrics(second, "coordinator")
         result = second.exec("roost", "experiment", "start", *failing, check=False)
-        eventually(
+        wait_until(
             lambda: ("roost_events_total", "experiment.failed") in metrics(second, "coordinator"),
-            lambda: result.stdout + result.stderr,
+            details=lambda: result.stdout + result.stderr,
         )
 
 

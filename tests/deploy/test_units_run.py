@@ -8,7 +8,6 @@ import pwd
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +16,7 @@ import pytest
 from roost.site.broker_config.mosquitto import find_mosquitto
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from . import units
 from .compose import ROOT
@@ -25,7 +25,6 @@ from .machine import ENTER, may_make_containers
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 PROPLETS = ("proplet-1", "proplet-2")
-DEADLINE_S = 180.0
 _FIRST_UID = 61184  # where systemd begins with dynamic users
 
 
@@ -96,17 +95,21 @@ class Host:
 
     def await_online(self, proplet: str) -> None:
         """Wait until a proplet's presence is at the broker."""
-        deadline = time.monotonic() + DEADLINE_S
-        while proplet not in (seen := self.roost("proplet", "list")):
-            assert time.monotonic() < deadline, seen
+        wait_until(
+            lambda: self.roost("proplet", "list"),
+            f"{proplet} is listed",
+            accept=lambda listing: proplet in listing,
+        )
 
     def await_said(self, name: str, words: str) -> None:
         """Wait until a unit logs something."""
-        log, deadline = self.folder / f"{name}.log", time.monotonic() + DEADLINE_S
-        while words not in log.read_text(errors="replace"):
-            assert self.running[name].poll() is None, log.read_text(errors="replace")
-            assert time.monotonic() < deadline, log.read_text(errors="replace")
-            subprocess.run(["sleep", "0.1"], check=True)
+
+        def read_log() -> str:
+            text = (self.folder / f"{name}.log").read_text(errors="replace")
+            assert words in text or self.running[name].poll() is None, text
+            return text
+
+        wait_until(read_log, f"{name} logs {words!r}", accept=lambda text: words in text)
 
 
 @pytest.fixture

@@ -71,6 +71,7 @@ from tests.support.problems import make_problem
 from tests.support.processes import Process
 from tests.support.secured_broker import SecuredBroker, make_site, running_broker
 from tests.support.success_messages import breaks
+from tests.support.waiting import DEADLINE_S
 
 
 class FaultClock:
@@ -646,7 +647,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, st
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("ROOST_MDNS", "off")
             with start("doctor", "--json", "--state", root, "--broker", url) as doctor:
-                out, err = doctor.communicate(timeout=60)
+                out, err = doctor.communicate(timeout=DEADLINE_S)
         assert doctor.returncode == 1, err
         yield [json.loads(line) for line in out.splitlines()]
 
@@ -1121,8 +1122,10 @@ def test_device_reports_a_startup_failure_in_telemetry(joined: Joined) -> None:
     command = [sys.executable, "-m", "roost.proplet"]
     with BrokerConnection.connect(f"mqtt://127.0.0.1:{joined.hub.site.loopback_port}") as wire:
         wire.subscribe(TELEMETRY.format(proplet_id="attic"))
-        ended = subprocess.run(command, env=env, capture_output=True, timeout=60, check=False)
-        felt = decode_received(TELEMETRY, wire.next(10), Telemetry)
+        ended = subprocess.run(
+            command, env=env, capture_output=True, timeout=DEADLINE_S, check=False
+        )
+        felt = decode_received(TELEMETRY, wire.next(DEADLINE_S), Telemetry)
     assert ended.returncode == 1, ended
     assert felt is not None
     assert felt.ended

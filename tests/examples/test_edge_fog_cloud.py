@@ -9,8 +9,6 @@ import runpy
 import shutil
 import subprocess
 import sys
-import threading
-import time
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
@@ -26,6 +24,7 @@ import pytest
 from tests.support.kafka import kafka_cluster
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 HERE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
 RUN = (sys.executable, HERE / "run.py")
@@ -134,7 +133,7 @@ def test_load_anomaly_is_reported_each_minute(tmp_path: Path) -> None:
         capture_output=True,
         text=True,
         check=False,
-        timeout=300,
+        timeout=2 * DEADLINE_S,
     )
     assert done.returncode == 0, done.stderr
     reports = json.loads(done.stdout)
@@ -162,13 +161,14 @@ def options(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[str
 
 def three_rounds(page: str) -> Any:
     """The model's curve on Roost's page, which hears of the third round perhaps a moment later."""
-    deadline, pause = time.monotonic() + 60, threading.Event()
-    while True:
-        with urlopen(f"{page}/api/v1/models/fog/curve", timeout=60) as answer:
-            curve = json.load(answer)
-        if len(curve["loss"]) >= 3 or time.monotonic() > deadline:
-            return curve
-        pause.wait(0.1)
+
+    def read_curve() -> Any:
+        with urlopen(f"{page}/api/v1/models/fog/curve", timeout=DEADLINE_S) as answer:
+            return json.load(answer)
+
+    return wait_until(
+        read_curve, "the curve has three rounds", accept=lambda curve: len(curve["loss"]) >= 3
+    )
 
 
 @pytest.mark.slow

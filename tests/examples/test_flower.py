@@ -4,7 +4,6 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import numpy as np
@@ -17,12 +16,14 @@ from benchmarks.flower.on_roost import ADAPTER, COMMAND, allow_app, run_server
 from benchmarks.training.flower import deployment
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, TIMEOUT_SCALE, wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system]
 
 PROBE = Path(__file__).with_name("flower_probe")
 APPS = {"numpy": ADAPTER / "apps/numpy-app", "pytorch": ADAPTER / "apps/pytorch-app"}
-DEADLINE_S, DISCARD_DEADLINE_S = 300, 30
+#: Chunks must be discarded, not left to expire.
+DISCARDED_WITHIN_S = 30 * TIMEOUT_SCALE
 LOAD_FAILED, RAISED, NO_REPLY, NODE_UNAVAILABLE, CRASHED = 1, 2, 4, 5, 8
 
 
@@ -39,14 +40,14 @@ class Site:
     def run(self, program, app, config, *options):
         """Run an app, and return its result."""
         options = ("--broker", self.broker, *options)
-        return run_server(program, app, self.folder, config, *options, timeout_s=DEADLINE_S)
+        return run_server(program, app, self.folder, config, *options, timeout_s=2 * DEADLINE_S)
 
 
 @pytest.fixture(scope="module")
 def flower():
     """Install Flower in its own environment, because its pins conflict with Roost's."""
     try:
-        deployment.install(DEADLINE_S)
+        deployment.install(2 * DEADLINE_S)
     except (OSError, subprocess.SubprocessError) as error:
         pytest.skip(f"SKIPPED LOUDLY: Flower cannot be installed: {error}")
     with pytest.MonkeyPatch.context() as patch:
@@ -119,13 +120,18 @@ def test_nodes_get_the_run_config_and_their_node_config(probe):
 def test_large_messages_arrive_and_leave_no_chunks_in_the_broker(site, probe):
     assert probe["large"] == [True, True]
     topics = ("blobs/proplet-1/+/0", "blobs/proplet-2/+/0", "blobs/operator/+/30")
-    deadline = time.monotonic() + DISCARD_DEADLINE_S
-    while True:  # A device may discard its last reply after the server has exited.
+
+    def retained_topics():
         with connect(site.broker).wire() as wire:
-            if not (chunks := wire.collect(*topics)):
-                return
-        assert time.monotonic() < deadline, [chunk.topic for chunk in chunks]
-        time.sleep(0.2)
+            return [chunk.topic for chunk in wire.collect(*topics)]
+
+    # A device may discard its last reply after the server has exited.
+    wait_until(
+        retained_topics,
+        "no chunks are left",
+        accept=lambda left: not left,
+        deadline_s=DISCARDED_WITHIN_S,
+    )
 
 
 def test_a_node_handles_messages_in_order_and_keeps_its_state(probe):
@@ -199,7 +205,7 @@ def run_adapter(*arguments, **env):
         capture_output=True,
         text=True,
         check=False,
-        timeout=DEADLINE_S,
+        timeout=2 * DEADLINE_S,
     )
 
 

@@ -11,6 +11,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from tests.support.waiting import DEADLINE_S
+
 EXAMPLES = Path(__file__).parents[2] / "examples"
 LEARNT = re.compile(r"^(.+?) +([0-9.]+)%?$", re.MULTILINE)
 
@@ -22,7 +24,7 @@ def run(name: str, state: Path, *options: str) -> dict[str, float]:
         capture_output=True,
         text=True,
         check=False,
-        timeout=300,
+        timeout=2 * DEADLINE_S,
     )
     if "cannot be fetched" in done.stderr:
         pytest.skip(f"SKIPPED LOUDLY: {done.stderr}")

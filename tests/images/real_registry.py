@@ -25,10 +25,10 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 from roost.site.tls import certificates
 
-from tests.support.ports import free_port
+from tests.support.ports import free_port, is_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-WAIT_S: Final = 60.0
 USER, PASSWORD = "lager", "geheim"
 # Of PASSWORD, by Debian's `htpasswd -B`.
 HTPASSWD: Final = f"{USER}:$2y$05$qhGj4SNrFBrMRiF9h0hOVu5f81hUpb.qaa.mIb/uSAw7C/ej0JlsS\n"
@@ -69,21 +69,17 @@ def docker_registry(folder: Path, config: str = "", http: str = "") -> Iterator[
         yield address
     finally:
         process.kill()
-        process.wait(WAIT_S)
+        process.wait(DEADLINE_S)
 
 
 def _await(address: str, process: Process[bytes]) -> None:
     host, _, port = address.partition(":")
-    end = time.monotonic() + WAIT_S
-    while time.monotonic() < end and process.poll() is None:
-        try:
-            socket.create_connection((host, int(port)), 1).close()
-        except OSError:
-            with pytest.raises(subprocess.TimeoutExpired):
-                process.wait(0.02)
-        else:
-            return
-    raise AssertionError("docker-registry does not listen")
+
+    def is_listening() -> bool:
+        assert process.poll() is None, "docker-registry exited"
+        return is_open(host, int(port))
+
+    wait_until(is_listening, "docker-registry listens")
 
 
 def login_file(file: Path, host: str, username: str = USER, password: str = PASSWORD) -> Path:
@@ -245,7 +241,7 @@ class FaultyRelay:
             host, _, port = self._target.partition(":")
             registry = socket.create_connection((host, int(port)))
             for each in (client, registry):
-                each.settimeout(WAIT_S)  # who reads slowly is not cut off
+                each.settimeout(DEADLINE_S)  # who reads slowly is not cut off
             for pump in (
                 threading.Thread(target=self._pump, args=(client, registry, None, self._note)),
                 threading.Thread(target=self._pump, args=(registry, client, left)),

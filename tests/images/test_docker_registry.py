@@ -37,7 +37,7 @@ from .real_registry import (
 pytestmark = pytest.mark.system
 WASM = b"\0asm\x01\0\0\0" + bytes(range(256)) * 4000
 LIMIT = 10**7
-TIMEOUT_S = 60.0
+REGISTRY_TIMEOUT_S = 60.0
 SILENCE_S = 3.0
 TASK_S = 3600.0
 
@@ -88,7 +88,7 @@ def token_host(folder: Path, tokens: TokenServer) -> Iterator[str]:
 @pytest.fixture(scope="module")
 def pushed(open_host: str) -> ImageReference:
     """Push an image to the open registry; return it by digest."""
-    return push(RegistryOptions(TIMEOUT_S), parse(f"oci://{open_host}/demo/app:v1"))
+    return push(RegistryOptions(REGISTRY_TIMEOUT_S), parse(f"oci://{open_host}/demo/app:v1"))
 
 
 def push(access: RegistryOptions, where: ImageReference) -> ImageReference:
@@ -115,12 +115,12 @@ def test_pull_by_tag_or_digest_returns_the_image_or_not_found(
     """IMAGE-010."""
     tagged = ImageReference(pushed.host, pushed.name, "v1", None)
     for where in (pushed, tagged):
-        assert pull(RegistryOptions(TIMEOUT_S), where, tmp_path / "found") == WASM
+        assert pull(RegistryOptions(REGISTRY_TIMEOUT_S), where, tmp_path / "found") == WASM
         (tmp_path / "found").unlink()
     for missing in ("demo/app:v2", "demo/other:v1", "demo/app@sha256:" + "0" * 64):
         with pytest.raises(ImageNotFoundError, match="no such image"):
             pull(
-                RegistryOptions(TIMEOUT_S),
+                RegistryOptions(REGISTRY_TIMEOUT_S),
                 parse(f"oci://{pushed.host}/{missing}"),
                 tmp_path / "found",
             )
@@ -129,18 +129,18 @@ def test_pull_by_tag_or_digest_returns_the_image_or_not_found(
 def test_pinned_digest_is_unaffected_when_the_tag_moves(open_host: str, tmp_path: Path) -> None:
     """IMAGE-001."""
     tag = parse(f"oci://{open_host}/moving:latest")
-    first = push(RegistryOptions(TIMEOUT_S), tag)
-    with RegistryClient(RegistryOptions(TIMEOUT_S), tag, ACTIONS) as talk:
+    first = push(RegistryOptions(REGISTRY_TIMEOUT_S), tag)
+    with RegistryClient(RegistryOptions(REGISTRY_TIMEOUT_S), tag, ACTIONS) as talk:
         second = push_image(talk, WASM + b"more")
     assert first != second
-    assert pull(RegistryOptions(TIMEOUT_S), first, tmp_path / "first") == WASM
-    assert pull(RegistryOptions(TIMEOUT_S), tag, tmp_path / "now") == WASM + b"more"
+    assert pull(RegistryOptions(REGISTRY_TIMEOUT_S), first, tmp_path / "first") == WASM
+    assert pull(RegistryOptions(REGISTRY_TIMEOUT_S), tag, tmp_path / "now") == WASM + b"more"
 
 
 def test_an_image_that_is_too_large_is_not_fetched(pushed: ImageReference, tmp_path: Path) -> None:
     """IMAGE-010."""
     with pytest.raises(ImageRejectedError, match=f"{len(WASM)} bytes, the limit is 1000"):
-        pull(RegistryOptions(TIMEOUT_S), pushed, tmp_path / "found", limit=1000)
+        pull(RegistryOptions(REGISTRY_TIMEOUT_S), pushed, tmp_path / "found", limit=1000)
     assert not (tmp_path / "found").exists()
 
 
@@ -149,13 +149,13 @@ def test_corrupted_blob_fails_the_digest_check(
 ) -> None:
     """IMAGE-010."""
     where = parse(f"oci://{open_host}/damaged:v1")
-    with RegistryClient(RegistryOptions(TIMEOUT_S), where, ACTIONS) as talk:
+    with RegistryClient(RegistryOptions(REGISTRY_TIMEOUT_S), where, ACTIONS) as talk:
         push_image(talk, WASM + b"damaged")
     sha256 = hashlib.sha256(WASM + b"damaged").hexdigest()
     (blob,) = (folder / "open").rglob(f"{sha256}/data")
     blob.write_bytes(WASM + b"DAMAGED")
     with pytest.raises(ImageRejectedError, match="does not match its digest and size"):
-        pull(RegistryOptions(TIMEOUT_S), where, tmp_path / "found")
+        pull(RegistryOptions(REGISTRY_TIMEOUT_S), where, tmp_path / "found")
 
 
 def test_interrupted_download_resumes_with_range_requests(
@@ -164,7 +164,7 @@ def test_interrupted_download_resumes_with_range_requests(
     """IMAGE-012."""
     line = FaultyRelay(pushed.host, [200_000, 300_000, 100_000])
     try:
-        access = RegistryOptions(TIMEOUT_S, pause=lambda _s: None)
+        access = RegistryOptions(REGISTRY_TIMEOUT_S, pause=lambda _s: None)
         assert pull(access, at(pushed, line.address), tmp_path / "found") == WASM
         assert line.cuts == []
         begins = [int(found) for found in re.findall(rb"Range: bytes=(\d+)-", line.asked)]
@@ -196,29 +196,29 @@ def test_stalled_download_stops_at_the_deadline_and_can_resume(
     assert late == [TASK_S]
     held = (tmp_path / "found").stat().st_size
     assert 0 < held < len(WASM)
-    assert pull(RegistryOptions(TIMEOUT_S), pushed, tmp_path / "found") == WASM
+    assert pull(RegistryOptions(REGISTRY_TIMEOUT_S), pushed, tmp_path / "found") == WASM
 
 
 def test_private_registry_requires_trusted_ca_and_correct_password(
     locked_host: str, authority: CertificateAuthority, tmp_path: Path
 ) -> None:
     """IMAGE-011, IMAGE-015."""
-    access = RegistryOptions(TIMEOUT_S, ca_file=authority.ca)
+    access = RegistryOptions(REGISTRY_TIMEOUT_S, ca_file=authority.ca)
     by_tls = parse(f"oci://{locked_host}/team/app:v1")
     known = login_file(tmp_path / "known.json", by_tls.host)
     wrong = login_file(tmp_path / "wrong.json", by_tls.host, password="falsch")
     cases: list[tuple[RegistryOptions, str]] = [
-        (RegistryOptions(TIMEOUT_S, credentials=known), "ROOST_REGISTRY_CA"),
+        (RegistryOptions(REGISTRY_TIMEOUT_S, credentials=known), "ROOST_REGISTRY_CA"),
         (access, "requires a login .401.: set ROOST_REGISTRY_AUTH"),
         (
-            RegistryOptions(TIMEOUT_S, ca_file=authority.ca, credentials=wrong),
+            RegistryOptions(REGISTRY_TIMEOUT_S, ca_file=authority.ca, credentials=wrong),
             "denied access to 'lager'",
         ),
     ]
     for lacking, said in cases:
         with pytest.raises(ImageUnavailableError, match=said):
             push(lacking, tls(by_tls))
-    full = RegistryOptions(TIMEOUT_S, ca_file=authority.ca, credentials=known)
+    full = RegistryOptions(REGISTRY_TIMEOUT_S, ca_file=authority.ca, credentials=known)
     pinned = push(full, tls(by_tls))
     assert pull(full, tls(pinned), tmp_path / "found") == WASM
 
@@ -243,7 +243,7 @@ def test_registry_without_tls_error_names_the_http_setting(open_host: str, tmp_p
         ImageUnavailableError, match=r"does not support TLS: .* ROOST_HTTP_REGISTRIES"
     ):
         pull(
-            RegistryOptions(TIMEOUT_S),
+            RegistryOptions(REGISTRY_TIMEOUT_S),
             tls(parse(f"oci://{open_host}/demo/app:v1")),
             tmp_path / "found",
         )
@@ -257,7 +257,7 @@ def test_local_tls_registry_error_suggests_another_host_name(
         ImageUnavailableError, match="if the registry uses TLS, use another host name"
     ):
         pull(
-            RegistryOptions(TIMEOUT_S),
+            RegistryOptions(REGISTRY_TIMEOUT_S),
             parse(f"oci://{locked_host}/demo/app:v1"),
             tmp_path / "found",
         )
@@ -268,7 +268,9 @@ def test_bearer_token_is_requested_with_minimal_scope(
 ) -> None:
     """IMAGE-011."""
     where = parse(f"oci://{token_host}/team/app:v1")
-    known = RegistryOptions(TIMEOUT_S, credentials=login_file(tmp_path / "known.json", token_host))
+    known = RegistryOptions(
+        REGISTRY_TIMEOUT_S, credentials=login_file(tmp_path / "known.json", token_host)
+    )
     push(known, where)
     assert set(tokens.asked[-1].rpartition(":")[2].split(",")) == {"pull", "push"}
     tokens.asked.clear()
@@ -278,8 +280,11 @@ def test_bearer_token_is_requested_with_minimal_scope(
         assert visit.signatures(visit.manifest().sha256) == ()
     stranger = login_file(tmp_path / "wrong.json", token_host, password=f"not {PASSWORD}")
     for access, cure in (
-        (RegistryOptions(TIMEOUT_S), "set ROOST_REGISTRY_AUTH or --auth"),
-        (RegistryOptions(TIMEOUT_S, credentials=stranger), "correct the credentials in the file"),
+        (RegistryOptions(REGISTRY_TIMEOUT_S), "set ROOST_REGISTRY_AUTH or --auth"),
+        (
+            RegistryOptions(REGISTRY_TIMEOUT_S, credentials=stranger),
+            "correct the credentials in the file",
+        ),
     ):
         with pytest.raises(
             ImageUnavailableError, match=f"{token_host} did not issue a token .401.: {cure}"
@@ -290,11 +295,11 @@ def test_bearer_token_is_requested_with_minimal_scope(
 def test_pushed_signatures_accumulate_under_the_cosign_tag(pushed: ImageReference) -> None:
     """IMAGE-031."""
     sha256 = pushed.digest or ""
-    with Registry(RegistryOptions(TIMEOUT_S), LIMIT).open_repository(pushed) as visit:
+    with Registry(RegistryOptions(REGISTRY_TIMEOUT_S), LIMIT).open_repository(pushed) as visit:
         assert visit.signatures(sha256) == ()
         both = (Signature(b"one", b"{}"), Signature(b"two", b"[]"))
         for each in both:
-            with RegistryClient(RegistryOptions(TIMEOUT_S), pushed, ACTIONS) as talk:
+            with RegistryClient(RegistryOptions(REGISTRY_TIMEOUT_S), pushed, ACTIONS) as talk:
                 push_signature(talk, sha256, each)
         assert visit.signatures(sha256) == both
         assert sorted(visit.tags()) == [f"sha256-{sha256}.sig", "v1"]

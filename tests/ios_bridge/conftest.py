@@ -24,8 +24,8 @@ from roost.protocol.phone import topics
 from roost.protocol.phone.messages import InvitePhone
 
 from tests.support.processes import Process, start_service
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 60.0
 TOKEN = "T" * 22
 
 

@@ -8,6 +8,8 @@ from roost.ios_bridge.adapters.http_server import WebServer
 from roost.site.tls import certificates
 from starlette.applications import Starlette
 
+from tests.support.waiting import DEADLINE_S
+
 
 def test_renewed_certificate_is_served_once_its_key_is_in_place(tmp_path):
     """BROKER-163."""
@@ -21,7 +23,7 @@ def test_renewed_certificate_is_served_once_its_key_is_in_place(tmp_path):
 
     def served():
         server.reload_certificate()
-        return ssl.get_server_certificate(("127.0.0.1", server.port), timeout=60).encode()
+        return ssl.get_server_certificate(("127.0.0.1", server.port), timeout=DEADLINE_S).encode()
 
     server.start()
     try:

@@ -25,7 +25,9 @@ from roost.ios_bridge.core.state_changes import LINK
 from roost.ios_bridge.settings import BridgeSettings
 from roost.protocol.phone.messages import InvitePhone
 
-from .websocket import DEADLINE_S, WebSocketClient
+from tests.support.waiting import DEADLINE_S
+
+from .websocket import WebSocketClient
 from .world import World, phone_status, world
 
 TOKEN = "A" * 22

@@ -16,8 +16,10 @@ from roost.ios_bridge.adapters import mqtt_proxy
 from roost.ios_bridge.core.packet_filter import Packet, PacketFilter
 from roost.site.tls.certificates import create_ca, issue_certificate
 
+from tests.support.waiting import DEADLINE_S
+
 from .test_http_api import BridgeHarness, connect
-from .websocket import DEADLINE_S, WebSocketClient
+from .websocket import WebSocketClient
 
 NAME = "attic"
 NOW = datetime.now(UTC)

@@ -22,8 +22,9 @@ from roost.protocol.task.request import TaskRequest
 from roost.simulation.phones import WasmtimeRunner
 
 from tests.support.processes import start_service
+from tests.support.waiting import DEADLINE_S
 
-from .conftest import DEADLINE_S, Bridge, Operator
+from .conftest import Bridge, Operator
 
 pytestmark = pytest.mark.system
 WORKLOADS = Path(__file__).parents[2] / "workloads"

@@ -34,11 +34,13 @@ from tests.proplet.guests import build
 from tests.sums.devices import cached_keys, plan_for
 from tests.sums.key_certificates import NOW, REGISTRAR, TRUST
 from tests.support.processes import start_service
+from tests.support.waiting import DEADLINE_S
 
-from .conftest import DEADLINE_S, Bridge, Operator
+from .conftest import Bridge, Operator
 from .test_simulator import paired
 from .world import IMAGE, PLAIN, SHA, World, phone_status, start, world
 
+TASK_DEADLINE_S = 60.0
 KEYS = PhoneKeys(**cached_keys(0)[1].model_dump(include=set(PhoneKeys.model_fields)))
 WANTED = PrivateSum(at_least=4, id="warm")
 SUMMED = PLAIN.model_copy(update={"outputs": (TaskOutput(file="n", topic="to", sum=WANTED),)})
@@ -186,7 +188,7 @@ def test_sum_over_phones_and_proplets_reveals_only_the_total(
             operator.wait(f"proplets/{name}/presence", lambda said: "sums" in said["runtimes"])
         request = TaskRequest(
             task_id="warm", image=f"file:{house / 'warm.wasm'}", proplets=(*BOARDS, *PHONES),
-            deadline_s=DEADLINE_S,
+            deadline_s=TASK_DEADLINE_S,
             outputs=(TaskOutput(file="n", topic="outputs/house", sum=PrivateSum(at_least=4)),),
         )  # fmt: skip
         operator.publish("tasks/launch", request)

@@ -36,7 +36,9 @@ from roost.protocol.task import topics as tasks
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskSpec
 
-from .conftest import DEADLINE_S, Bridge, Operator, pair
+from tests.support.waiting import DEADLINE_S
+
+from .conftest import Bridge, Operator, pair
 
 pytestmark = pytest.mark.system
 WASM = b"\0asm\1\0\0\0"

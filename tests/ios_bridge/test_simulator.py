@@ -38,8 +38,9 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskSpec
 
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
-from .conftest import DEADLINE_S, Bridge, Operator
+from .conftest import Bridge, Operator
 
 pytestmark = pytest.mark.system
 WASM = b"\0asm\1\0\0\0"

@@ -26,7 +26,9 @@ from roost.ios_bridge.invitation import format_fingerprint
 from roost.ios_bridge.settings import BridgeSettings
 from roost.site.tls.certificates import create_ca, issue_certificate
 
-from .conftest import DEADLINE_S, Bridge
+from tests.support.waiting import DEADLINE_S
+
+from .conftest import Bridge
 
 NOW = datetime(2026, 11, 22, tzinfo=UTC)
 URL = "https://roost.local:8470"

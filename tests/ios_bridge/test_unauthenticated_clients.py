@@ -22,8 +22,10 @@ from roost.site.tls.certificates import create_ca, issue_certificate
 from starlette.applications import Starlette
 from wsproto.events import CloseConnection
 
+from tests.support.waiting import DEADLINE_S, wait_until
+
 from .test_http_api import CONTENT, SHA, BridgeHarness
-from .websocket import DEADLINE_S, WebSocketClient
+from .websocket import WebSocketClient
 from .world import phone_status, world
 
 NOW = datetime.now(UTC)
@@ -179,7 +181,7 @@ def test_websocket_and_slow_upload_outlive_the_header_timeout(
 
     def slowly() -> Iterator[bytes]:
         yield b"a"
-        assert await_uploads(house, 1)
+        await_uploads(house, 1)
         let_time_pass(house, outwait)
         yield b"b"
 
@@ -213,7 +215,7 @@ def test_pipelined_upload_outlives_the_header_timeout(
     first = HEAD + b"\r\n" + half_an_output(device, secret)
     with socket.create_connection(("127.0.0.1", house.port), DEADLINE_S) as line:
         line.sendall(first)
-        assert await_uploads(house, 1)
+        await_uploads(house, 1)
         let_time_pass(house, outwait)
         line.sendall(b"b")
         read_until(line, b" 204 ")
@@ -245,10 +247,10 @@ def test_uploads_beyond_the_concurrency_limit_return_503(house: BridgeHarness) -
         for number in range(1, phone_api.MAX_UPLOADS + 1):
             line = socket.create_connection(("127.0.0.1", house.port), DEADLINE_S)
             lines.enter_context(line).sendall(half_an_output(*phone))
-            assert await_uploads(house, number)
+            await_uploads(house, number)
         late = house.http.put("/updates/r:t/1/f", auth=phone, content=b"ab")
         assert (late.status_code, late.json()["name"]) == (503, "busy")
-    assert await_uploads(house, 0)
+    await_uploads(house, 0)
     assert house.http.put("/updates/r:t/1/f", auth=phone, content=b"ab").status_code == 204
 
 
@@ -274,12 +276,15 @@ def test_slow_disk_sync_does_not_block_other_requests(
         assert put.result(DEADLINE_S).status_code == 204
 
 
-def await_uploads(house: BridgeHarness, number: int) -> bool:
+def await_uploads(house: BridgeHarness, number: int) -> None:
     """Wait until a phone hands in so many outputs at once; each look is a request to the bridge."""
-    ends = time.monotonic() + DEADLINE_S
-    while house.web.uploads["phone"] != number and time.monotonic() < ends:
-        house.http.get("/index.html")
-    return house.web.uploads["phone"] == number
+
+    def count_uploads() -> int:
+        if house.web.uploads["phone"] != number:
+            house.http.get("/index.html")
+        return house.web.uploads["phone"]
+
+    wait_until(count_uploads, f"{number} uploads are open", accept=lambda seen: seen == number)
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,7 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 
 from tests.support.releases import RELEASES, export_release
-
-from .websocket import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 INDEX = b"<!doctype html><title>Roost</title>"
 

@@ -14,7 +14,7 @@ from wsproto.events import (
     TextMessage,
 )
 
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
 
 
 class WebSocketClient:

@@ -13,7 +13,7 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.wire.topic import matches
 
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,10 @@ from roost.chassis.settings import BrokerSettings
 from roost.manager.adapters.forwarder import Forwarder
 from roost.manager.adapters.wiring import forwarding_session
 
+from tests.support.waiting import DEADLINE_S
+
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
-from .client import DEADLINE_S, Client
+from .client import Client
 from .forwarding import RULES, DropRecorder
 from .world import EACH_BINDING, World, make_world
 

@@ -2,7 +2,7 @@
 
 import threading
 
-from .client import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 RULES = (("in/+/out", "all"),)
 

@@ -1,10 +1,8 @@
 """What `/healthz` of the manager says of its two connections."""
 
 import base64
-import contextlib
 import hashlib
 import os
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -15,15 +13,14 @@ import pytest
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from .. import conftest as broker_setup  # noqa: TID252 - the tests are no package
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
-from .client import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
 PASSWORD, SALT = "secret", b"twelve bytes"
-LOOKS = int(DEADLINE_S * 20)
 
 
 def user(name: str) -> str:
@@ -68,13 +65,15 @@ def wait_for(half_known: Mosquitto, tmp_path: Path) -> Iterator[Callable[[str], 
     with Process([sys.executable, "-m", "roost.manager"], env=environment) as process:
 
         def wait(wanted: str) -> None:
-            for _ in range(LOOKS):
+
+            def read_health() -> str:
                 said = ask(f"http://127.0.0.1:{port}/healthz")
-                if wanted in said:
-                    return
-                with contextlib.suppress(subprocess.TimeoutExpired):
-                    pytest.fail(f"it ended with {process.wait(0.05)}")
-            pytest.fail(f"it says: {said}")
+                assert wanted in said or process.poll() is None, f"exit code {process.poll()}"
+                return said
+
+            wait_until(
+                read_health, f"/healthz reports {wanted!r}", accept=lambda said: wanted in said
+            )
 
         yield wait
         process.kill()

@@ -3,6 +3,7 @@
 import json
 import os
 from collections.abc import Callable, Iterator
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -12,9 +13,10 @@ from roost.manager.adapters.wiring import forwarder_settings
 from roost.manager.settings import ManagerSettings
 
 from tests.support.processes import Process, start_service
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from ..conftest import Mosquitto  # noqa: TID252 - the tests are no package
-from .client import DEADLINE_S, Client
+from .client import Client
 from .world import EACH_BINDING
 
 pytestmark = pytest.mark.system
@@ -90,12 +92,14 @@ def manager(client: Client, make_manager: Callable[..., Manager]) -> Manager:
 
 def await_forwarding(client: Client) -> None:
     """Wait until the forwarder has subscribed, on a connection of its own; before, nobody hears."""
-    for attempt in range(int(DEADLINE_S)):
-        payload = str(attempt).encode()
+    attempts = count()
+
+    def is_forwarded() -> bool:
+        payload = str(next(attempts)).encode()
         client.publish("jobs/ready/results/p", payload)
-        if client.arrives("results", payload, 1):
-            return
-    raise AssertionError("nothing is forwarded")
+        return client.arrives("results", payload, 1)
+
+    wait_until(is_forwarded, "a message is forwarded")
 
 
 @pytest.fixture

@@ -12,11 +12,10 @@ from roost.model_server.core.effects import Clear, PublishCopy, Quantize, Refres
 from roost.model_server.core.events import BrokerRepublished, VersionDamaged
 
 from tests.support.memory_objects import SharedBucket
+from tests.support.waiting import DEADLINE_S
 
 from .test_adapters import LARGE, AdapterHarness
 from .test_serving import download
-
-DEADLINE_S = 60
 
 
 class Machine(AdapterHarness):

@@ -24,6 +24,7 @@ from tests.support.cli import Roost, roost, up
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.releases import export_release
+from tests.support.waiting import DEADLINE_S
 
 __all__ = ["roost"]
 pytestmark = [
@@ -47,7 +48,7 @@ def released_proplet(url: str, state: StateDir, path: str) -> Iterator[None]:
         connection.subscribe("proplets/old/presence")
         with Process([sys.executable, "-m", "roost.proplet"], env=env) as process:
             try:
-                message = connection.await_message(lambda _: True, 60.0, "no presence")
+                message = connection.await_message(lambda _: True, DEADLINE_S, "no presence")
                 presence = Presence.decode(message.payload)
                 assert presence.status is PresenceStatus.ONLINE
                 assert not presence.supports_on_demand
@@ -65,14 +66,14 @@ def retained_topics(url: str) -> list[str]:
 
 def await_cleared(connection: BrokerConnection, url: str) -> None:
     while retained_topics(url):
-        connection.await_message(lambda message: not message.payload, 60.0, "not cleared")
+        connection.await_message(lambda message: not message.payload, DEADLINE_S, "not cleared")
 
 
 def peak_retained(connection: BrokerConnection, blobs: int) -> int:
     """Wait until this many blobs were retained and cleared, and return the most at one time."""
     held, seen, peak = set[str](), set[str](), 0
     while held or len(seen) < blobs:
-        message = connection.await_message(lambda _: True, 60.0, f"still retained: {held}")
+        message = connection.await_message(lambda _: True, DEADLINE_S, f"still retained: {held}")
         (held.add if message.payload else held.discard)(message.topic)
         seen.add(message.topic)
         peak = max(peak, len(held))
@@ -93,7 +94,7 @@ def run_plain_round(url: str, start: Topic, model_uri: str) -> str:
     with BrokerConnection.connect(url) as connection:
         connection.subscribe(ROUND_COMPLETE.format(round_id=round_id))
         connection.publish(start.template, json.dumps(request).encode())
-        outcome = connection.await_message(lambda _: True, 60.0, f"no outcome of {round_id}")
+        outcome = connection.await_message(lambda _: True, DEADLINE_S, f"no outcome of {round_id}")
     return RoundComplete.decode(outcome.payload).outcome
 
 
@@ -133,7 +134,9 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         connection.subscribe(last_chunk)
         run("model", "retain", "2")
         connection.await_message(
-            lambda message: message.topic == last_chunk and bool(message.payload), 60.0, "no chunks"
+            lambda message: message.topic == last_chunk and bool(message.payload),
+            DEADLINE_S,
+            "no chunks",
         )
         assert retained_topics(url) == [*"01234", "manifest"]
 

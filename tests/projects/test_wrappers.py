@@ -24,6 +24,7 @@ from roost.protocol.task.request import TaskSpec
 from tests.proplet.adapters.test_executor import ExecutorHarness
 from tests.proplet.programs import run_request, runtime, sandboxed
 from tests.support.package_index import write_files
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, sandboxed]
 MAIN = """\
@@ -273,9 +274,9 @@ def test_shutdown_ends_jobs_and_leaves_their_tasks_for_the_next_start(cluster, i
     threads = [threading.Thread(target=execute, args=(task,), daemon=True) for task in "ab"]
     for thread in threads:  # The second task waits for the only slot.
         thread.start()
-    assert is_running.wait(60)
+    assert is_running.wait(DEADLINE_S)
     ServiceShutdown(executor, lambda: is_revoked).stop()
     assert cluster.has_saved
     for thread in threads:
-        thread.join(60)
+        thread.join(DEADLINE_S)
     assert (events, cluster.processes()) == ([], [])

@@ -9,6 +9,8 @@ import pytest
 from roost.proplet import __main__ as proplet
 from roost.proplet.allocator import release_free_memory
 
+from tests.support.waiting import DEADLINE_S
+
 from .test_wiring import build_proplet
 
 HAS_GLIBC = sys.platform == "linux" and platform.libc_ver()[0] == "glibc"
@@ -33,6 +35,6 @@ def test_proplet_trims_its_heap_periodically(tmp_path, monkeypatch):
     [task] = [part for part in components if getattr(part, "_do", None) == trimmed.set]
     task.start()
     try:
-        assert trimmed.wait(60)
+        assert trimmed.wait(DEADLINE_S)
     finally:
         task.stop()

@@ -15,8 +15,10 @@ from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.proplet_requests import StopReason
 from roost.wire.blob import Manifest
 
+from tests.support.waiting import DEADLINE_S
+
 from . import programs
-from .test_system import WAIT_S, Operator, PropletProcess, operator, running
+from .test_system import Operator, PropletProcess, operator, running
 
 __all__ = ["operator", "running"]
 pytestmark = pytest.mark.system
@@ -46,7 +48,7 @@ def test_large_files_survive_kill_9(
     manifest = build_manifest("operator", source, on_demand=True, retained=False)
     server = BlobServer(operator.session)
     server.offer(manifest, source)
-    publish_all(operator.session, [manifest_message("in/x", manifest, retain=True)], WAIT_S)
+    publish_all(operator.session, [manifest_message("in/x", manifest, retain=True)], DEADLINE_S)
     operator.start(
         "t:1",
         image="program:x",
@@ -76,7 +78,7 @@ def test_large_files_survive_kill_9(
     operator.presence(lambda card: (card.running, card.serving) == ((), ("t:1",)))
     running.stop(signal.SIGKILL)
     running.start()
-    assert operator.fetcher.fetch_bytes(output, WAIT_S) == body
+    assert operator.fetcher.fetch_bytes(output, DEADLINE_S) == body
     boot_id = operator.presence(lambda card: card.serving == ("t:1",)).boot_id
     operator.stop("t:1", StopReason.EXPIRED)
     operator.presence(lambda card: card.boot_id == boot_id and card.serving is None)

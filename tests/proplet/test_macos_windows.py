@@ -19,6 +19,7 @@ from roost.protocol.task.request import Limits
 
 from tests.support.platforms import linux_only
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture
@@ -100,7 +101,7 @@ def test_mac_stays_awake_during_a_task(monkeypatch, tmp_path):
     reader = os.open(tmp_path / "started", os.O_RDWR)
 
     def read_report() -> list[str]:
-        assert select.select([reader], [], [], 30)[0], "caffeinate was not started"
+        assert select.select([reader], [], [], DEADLINE_S)[0], "caffeinate was not started"
         return os.read(reader, 100).decode().split()
 
     try:

@@ -16,8 +16,9 @@ from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.site.device.mount_rules import add_grant
 
 from tests.support.processes import start_service
+from tests.support.waiting import DEADLINE_S
 
-from ..ios_bridge.conftest import DEADLINE_S, Operator  # noqa: TID252 - as the other tests do
+from ..ios_bridge.conftest import Operator  # noqa: TID252 - as the other tests do
 from . import guests
 
 pytestmark = pytest.mark.system

@@ -22,12 +22,12 @@ from roost.site.broker import plan_broker
 from roost.site.state_dir import StateDir
 
 from tests.proplet import guests, programs
-from tests.proplet.test_system import WAIT_S, Operator, PropletProcess
+from tests.proplet.test_system import Operator, PropletProcess
 from tests.support.cli import roost  # noqa: F401 - fixture
-from tests.support.loopback_site import eventually
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
 from tests.support.tcp_gate import TcpGate
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, programs.sandboxed]
 GUIDE = (Path(__file__).parents[2] / "docs/guides/tasks/local-broker.md").read_text()
@@ -60,7 +60,7 @@ class Site:
             plan = plan_broker("auto", free_port(), StateDir.at(folder / name))
             self.local_broker = stack.enter_context(Process(plan.argv))
             stack.callback(self.local_broker.kill)
-            assert wait_open(plan.host, plan.port, WAIT_S)
+            assert wait_open(plan.host, plan.port, DEADLINE_S)
             ports.append(plan.port)
         self.server, self.local, self.witness = (
             Operator(f"mqtt://127.0.0.1:{port}", f"client-{index}")
@@ -70,7 +70,7 @@ class Site:
         self.witness.session.subscribe("#", self.witness._hear)
         for client in (self.server, self.local, self.witness):
             stack.callback(client.session.stop)
-            assert client.session.wait_subscribed(WAIT_S)
+            assert client.session.wait_subscribed(DEADLINE_S)
         self.gate, self.local_port = TcpGate(ports[0]), ports[1]
         stack.callback(self.gate.stop)
         self.device = PropletProcess(folder, f"mqtt://127.0.0.1:{self.gate.port}")
@@ -138,7 +138,7 @@ def test_local_readings_stay_on_the_device(site):
     request = json.dumps({"request_id": "r", "task_id": "cooling"}).encode()
     site.server.session.publish(Publish(LOG.format(proplet_id="p1"), request))
     while True:
-        message = site.witness.heard.get(timeout=WAIT_S)
+        message = site.witness.heard.get(timeout=DEADLINE_S)
         assert b"secret-" not in message.payload
         if LOGGED.match(message.topic):
             break
@@ -170,7 +170,7 @@ def test_spool_survives_a_kill_during_an_outage_and_an_update(site):
     site.server.output("out/lines")
     site.cut_link()
     site.measure(b"burst")
-    eventually(lambda: any(site.folder.glob("state/programs/*/_services/*/printed")))
+    wait_until(lambda: any(site.folder.glob("state/programs/*/_services/*/printed")))
     site.device.stop(signal.SIGKILL)
     site.deploy(to="out/lines")
     site.gate.open()
@@ -252,7 +252,7 @@ def test_meter_loses_no_pulse_in_an_update_a_rollback_and_kills(site):
     assert sorted(counted) == sent
 
     site.server.stop("meter", StopReason.CANCELLED, site.attempt)
-    eventually(lambda: not any(site.folder.glob("state/spool/sessions/*")))
+    wait_until(lambda: not any(site.folder.glob("state/spool/sessions/*")))
 
 
 @pytest.mark.thorough

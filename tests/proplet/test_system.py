@@ -35,11 +35,12 @@ from roost.protocol.task.request import TaskSpec
 
 from tests.support.child_processes import workers
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 from . import guests
 
 pytestmark = pytest.mark.system
-WAIT_S = 60.0
+WALL_LIMIT_S = 60.0
 MAX_IDLE_KB = 60 * 1024
 
 
@@ -67,7 +68,7 @@ class Operator:
         for topic_filter in ("proplets/#", "out/#"):
             self.session.subscribe(topic_filter, self._hear)
         self.session.start()
-        assert self.session.wait_connected(WAIT_S)
+        assert self.session.wait_connected(DEADLINE_S)
 
     def _hear(self, received: ReceivedMessage, token: AckToken) -> None:
         self.session.ack(token)
@@ -82,7 +83,7 @@ class Operator:
             if (found := wanted(received)) is not None:
                 self._pass(received)
                 return found
-        ends, last = time.monotonic() + WAIT_S, "nothing"
+        ends, last = time.monotonic() + DEADLINE_S, "nothing"
         while time.monotonic() < ends:  # telemetry alone would go on for ever
             with contextlib.suppress(queue.Empty):
                 received = self.heard.get(timeout=max(0.01, ends - time.monotonic()))
@@ -92,7 +93,7 @@ class Operator:
                 if (found := wanted(received)) is not None:
                     self._pass(received)
                     return found
-        raise AssertionError(f"not heard within {WAIT_S:g} s; last: {last}")
+        raise AssertionError(f"not heard within {DEADLINE_S:g} s; last: {last}")
 
     def _pass(self, last: ReceivedMessage) -> None:
         """Forget a message, and all that came before it on its topic."""
@@ -181,7 +182,7 @@ class PropletProcess:
     def stop(self, how: signal.Signals) -> int:
         """Stop the process and return its exit code."""
         self.process.send_signal(how)
-        return self.process.wait(WAIT_S)
+        return self.process.wait(DEADLINE_S)
 
     def image(self, name: str, wasm: bytes) -> str:
         """Put a file image there and return its reference."""
@@ -207,7 +208,7 @@ def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[Prop
         yield made
     finally:
         made.process.kill()
-        made.process.wait(WAIT_S)
+        made.process.wait(DEADLINE_S)
         made.log.close()
 
 
@@ -277,7 +278,7 @@ def test_each_failure_reports_its_reason_and_the_next_task_runs(
     }
     for reason, wasm in bad.items():
         # Only the one that shall hit it has little time: a busy machine is slow to trap.
-        wall_s = 1.0 if reason == "time_limit" else WAIT_S
+        wall_s = 1.0 if reason == "time_limit" else WALL_LIMIT_S
         limits = {"memory_mb": 4, "wall_s": wall_s, "out_mb": 1, "stdout_mb": 1}
         image = running.image(f"{reason}.wasm", wasm)
         operator.start(
@@ -304,9 +305,9 @@ def test_image_and_inputs_are_fetched_from_the_broker(
         path = tmp_path / name
         path.write_bytes(content)
         manifests[name] = build_manifest("operator", path)
-        publish_all(operator.session, blob_messages(manifests[name], path), WAIT_S)
+        publish_all(operator.session, blob_messages(manifests[name], path), DEADLINE_S)
     retained = Publish("given/topic", b"from a topic", retain=True)
-    publish_all(operator.session, [retained], WAIT_S)
+    publish_all(operator.session, [retained], DEADLINE_S)
     for name in ("image", "reader"):
         operator.start(
             name,
@@ -328,8 +329,10 @@ def test_a_large_input_is_fetched_once(
     path = tmp_path / "input"
     path.write_bytes(random.Random(2).randbytes(600_000))
     manifest = build_manifest("operator", path)
-    publish_all(operator.session, blob_messages(manifest, path), WAIT_S)
-    publish_all(operator.session, [manifest_message("given/large", manifest, retain=True)], WAIT_S)
+    publish_all(operator.session, blob_messages(manifest, path), DEADLINE_S)
+    publish_all(
+        operator.session, [manifest_message("given/large", manifest, retain=True)], DEADLINE_S
+    )
     for name in ("first", "second"):
         operator.start(
             name,
@@ -339,7 +342,7 @@ def test_a_large_input_is_fetched_once(
         )
         assert operator.output(f"out/{name}").payload == path.read_bytes()[:4096]
         operator.report(name, "succeeded")
-        publish_all(operator.session, clear_blob_messages(manifest), WAIT_S)
+        publish_all(operator.session, clear_blob_messages(manifest), DEADLINE_S)
 
 
 def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
@@ -361,8 +364,8 @@ def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
     first = operator.output("out/1")
     operator.report("t:1", "succeeded")
     kept = Publish("out/1", first.payload, retain=True, content_type=first.content_type)
-    publish_all(operator.session, [kept], WAIT_S)
-    operator.fetcher.fetch_payload("out/1", WAIT_S, tmp_path / "fetched")
+    publish_all(operator.session, [kept], DEADLINE_S)
+    operator.fetcher.fetch_payload("out/1", DEADLINE_S, tmp_path / "fetched")
     out = running.folder / "state/tasks/t:1/1/out/big"
     assert (tmp_path / "fetched").read_bytes() == out.read_bytes()
     operator.session.publish(Publish("proplets/p1/tasks/t:1/resend"))
@@ -380,7 +383,7 @@ def test_large_output_is_sent_as_a_blob_and_cleared_after_stop(
 
     operator.session.subscribe(f"blobs/p1/{sha256}/manifest", hear)
     operator.stop("t:1", StopReason.CANCELLED)
-    assert gone.wait(WAIT_S)
+    assert gone.wait(DEADLINE_S)
 
 
 def test_stop_kills_the_guest_and_frees_its_slot(

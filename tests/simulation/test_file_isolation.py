@@ -12,6 +12,7 @@ from roost.train.weights.model_files import read_model
 
 from tests.support.platforms import linux_only
 from tests.support.restricted_user import OTHER_GROUP, as_ordinary_user
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, linux_only]
 
@@ -48,7 +49,7 @@ def roost_try(
     command += ["--devices=2", "--rounds=2"]
     return subprocess.run(
         [*as_ordinary_user(root, mounts=mounts), *command, *map(str, arguments)],
-        cwd=root / folder, capture_output=True, text=True, timeout=280, check=False,
+        cwd=root / folder, capture_output=True, text=True, timeout=2 * DEADLINE_S, check=False,
     )  # fmt: skip
 
 

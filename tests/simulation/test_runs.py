@@ -20,8 +20,8 @@ from roost.simulation.runs.record import RunJournal
 from roost.simulation.runs.retention import enforce_disk_bound
 
 from tests.support.cli import CommandResult
-from tests.support.fault_injection import wait_until
 from tests.support.processes import Process
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.usefixtures("in_tmp_path")
 
@@ -77,7 +77,7 @@ def test_interrupted_run_resumes_to_the_same_tensors(
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     ) as process:
         try:
-            wait_until((stop / "reached").exists, "round 3 never began")
+            wait_until((stop / "reached").exists, "round 3 begins")
             assert "is running in" in roost("try", *options).err
             assert roost("try", "--name", "straight", *options).code == 0
             assert [run.status for run in load_runs()] == ["running", "finished"]

@@ -22,6 +22,7 @@ from roost.simulation.function_script import function_sources
 from roost.simulation.session_state import changed_constants
 
 from tests.support.cli import CommandResult
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("in_tmp_path")]
 
@@ -86,7 +87,7 @@ def notebook_of(*cells: str) -> Any:
 def test_function_from_a_notebook_kernel() -> None:
     """PROG-094: its classes, variables and defaults arrive with their current values."""
     notebook = notebook_of("%config InlineBackend.rc = {}" + CELLS[0], *CELLS[1:])
-    outputs = NotebookClient(notebook, timeout=120).execute().cells[-1].outputs
+    outputs = NotebookClient(notebook, timeout=round(DEADLINE_S)).execute().cells[-1].outputs
     assert "resuming run a" in str(outputs)
     assert "image/svg+xml" in outputs[-1].data
     check_cells_result()
@@ -96,7 +97,7 @@ def test_script_without_a_main_guard_runs_once() -> None:
     """PROG-094."""
     notebook_of()
     Path("sweep.py").write_text("".join(CELLS))
-    subprocess.run([sys.executable, "sweep.py"], check=True, timeout=120)
+    subprocess.run([sys.executable, "sweep.py"], check=True, timeout=DEADLINE_S)
     check_cells_result()
     Path("itself.py").write_text("import roost.simulation as s\ns.simulate(__file__), round")
     with pytest.raises(RoostError, match="called by the code that is being simulated"):

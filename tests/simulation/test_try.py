@@ -35,6 +35,7 @@ from roost.train.weights.model_files import read_model
 
 from tests.support.cli import CommandResult, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 SCRIPT = """
 import os
@@ -71,7 +72,13 @@ def run_try(folder: Path, script: str, *options: str) -> subprocess.CompletedPro
     command = [sys.executable, "-m", "roost.cli", "try", script, "--devices", "2", *options]
     env = {name: value for name, value in os.environ.items() if name != "OMP_NUM_THREADS"}
     return subprocess.run(
-        command, cwd=folder, env=env, capture_output=True, text=True, timeout=300, check=False
+        command,
+        cwd=folder,
+        env=env,
+        capture_output=True,
+        text=True,
+        timeout=2 * DEADLINE_S,
+        check=False,
     )
 
 

@@ -13,6 +13,7 @@ from roost.train.weights.model_files import read_model
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 SCRIPT = """
 import numpy as np
@@ -41,7 +42,12 @@ def run_try(folder: Path, *options: str) -> tuple[subprocess.CompletedProcess[st
         "2",
     ]
     result = subprocess.run(
-        [*command, *options], cwd=folder, capture_output=True, text=True, timeout=280, check=False
+        [*command, *options],
+        cwd=folder,
+        capture_output=True,
+        text=True,
+        timeout=2 * DEADLINE_S,
+        check=False,
     )
     root = folder / ".roost/try"
     files = (file for file in root.rglob("*") if file.is_file() and file.stat().st_size > 10**7)

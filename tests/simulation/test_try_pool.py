@@ -16,8 +16,8 @@ from roost.site.state_dir import StateDir
 from roost.train.weights.model_files import read_model
 
 from tests.support.cli import CommandResult, up
-from tests.support.fault_injection import wait_until
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 
@@ -43,7 +43,7 @@ def roost_try(folder: Path, script: str, *options: object) -> list[dict[str, Any
     (folder / "train.py").write_text(script)
     command = [sys.executable, "-m", "roost.cli", "try", "train.py", "--json", *map(str, options)]
     done = subprocess.run(
-        command, cwd=folder, capture_output=True, text=True, timeout=280, check=False
+        command, cwd=folder, capture_output=True, text=True, timeout=2 * DEADLINE_S, check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     return [json.loads(line) for line in done.stdout.splitlines()]
@@ -159,11 +159,11 @@ def test_killing_the_command_terminates_all_descendants(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "roost.cli", "try", "train.py", "--devices", "1"]
     with psutil.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as process:
         try:
-            wait_until(lambda: is_sleeping(process), "the script never started `sleep`")
+            wait_until(lambda: is_sleeping(process), "the script starts `sleep`")
             descendants = process.children(recursive=True)
         finally:
             process.kill()
-    wait_until(lambda: not any(map(is_alive, descendants)), "some processes are still running")
+    wait_until(lambda: not any(map(is_alive, descendants)), "all its processes have ended")
 
 
 def is_sleeping(process: psutil.Process) -> bool:

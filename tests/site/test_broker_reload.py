@@ -3,7 +3,6 @@
 import os
 import signal
 import threading
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,8 +10,8 @@ import pytest
 from roost.site.accounts.users import Role, new_password
 from roost.site.login_check import log_in
 
-from tests.support.enrolled_devices import DEADLINE_S
 from tests.support.secured_broker import make_site, running_broker
+from tests.support.waiting import wait_until
 
 #: For a signal that would be sent at once.
 SOON_S = 1.0
@@ -33,9 +32,9 @@ def test_user_added_during_a_reload_can_log_in(tmp_path: Path) -> None:
         with folder.paths.acl.open("a") as rights:
             rights.write("# long to read\n" * 2_000_000)
         folder.reload()
-        deadline = time.monotonic() + DEADLINE_S
-        while not has_open(pid, folder.paths.acl):
-            assert time.monotonic() < deadline
+        wait_until(
+            lambda: has_open(pid, folder.paths.acl), "Mosquitto reads the ACL", max_pause_s=0
+        )
         os.kill(pid, signal.SIGSTOP)  # the passwords are read by now
         adding = threading.Thread(target=folder.add_user, args=("attic", Role.DEVICE, password))
         try:

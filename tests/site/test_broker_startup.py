@@ -12,7 +12,7 @@ from roost.site.broker_config import mosquitto_process
 from roost.site.broker_folder import BrokerFolder
 
 from tests.support.processes import Process
-from tests.support.secured_broker import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 STARTS = """
 import signal, sys

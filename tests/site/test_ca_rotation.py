@@ -26,7 +26,8 @@ from roost.site.tls.certificate_renewal import ROTATE_CA_BEFORE, renew_server_ce
 from roost.site.tls.certificates import CA_DAYS, create_ca, issue_certificate
 
 from tests.support.full_disk import fill_the_disk
-from tests.support.secured_broker import DEADLINE_S, NOW, SecuredBroker, Serve, await_certificate
+from tests.support.secured_broker import NOW, SecuredBroker, Serve, await_certificate
+from tests.support.waiting import DEADLINE_S
 
 HERE = "127.0.0.1"
 OLD_AGE = NOW + timedelta(days=CA_DAYS) - ROTATE_CA_BEFORE + timedelta(days=1)

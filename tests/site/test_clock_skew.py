@@ -29,7 +29,6 @@ from roost.site.tls import certificates
 from roost.site.tls.certificates import CertificateAuthority, create_ca, issue_certificate
 
 from tests.support.secured_broker import (
-    DEADLINE_S,
     NOW,
     SecuredBroker,
     Serve,
@@ -38,6 +37,7 @@ from tests.support.secured_broker import (
     make_site,
     running_broker,
 )
+from tests.support.waiting import DEADLINE_S
 
 YEAR = timedelta(days=365)
 FUTURE = NOW + 8 * YEAR

@@ -30,10 +30,10 @@ from roost.wire.topic import matches, overlaps
 
 from tests.support.cli import CommandResult
 from tests.support.cluster_site import declare, login_endpoint
-from tests.support.loopback_site import eventually
 from tests.support.platforms import linux_only
 from tests.support.processes import Process
-from tests.support.secured_broker import DEADLINE_S, NOW, Serve
+from tests.support.secured_broker import NOW, Serve
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, linux_only]  # Other systems have one loopback address.
 
@@ -256,7 +256,7 @@ def test_balancer_leaves_the_join_port_free_at_roosts_address(tmp_path, address,
                     item.laddr.port for item in process.net_connections() if item.status == "LISTEN"
                 }
 
-            eventually(lambda: folder.site().people_port in ports())
+            wait_until(lambda: folder.site().people_port in ports())
             assert (folder.site().join_port in ports()) == forwards
         finally:
             balancer.kill()

@@ -17,8 +17,8 @@ from roost.tables.collecting.assembler import Assembler, Message
 from roost.tables.collecting.sample_declaration import SampleDeclaration
 from roost.tables.mappings.stored_mapping import mapping_file
 
-from tests.support.loopback_site import eventually
 from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 DECLARED = CollectionDeclaration(topic="pump/#", label="state")
 SAMPLES = {
@@ -154,7 +154,7 @@ def test_the_sidecar_lists_a_dead_broker_and_a_refused_edit(device, monkeypatch)
         thread.start()
         stack.callback(thread.join)
         stack.callback(sidecar.stopping.set)
-        eventually(lambda: device.report() == [("local_broker_down",), ("declaration_refused",)])
+        wait_until(lambda: device.report() == [("local_broker_down",), ("declaration_refused",)])
 
 
 def test_answers_that_name_missing_inputs_are_counted():

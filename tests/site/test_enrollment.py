@@ -30,7 +30,8 @@ from roost.site.tls import certificates
 from roost.site.tls.certificate_renewal import renew_server_certificate, rotate_ca
 
 from tests.support.cli import Roost
-from tests.support.secured_broker import DEADLINE_S, NOW, Serve, invitation_url
+from tests.support.secured_broker import NOW, Serve, invitation_url
+from tests.support.waiting import DEADLINE_S
 
 HOUR = timedelta(hours=1)
 

@@ -21,9 +21,9 @@ from roost.site.gateway.server import Gateway
 from roost.site.tls import certificates
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
-DEADLINE_S = 60
 TLS_START = b"\x16"
 MAX_CONNECTIONS = 3
 

@@ -22,7 +22,8 @@ from roost.site.device_enrollment import fetch_ca_certificate, redeem_invitation
 from roost.site.invitations import InvitationUrl
 from roost.site.join_server import MAX_CONNECTIONS
 
-from tests.support.secured_broker import DEADLINE_S, Serve, invitation_url
+from tests.support.secured_broker import Serve, invitation_url
+from tests.support.waiting import DEADLINE_S
 
 
 def hostile(line: InvitationUrl) -> ssl.SSLContext:

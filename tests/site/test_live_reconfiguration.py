@@ -6,7 +6,6 @@ import os
 import socket
 import ssl
 import stat
-import time
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
@@ -22,7 +21,6 @@ from roost.site.tls.certificate_renewal import renew_server_certificate, rotate_
 from roost.site.tls.certificates import create_ca, valid_until
 
 from tests.support.secured_broker import (
-    DEADLINE_S,
     NOT_AUTHORIZED,
     NOW,
     Client,
@@ -30,6 +28,7 @@ from tests.support.secured_broker import (
     make_site,
     running_broker,
 )
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 
@@ -38,15 +37,14 @@ BEFORE_TIME_WAS_TOLD = 60.0
 CONNACK = b"\x20"
 
 
-def eventually_accepted(
+def await_login(
     connect: Connect, secured_broker: SecuredBroker, user: str, *, wanted: bool
-) -> bool:
+) -> None:
     """Connect until the broker has read what changed."""
-    deadline = time.monotonic() + DEADLINE_S
-    while time.monotonic() < deadline:
-        if connect(secured_broker, user).accepted is wanted:
-            return True
-    return False
+    wait_until(
+        lambda: connect(secured_broker, user).accepted is wanted,
+        f"the broker {'accepts' if wanted else 'rejects'} {user}",
+    )
 
 
 def shown(secured_broker: SecuredBroker, authority: Path) -> bytes:
@@ -64,11 +62,11 @@ def shown(secured_broker: SecuredBroker, authority: Path) -> bytes:
 
 def await_other(secured_broker: SecuredBroker, authority: Path, before: bytes) -> bytes:
     """The certificate that the broker shows after its renewal."""
-    deadline = time.monotonic() + DEADLINE_S
-    while time.monotonic() < deadline:
-        if (now := shown(secured_broker, authority)) != before:
-            return now
-    raise AssertionError("the broker still shows its old certificate")
+    return wait_until(
+        lambda: shown(secured_broker, authority),
+        "the broker presents a new certificate",
+        accept=lambda certificate: certificate != before,
+    )
 
 
 def test_device_is_added_and_removed_without_disconnecting_others(
@@ -76,16 +74,16 @@ def test_device_is_added_and_removed_without_disconnecting_others(
 ) -> None:
     """BROKER-007."""
     secured_broker.add("p1")
-    assert eventually_accepted(connect, secured_broker, "p1", wanted=True)
+    await_login(connect, secured_broker, "p1", wanted=True)
     others = [connect(secured_broker, name) for name in ("coordinator", "manager", "operator")]
     secured_broker.add("p2")
-    assert eventually_accepted(connect, secured_broker, "p2", wanted=True)
+    await_login(connect, secured_broker, "p2", wanted=True)
     doomed = connect(secured_broker, "p2", will="proplets/p2/presence")
     watcher = connect(secured_broker, None, port=secured_broker.site.loopback_port)
     watcher.subscribe("#")
     secured_broker.folder.remove_user("p2")
     assert doomed.ended.get(timeout=DEADLINE_S)
-    assert eventually_accepted(connect, secured_broker, "p2", wanted=False)
+    await_login(connect, secured_broker, "p2", wanted=False)
     watcher.publish("the/end")
     assert watcher.until("the/end") == []
     for other in others:
@@ -109,7 +107,7 @@ def test_revocation_clears_only_that_devices_session_and_retained_messages(
         assert revoke(secured.folder, "p2") is RevocationOutcome.DISCONNECTED
         assert device.ended.get(timeout=DEADLINE_S)
         secured.add("p2")
-        assert eventually_accepted(connect, secured, "p2", wanted=True)
+        await_login(connect, secured, "p2", wanted=True)
         nameless = secured.site.loopback_port
         reader = connect(secured, None if nameless else "manager", port=nameless)
         reader.subscribe("#" if nameless else "proplets/#")
@@ -160,7 +158,7 @@ def test_broker_started_as_root_drops_privileges_and_still_reloads(connect: Conn
         with running_broker(root, make_site(root, run_as="mosquitto")) as secured:
             owner = Path(f"/proc/{secured.process.pid}").owner()
             secured.add("p1")
-            assert eventually_accepted(connect, secured, "p1", wanted=True)
+            await_login(connect, secured, "p1", wanted=True)
             before = shown(secured, secured.authority)
             renew_server_certificate(secured.folder.paths, secured.site, NOW)
             secured.folder.reload()

@@ -29,13 +29,8 @@ from roost.site.paths import SitePaths
 from tests.support.mosquitto_releases import mosquittos
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
-from tests.support.secured_broker import (
-    DEADLINE_S,
-    NOT_AUTHORIZED,
-    Client,
-    make_site,
-    running_broker,
-)
+from tests.support.secured_broker import NOT_AUTHORIZED, Client, make_site, running_broker
+from tests.support.waiting import DEADLINE_S
 
 Connect = Callable[..., Client]
 RELEASES = (

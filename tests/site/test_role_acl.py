@@ -27,7 +27,6 @@ from roost.supervisor.processes.log_sink import LogSink
 
 from tests.support.mosquitto_releases import mosquittos
 from tests.support.secured_broker import (
-    DEADLINE_S,
     NOT_AUTHORIZED,
     NOW,
     WORKLOADS,
@@ -39,6 +38,7 @@ from tests.support.secured_broker import (
 
 Connect = Callable[..., Client]
 Access = set[tuple[str, str, str]]
+INVITATION_TIMEOUT_S = 60.0
 PASSWORD = "secret"
 EXAMPLES = ("word-count.toml", "sensor-summary.toml")
 USERS = {
@@ -190,7 +190,12 @@ def test_enrollment_changes_no_rule_in_a_prepared_site(
         bridge.publish("phones/bridge", card.encode(), retain=True)
         with device_admin.connect_anonymously(site) as connection, pytest.raises(WaitTimeoutError):
             invite_phone(
-                connection, "local", folder.paths.root, minutes=1, within_s=DEADLINE_S, timeout_s=0
+                connection,
+                "local",
+                folder.paths.root,
+                minutes=1,
+                within_s=INVITATION_TIMEOUT_S,
+                timeout_s=0,
             )
         assert app.main(["broker", "setup", "--state", str(tmp_path)]) == 0
         assert folder.site().phones == ("local", "remote")

@@ -26,7 +26,7 @@ from roost.tables.collecting.message_values import Message
 from roost.tables.collecting.sample_declaration import SampleDeclaration
 from roost.tables.mappings.stored_mapping import mapping_file
 
-from tests.support.loopback_site import eventually
+from tests.support.waiting import DEADLINE_S, wait_until
 
 DECLARED = CollectionDeclaration(topic="room/#", label="busy", interval_s=0.1)
 
@@ -293,11 +293,11 @@ def test_the_first_table_does_not_wait_for_the_interval(files):
         thread.start()
         stack.callback(thread.join)
         stack.callback(ended.set)
-        eventually(lambda: inbox.counts()["stored"] == 0)  # The first append found no readings.
+        wait_until(lambda: inbox.counts()["stored"] == 0)  # The first append found no readings.
         for message in minutes(30, 30):
             intake.feed.receive(message)
         intake.feed.commit()
-        eventually(lambda: inbox.counts() == {"stored": 30, "pending": 0, "rejected": 0})
+        wait_until(lambda: inbox.counts() == {"stored": 30, "pending": 0, "rejected": 0})
 
 
 def test_a_table_without_a_declaration_keeps_taking_whole_messages(files, tmp_path):
@@ -324,14 +324,16 @@ def test_the_sidecar_stores_the_inputs_that_it_serves(files, make_broker, tmp_pa
         thread.start()
         stack.callback(thread.join)
         stack.callback(sidecar.stopping.set)
-        eventually(lambda: files.status.exists() and "true" in files.status.read_text())
+        wait_until(lambda: files.status.exists() and "true" in files.status.read_text())
         for message in minutes(0, 30):
             local.publish(message.topic, message.payload)
-        eventually(files.folder.exists)
+        wait_until(files.folder.exists)
         for message in minutes(30, 5):
             local.publish(message.topic, message.payload)
-        served = [json.loads(local.await_message(bool, 60, "no sample").payload) for _ in range(5)]
-        eventually(lambda: merge_log(files.folder) or table(files).rows == 35)
+        served = [
+            json.loads(local.await_message(bool, DEADLINE_S, "no sample").payload) for _ in range(5)
+        ]
+        wait_until(lambda: merge_log(files.folder) or table(files).rows == 35)
     assert len({sample.pop("id") for sample in served}) == 5
     stored = zip(table(files).column("door"), table(files).column("heat"), strict=True)
     assert served == [{"door": door, "heat": heat} for door, heat in stored][30:]
@@ -347,11 +349,11 @@ def test_a_session_that_the_broker_lost_is_counted(files, broker, tmp_path):
         thread.start()
         stack.callback(thread.join)
         stack.callback(sidecar.stopping.set)
-        eventually(lambda: files.status.exists() and "true" in files.status.read_text())
+        wait_until(lambda: files.status.exists() and "true" in files.status.read_text())
         assert LostSessions.read(files).to_lines() == []
         broker.kill()
         broker.start()
-        eventually(lambda: LostSessions.read(files).count == 1)
+        wait_until(lambda: LostSessions.read(files).count == 1)
     assert LostSessions.read(files).to_lines()[0].startswith("lost sessions: 1, the last found at")
 
 
@@ -382,7 +384,7 @@ def test_a_restart_gives_no_reading_the_label_of_another(files, make_broker, tmp
         thread = threading.Thread(target=sidecar.run, args=[broker_file])
         thread.start()
         try:
-            eventually(lambda: files.status.exists() and "true" in files.status.read_text())
+            wait_until(lambda: files.status.exists() and "true" in files.status.read_text())
             yield sidecar
         finally:
             sidecar.stopping.set()
@@ -395,18 +397,18 @@ def test_a_restart_gives_no_reading_the_label_of_another(files, make_broker, tmp
         for _ in range(number):
             times.append(time.time())
             local.publish("room/heat", b"%d" % len(times))
-            eventually(lambda: not is_awaited or count("samples") == len(times))
+            wait_until(lambda: not is_awaited or count("samples") == len(times))
 
     with BrokerConnection.connect(url) as local:
         with collecting():
             send_readings(1, is_awaited=True)
         send_readings(150, is_awaited=False)
         with collecting() as sidecar:
-            eventually(lambda: count("samples") == 151 and sidecar._boundary._drained)
+            wait_until(lambda: count("samples") == 151 and sidecar._boundary._drained)
             send_readings(1, is_awaited=True)
             for value, at in reversed([*enumerate(times, 1)][1:]):
                 local.publish("room/copy", json.dumps({"v": value, "at": at}).encode())
-            eventually(lambda: count("untimed_labels") == 150)
+            wait_until(lambda: count("untimed_labels") == 150)
     assert (count("untimed"), count("unmatched"), count("waiting")) == (150, 0, 1)
     with closing(Inbox.open(files.inbox)) as inbox:
         assert [*map(json.loads, inbox.read(9).values())] == [{"heat": 152, "copy": 152}]

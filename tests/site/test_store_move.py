@@ -23,7 +23,8 @@ from roost.site.store.stored_files import FileIndex
 
 from tests.support.cli import CommandResult
 from tests.support.postgresql import PASSWORD, postgresql
-from tests.support.stores import DEADLINE_S, Location, Note, eventually, fill
+from tests.support.stores import Location, Note, fill
+from tests.support.waiting import DEADLINE_S, wait_until
 
 __all__ = ["postgresql"]
 pytestmark = pytest.mark.system
@@ -263,7 +264,7 @@ def test_backup_blocks_commits_while_it_links_files(site, url, monkeypatch):
         def scan_while_committing(root: Path, *, with_data: bool):
             if writer.ident is None:
                 writer.start()
-                eventually(lambda: manager.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
+                wait_until(lambda: manager.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
             return scan(root, with_data=with_data)
 
         monkeypatch.setattr(snapshot, "scan_state_dir", scan_while_committing)

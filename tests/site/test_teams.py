@@ -25,7 +25,6 @@ from roost.site.login_check import log_in
 from roost.site.state_dir import StateDir
 from roost.site.store.migrations import MIGRATIONS
 
-from tests.support.enrolled_devices import DEADLINE_S
 from tests.support.processes import Process
 from tests.support.secured_broker import (
     NOT_AUTHORIZED,
@@ -36,6 +35,7 @@ from tests.support.secured_broker import (
     Serve,
     invitation_url,
 )
+from tests.support.waiting import DEADLINE_S
 from tests.system.security.test_multiple_hosts import Host, hosts  # noqa: F401 - a fixture
 
 PAGE = Path(__file__).parents[2] / "docs/guides/operations/users.md"

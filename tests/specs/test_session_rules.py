@@ -17,8 +17,7 @@ from roost.chassis.settings import BrokerSettings
 from roost.chassis.transfer.fetcher import publish_all
 
 from tests.support.ports import free_port
-
-WAIT_S = 60.0
+from tests.support.waiting import DEADLINE_S
 
 
 class Broker(Protocol):
@@ -44,7 +43,7 @@ def connect(broker: Broker) -> Iterator[Callable[[str], Session]]:
         session = Session(settings, client_id, rng=random.Random(1))
         opened.append(session)
         session.start()
-        assert session.wait_connected(WAIT_S)
+        assert session.wait_connected(DEADLINE_S)
         return session
 
     yield make
@@ -74,9 +73,9 @@ def test_filters_are_resubscribed_after_a_broker_restart(
     session.on_connected = lambda generation: again.set() if generation > 1 else None
     broker.kill()
     broker.start()
-    assert again.wait(WAIT_S)
-    publish_all(session, [Publish("a/x", b"1"), Publish("b", b"2")], WAIT_S)
-    assert [inbox.get(timeout=WAIT_S).payload for inbox in inboxes] == [b"1", b"2"]
+    assert again.wait(DEADLINE_S)
+    publish_all(session, [Publish("a/x", b"1"), Publish("b", b"2")], DEADLINE_S)
+    assert [inbox.get(timeout=DEADLINE_S).payload for inbox in inboxes] == [b"1", b"2"]
     assert max(MAX_BACKOFF_S) <= 30
 
 
@@ -98,7 +97,9 @@ def test_a_closed_port_is_retried_without_backoff_on_request(
     monkeypatch.setattr(paho.Client, "_reconnect_wait", record_delay)
     session.start()
     try:
-        first, *_, last = (delays_s.get(timeout=WAIT_S) for _ in range(9 if port_retry_s else 2))
+        first, *_, last = (
+            delays_s.get(timeout=DEADLINE_S) for _ in range(9 if port_retry_s else 2)
+        )
     finally:
         session.stop()
     assert last == 2 * first if port_retry_s is None else last <= 2 * port_retry_s
@@ -110,7 +111,7 @@ def test_session_takeover_is_reported_as_fatal(connect: Callable[[str], Session]
     told: queue.SimpleQueue[str] = queue.SimpleQueue()
     first.on_fatal = told.put
     connect("same")
-    assert "another process connected with this client id" in told.get(timeout=WAIT_S)
+    assert "another process connected with this client id" in told.get(timeout=DEADLINE_S)
 
 
 def test_topic_prefix_is_added_on_publish_and_stripped_on_receive(
@@ -128,11 +129,11 @@ def test_topic_prefix_is_added_on_publish_and_stripped_on_receive(
     plain.on_connect = lambda client, *_: client.subscribe("#", qos=2)
     plain.connect("127.0.0.1", broker.port)
     plain.loop_start()
-    ready.get(timeout=WAIT_S)
-    publish_all(session, [Publish("a/b", b"1", properties=(("k", "v"),))], WAIT_S)
-    assert raw.get(timeout=WAIT_S) == ("house-7/a/b", 1)
-    assert inbox.get(timeout=WAIT_S).topic == "a/b"
+    ready.get(timeout=DEADLINE_S)
+    publish_all(session, [Publish("a/b", b"1", properties=(("k", "v"),))], DEADLINE_S)
+    assert raw.get(timeout=DEADLINE_S) == ("house-7/a/b", 1)
+    assert inbox.get(timeout=DEADLINE_S).topic == "a/b"
     plain.publish("house-7/a/b", b"2", qos=1)
-    assert inbox.get(timeout=WAIT_S).payload == b"2"
+    assert inbox.get(timeout=DEADLINE_S).payload == b"2"
     plain.disconnect()
     plain.loop_stop()

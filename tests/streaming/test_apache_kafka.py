@@ -35,6 +35,7 @@ from tests.support.cli import Roost, roost, start, state, up
 from tests.support.kafka import PASSWORD, SecuredKafka, login, secured_kafka
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 from .conftest import Log, MemoryLog
 from .test_tasks import make_task
@@ -121,7 +122,7 @@ def test_reader_gets_all_partitions_of_a_concurrently_created_topic(
 
     class Admin(AdminClient):
         def create_topics(self, topics: list[NewTopic], **options: Any) -> dict[str, Future[None]]:
-            super().create_topics([NewTopic(topic, 3)])[topic].result(30)
+            super().create_topics([NewTopic(topic, 3)])[topic].result(DEADLINE_S)
             return super().create_topics(topics, **options)
 
     monkeypatch.setattr("roost.streaming.kafka.AdminClient", Admin)

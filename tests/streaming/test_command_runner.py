@@ -20,7 +20,7 @@ for task in iter_tasks():
     if task.env:
         break
 """
-WAIT_S = 60.0
+TASK_TIMEOUT_S = 60.0
 
 
 @pytest.fixture
@@ -43,12 +43,14 @@ def test_process_is_reused_until_a_failure_or_context_exit(
     def pid() -> int:
         return int((tmp_path / "pid").read_text())
 
-    assert command.run_task(places(tmp_path), WAIT_S) is None
+    assert command.run_task(places(tmp_path), TASK_TIMEOUT_S) is None
     first = pid()
-    assert command.run_task(places(tmp_path), WAIT_S) is None
+    assert command.run_task(places(tmp_path), TASK_TIMEOUT_S) is None
     assert pid() == first
-    assert command.run_task(places(tmp_path, '["no cake"]'), WAIT_S) == "exit code 1: no cake"
-    assert command.run_task(places(tmp_path), WAIT_S) is None
+    assert (
+        command.run_task(places(tmp_path, '["no cake"]'), TASK_TIMEOUT_S) == "exit code 1: no cake"
+    )
+    assert command.run_task(places(tmp_path), TASK_TIMEOUT_S) is None
     second = pid()
     assert second != first
     command.__exit__(None, None, None)
@@ -59,17 +61,17 @@ def test_process_is_reused_until_a_failure_or_context_exit(
 def test_exited_process_is_restarted_for_the_next_task(
     command: CommandRunner, tmp_path: Path
 ) -> None:
-    assert command.run_task(places(tmp_path, env='{"LEAVE": "1"}'), WAIT_S) is None
+    assert command.run_task(places(tmp_path, env='{"LEAVE": "1"}'), TASK_TIMEOUT_S) is None
     (tmp_path / "pid").unlink()
-    assert command.run_task(places(tmp_path), WAIT_S) is None
+    assert command.run_task(places(tmp_path), TASK_TIMEOUT_S) is None
     assert (tmp_path / "pid").exists()
 
 
 @pytest.mark.parametrize(
     ("code", "left_s", "said"),
     [
-        ("input()", WAIT_S, "exit code 1: "),
-        ("import os; os.closerange(3, 99); raise SystemExit(7)", WAIT_S, "exit code 7: "),
+        ("input()", TASK_TIMEOUT_S, "exit code 1: "),
+        ("import os; os.closerange(3, 99); raise SystemExit(7)", TASK_TIMEOUT_S, "exit code 7: "),
         ("import signal; signal.pause()", 0.3, "timed out after the remaining 0 s"),
     ],
 )
@@ -82,10 +84,10 @@ def test_exit_code_or_timeout_is_reported(
 
 def test_missing_command_is_named_in_the_error(tmp_path: Path) -> None:
     with CommandRunner(("/nowhere",)) as program:
-        assert "/nowhere" in (program.run_task(places(tmp_path), WAIT_S) or "")
+        assert "/nowhere" in (program.run_task(places(tmp_path), TASK_TIMEOUT_S) or "")
 
 
 def test_failure_with_empty_stderr_is_reported(tmp_path: Path) -> None:
     with CommandRunner(("sh", "-c", "echo no cake; exit 3")) as program:
-        said = program.run_task(places(tmp_path), WAIT_S)
+        said = program.run_task(places(tmp_path), TASK_TIMEOUT_S)
     assert said == "exit code 3: it wrote nothing to standard error"

@@ -20,6 +20,7 @@ from roost.streaming.mqtt_forwarder import forward_messages
 from roost.streaming.record_log import LogUnavailableError
 
 from tests.conftest import Mosquitto
+from tests.support.waiting import DEADLINE_S
 
 from .conftest import Log, MemoryLog
 
@@ -95,11 +96,13 @@ def test_duplicate_forwarder_name_stops_one_forwarder_with_an_error(broker: Mosq
 
     for _ in range(2):
         threading.Thread(target=run, daemon=True).start()
-    assert "another process connected with this client id, 'one'" in str(ends.get(timeout=60))
+    assert "another process connected with this client id, 'one'" in str(
+        ends.get(timeout=DEADLINE_S)
+    )
     connection.is_down = True
     with BrokerConnection.connect_as(settings) as wire:
         wire.publish("room/1", b"1", retain=True)
-        assert isinstance(ends.get(timeout=60), LogUnavailableError)
+        assert isinstance(ends.get(timeout=DEADLINE_S), LogUnavailableError)
 
 
 def test_denied_subscription_raises_with_the_topic_filter(

@@ -24,9 +24,10 @@ from roost.sum_server.core.events import TaskFinished, TotalResendRequested
 from roost.sum_server.core.states import PART
 from roost.wire.blob import CHUNK_BYTES, Manifest
 
+from tests.support.waiting import DEADLINE_S
+
 from .core_harness import SUM, CoreHarness
 
-DEADLINE_S = 10.0
 CONTENT = PartHead(plan="a" * 64, count=1, boxes=(), checks="").encode() + b"\n" + bytes(4)
 FETCH = FetchPart(
     SUM, "p1", Manifest(owner="p1", sha256="b" * 64, size=len(CONTENT), chunk_bytes=CHUNK_BYTES)

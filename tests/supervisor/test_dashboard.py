@@ -18,7 +18,7 @@ from roost.supervisor.dashboard_port import open_dashboard_port
 from safetensors.numpy import load
 
 from tests.support.cli import GREETER, Roost, RunningRoost, kill_and_wait, wasm
-from tests.support.fault_injection import wait_until
+from tests.support.waiting import DEADLINE_S, wait_until
 
 
 def changes(lines: Iterator[str]) -> Iterator[dict[str, Any]]:
@@ -31,7 +31,7 @@ def changes(lines: Iterator[str]) -> Iterator[dict[str, Any]]:
 @pytest.mark.system
 def test_round_runs_through_the_http_api_after_a_dashboard_restart(running: RunningRoost) -> None:
     url = running.ready["dashboard"]
-    with httpx.Client(base_url=f"{url}/api/v1/", timeout=60) as api:
+    with httpx.Client(base_url=f"{url}/api/v1/", timeout=DEADLINE_S) as api:
         with api.stream("GET", "events") as events:
             last = next(events.iter_lines()).removeprefix("id: ")
         kill_and_wait(running.ready["pids"]["dashboard"])
@@ -59,14 +59,11 @@ def test_round_runs_through_the_http_api_after_a_dashboard_restart(running: Runn
 
 def succeeded(api: httpx.Client, task_id: str) -> dict[str, Any]:
     """A task as the dashboard tells it, which may hear of its end later than who launched it."""
-    told: dict[str, Any] = {}
-
-    def look() -> bool:
-        told.update(api.get(task_id).json())
-        return told.get("state") == "succeeded"
-
-    wait_until(look, lambda: f"{task_id} has not succeeded: {told}")
-    return told
+    return wait_until(
+        lambda: api.get(task_id).json(),
+        f"{task_id} succeeds",
+        accept=lambda task: task.get("state") == "succeeded",
+    )
 
 
 @pytest.mark.system
@@ -80,7 +77,9 @@ def test_cli_launched_task_can_be_rerun_over_http_and_cli(
         "task", "launch", pushed.out.strip(), "--id", "t-greeting", "--out", out, *running.at
     )
     assert launched.code == 0, launched.err
-    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/tasks/", timeout=60) as api:
+    with httpx.Client(
+        base_url=f"{running.ready['dashboard']}/api/v1/tasks/", timeout=DEADLINE_S
+    ) as api:
         assert succeeded(api, "t-greeting")["outputs"][0]["topic"] == "greetings/first"
         assert api.post("t-greeting/output", json={}).content == b"hi\n"
         again = api.post("t-greeting/rerun", json={}).json()["task_id"]

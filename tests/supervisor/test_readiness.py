@@ -29,10 +29,10 @@ from tests.conftest import Mosquitto
 from tests.support.enrolled_devices import command
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
-DEADLINE_S = 60.0
 FIRST_GUEST = "980de94c756b0b1aade12d0d58cbd48b14333c2d7ba88b6982070cb7ec63eab3"
 
 

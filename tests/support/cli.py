@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -25,6 +24,7 @@ from roost.site.state_dir import StateDir
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
 from tests.support.site_sharing import get_or_start_site
+from tests.support.waiting import DEADLINE_S, wait_until
 
 BROKERS = ("mosquitto", "embedded")
 
@@ -73,7 +73,7 @@ def broker(request: pytest.FixtureRequest, state: StateDir) -> Iterator[BrokerLa
         pytest.skip("mosquitto is not installed: only the embedded broker is tested")
     plan = plan_broker(request.param, free_port(), state)
     with Process(plan.argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
-        assert wait_open(plan.host, plan.port, 60)
+        assert wait_open(plan.host, plan.port, DEADLINE_S)
         yield plan
         process.terminate()
 
@@ -86,11 +86,14 @@ def start(*args: object) -> Process[str]:
 
 def kill_and_wait(pid: int) -> None:
     """Send SIGKILL and wait for the exit, until which the process's port still answers."""
-    process, pause = psutil.Process(pid), threading.Event()  # conda's Python has no `pidfd_open`.
+    process = psutil.Process(pid)  # conda's Python has no `pidfd_open`.
     process.kill()
     with suppress(psutil.NoSuchProcess):
-        while process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1:
-            pause.wait(0.005)
+        wait_until(
+            lambda: process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1,
+            f"process {pid} has exited",
+            max_pause_s=0.005,
+        )
 
 
 @contextmanager
@@ -112,7 +115,7 @@ def up(state: StateDir, *args: object) -> Iterator[dict[str, Any]]:
         finally:
             process.send_signal(signal.SIGINT)
             process.stdout.read()
-            assert process.wait(60) == 130
+            assert process.wait(DEADLINE_S) == 130
     assert not any(Path(f"/proc/{pid}").exists() for pid in pids.values())
 
 
@@ -173,7 +176,7 @@ def _digits_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningRo
     with up(state, *options, "--dashboard-port", 0) as ready:
         init = ["model", "init", "--arch", "mlp", "--layers", "64,16,10", "--state", state.root]
         with start(*init) as process:
-            assert process.wait(60) == 0
+            assert process.wait(DEADLINE_S) == 0
         yield RunningRoost(state, ready)
 
 

@@ -13,6 +13,7 @@ import pytest
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
 from tests.support.programs import require_program
+from tests.support.waiting import DEADLINE_S
 
 CONFIG = """\
 loglevel: warning
@@ -29,7 +30,6 @@ modules:
 RECOMMENDED = "{match_retained_limit: infinity, max_queue: unlimited, session_expiry: 1 day}"
 """The options that docs/reference/brokers.md recommends."""
 USERNAME, PASSWORD = "roost@localhost", "any"
-_DEADLINE_S = 120.0
 
 
 @dataclass
@@ -68,13 +68,13 @@ class Ejabberd:
         argv = [erl, "-noinput", *no_spinning, *database, "-s", "ejabberd"]
         with log.open("ab") as output:
             self.process = Process(argv, env=env, cwd=self.folder, stdout=output, stderr=output)
-        assert wait_open("127.0.0.1", self.port, _DEADLINE_S), log.read_text()
+        assert wait_open("127.0.0.1", self.port, DEADLINE_S), log.read_text()
 
     def kill(self) -> None:
         """Stop the broker as `kill -9` does."""
         if self.process is not None:
             self.process.kill()
-            self.process.wait(_DEADLINE_S)
+            self.process.wait(DEADLINE_S)
             self.process = None
 
 

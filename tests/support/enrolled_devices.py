@@ -7,18 +7,16 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from .environment import minimal_environment
 from .secured_broker import await_connected
-
-DEADLINE_S = 120.0
 
 
 def command(*args: object, **more: Any) -> Process[str]:
@@ -57,11 +55,12 @@ def up(*args: object, **more: Any) -> Iterator[None]:
 
 def await_online(name: str, *at: object) -> None:
     """Wait until the broker has a proplet's presence, which is published after it connects."""
-    ends, seen = time.monotonic() + DEADLINE_S, ""
-    while f'"{name}"' not in seen:
-        assert time.monotonic() < ends, seen
+
+    def list_proplets() -> str:
         with command("proplet", "list", "--json", *at) as listing:
-            seen, _ = listing.communicate(timeout=DEADLINE_S)
+            return listing.communicate(timeout=DEADLINE_S)[0]
+
+    wait_until(list_proplets, f"{name} is listed", accept=lambda seen: f'"{name}"' in seen)
 
 
 @contextmanager

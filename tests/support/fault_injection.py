@@ -6,8 +6,6 @@ import os
 import resource
 import signal
 import sys
-import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -20,10 +18,11 @@ from roost.site.state_dir import StateDir
 from tests.support.child_processes import children
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from .cli import Roost, kill_and_wait, start
 
-DEADLINE_S = 60.0
+COMMAND_TIMEOUT_S = 60.0
 # Said always: a broker that was killed may come back with the presence of a board long gone.
 BOTH = ("--participants", "proplet-1,proplet-2")
 MODEL = ("model", "init", "--arch", "mlp", "--layers", "64,16,10")
@@ -56,14 +55,10 @@ class FaultSite:
 
     def pid(self, program: str) -> int:
         """Return the pid of a program, found by the end of its command line or by a setting."""
-        found: list[int] = []
-
-        def look() -> bool:
-            found[:] = [pid for pid in children(self.process.pid) if program in command(pid)]
-            return bool(found)
-
-        wait_until(look, f"no process {program}")
-        return found[0]
+        return wait_until(
+            lambda: [pid for pid in children(self.process.pid) if program in command(pid)],
+            f"{program} runs",
+        )[0]
 
     @contextmanager
     def paused(self, program: str) -> Iterator[None]:
@@ -107,15 +102,12 @@ class FaultSite:
         self, words: Callable[[str], bool], since: int, log: Path | None = None
     ) -> str:
         """Wait until the site or an additional service has printed a text."""
-        texts = [""]
 
-        def look() -> bool:
+        def read() -> str:
             beside = log.read_text(errors="replace") if log is not None else ""
-            texts[0] = self.read_output()[since:] + beside
-            return words(texts[0])
+            return self.read_output()[since:] + beside
 
-        wait_until(look, "it was not said")
-        return texts[0]
+        return wait_until(read, "the expected text is printed", accept=words)
 
 
 def limit_files(pid: int, size: int) -> None:
@@ -126,14 +118,10 @@ def limit_files(pid: int, size: int) -> None:
 def pid_of(supervisor: int, name: str) -> int:
     """Return the current pid of a service or proplet, ignoring zombies."""
     shown = {f"ROOST_PROPLET_ID={name}", f"roost.{name}"}
-    found: list[int] = []
-
-    def look() -> bool:
-        found[:] = [pid for pid in children(supervisor) if shown & set(command(pid).split())]
-        return bool(found)
-
-    wait_until(look, f"no process {name}")
-    return found[0]
+    return wait_until(
+        lambda: [pid for pid in children(supervisor) if shown & set(command(pid).split())],
+        f"{name} runs",
+    )[0]
 
 
 def command(pid: int) -> str:
@@ -145,14 +133,6 @@ def command(pid: int) -> str:
         return ""
     ids = [each.decode() for each in env if each.startswith(b"ROOST_PROPLET_ID=")]
     return " ".join([argv.strip(), *ids])
-
-
-def wait_until(is_so: Callable[[], bool], problem: str | Callable[[], str]) -> None:
-    """Wait for a condition. A callable `problem` is evaluated only on timeout."""
-    deadline, pause = time.monotonic() + DEADLINE_S, threading.Event()
-    while not is_so():
-        assert time.monotonic() < deadline, problem if isinstance(problem, str) else problem()
-        pause.wait(0.05)
 
 
 @contextmanager
@@ -183,5 +163,5 @@ def run_round(place: FaultSite, roost: Roost, *args: object) -> str:
     It waits longer than a person: what the scenario before killed may only be starting.
     """
     who = () if "--participants" in args else BOTH
-    answer = roost("round", "start", *who, "--timeout", DEADLINE_S, *args, *place.at)
+    answer = roost("round", "start", *who, "--timeout", COMMAND_TIMEOUT_S, *args, *place.at)
     return answer.out + answer.err

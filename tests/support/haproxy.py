@@ -6,6 +6,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.waiting import DEADLINE_S
+
 CONFIG = Path(__file__).parents[2] / "deploy" / "haproxy" / "haproxy.cfg"
 STATS_PORT = 8404
 
@@ -21,7 +23,7 @@ class Backend:
 
 def read_backends(section: str, port: int = STATS_PORT) -> dict[str, Backend]:
     """Return a section's hosts `first` and `second`, or nothing if HAProxy does not answer."""
-    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=DEADLINE_S)) as connection:
         try:
             connection.request("GET", "/;csv")
             text = connection.getresponse().read().decode()

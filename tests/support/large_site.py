@@ -13,7 +13,8 @@ from roost.chassis.transfer.fetcher import publish_all
 from roost.client.mqtt.connection import BrokerConnection
 
 from tests.support.processes import Process
-from tests.support.secured_broker import DEADLINE_S, SecuredBroker, await_connected
+from tests.support.secured_broker import SecuredBroker, await_connected
+from tests.support.waiting import DEADLINE_S
 
 
 class Site:

@@ -4,27 +4,16 @@ import json
 import os
 import signal
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 SERVICES = ["manager", "coordinator", "model-server", "sum-server"]
-DEADLINE_S = 180.0
-T = TypeVar("T")
-
-
-def eventually(condition: Callable[[], T | None]) -> T:
-    """Wait for a condition, and return its value."""
-    deadline = time.monotonic() + DEADLINE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition was never met"
-        time.sleep(0.2)
-    return result
 
 
 @dataclass
@@ -51,7 +40,7 @@ class Machine:
             assert self.process.poll() is None, self.state.with_suffix(".out").read_text()
             return next((e for e in self.events(name) if fields.items() <= e.items()), None)
 
-        return eventually(find)
+        return wait_until(find)
 
     def kill(self) -> None:
         """Kill the supervisor and its children, as a power failure does."""

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.programs import find_program
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 120.0
 _CLONE_NEWNET = 0x40000000
 _NUMBERS = itertools.count()
 

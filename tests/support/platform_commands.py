@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 180.0
 _EMULATOR = Path(__file__).with_name("platform_emulation.py")
 
 

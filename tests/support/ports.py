@@ -10,12 +10,13 @@ that it is taken.
 
 import os
 import socket
-import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 from typing import Final
+
+from tests.support.waiting import wait_until
 
 _FIRST: Final = 10_100
 """Browsers go to no port 10080, whatever listens there."""
@@ -45,14 +46,19 @@ def free_port(others: int = 0) -> int:
     raise AssertionError("no port is free")
 
 
+def is_open(host: str, port: int) -> bool:
+    """Return whether a port accepts connections."""
+    with suppress(OSError), socket.create_connection((host, port), timeout=0.5):
+        return True
+    return False
+
+
 def wait_open(host: str, port: int, timeout_s: float) -> bool:
     """Wait until something accepts connections there; False if nothing did in time."""
-    deadline = time.monotonic() + timeout_s
-    while time.monotonic() < deadline:
-        with suppress(OSError), socket.create_connection((host, port), timeout=0.5):
-            return True
-        time.sleep(0.02)
-    return False
+    try:
+        return wait_until(lambda: is_open(host, port), deadline_s=timeout_s, max_pause_s=0.05)
+    except AssertionError:
+        return False
 
 
 def _hold(port: int) -> bool:

@@ -6,8 +6,6 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
@@ -21,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 PASSWORD = "hunter2"
 _INITDB = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
@@ -43,16 +42,16 @@ class Server:
         quiet = self.process_options
         self._process = Process(self.command, stderr=subprocess.DEVNULL, **quiet)
         ready = [str(_INITDB[-1].with_name("pg_isready")), "-h", "127.0.0.1", "-p", str(self.port)]
-        deadline, pause = time.monotonic() + 60, threading.Event()
-        while subprocess.run(ready, check=False, **quiet).returncode:  # also while it starts up
-            assert time.monotonic() < deadline
-            pause.wait(0.1)
+        wait_until(
+            lambda: subprocess.run(ready, check=False, **quiet).returncode == 0,
+            "PostgreSQL accepts connections",
+        )
 
     def stop(self) -> None:
         """Disconnect all clients and stop the server."""
         if self._process is not None:
             self._process.send_signal(signal.SIGINT)
-            self._process.wait(60)
+            self._process.wait(DEADLINE_S)
 
     def new_store_url(self) -> str:
         """Return a `ROOST_STORE_URL` with unused schemas. This is faster than a new database."""

@@ -21,8 +21,8 @@ from roost.site.tls import certificates
 from tests.support.network_namespaces import Network, virtual_network
 from tests.support.programs import require_program
 from tests.support.uv import ROOT
+from tests.support.waiting import DEADLINE_S, describe, wait_until
 from tests.system.failover.machines import Machine
-from tests.system.faults.processes import ticks
 
 GUIDE = (ROOT / "docs/guides/operations/public-url.md").read_text("utf-8")
 BLOCKS = dict(re.findall(r"<!-- run: (.+?) -->\n```\w+\n(.*?)\n```", GUIDE, re.DOTALL))
@@ -31,7 +31,6 @@ SERVER_ADDRESS, INDEX_ADDRESS = "10.0.1.10", "10.0.1.11"
 PASSWORD = "hunter2:@/#$ ü"
 LOGIN = f"clinic:{quote(PASSWORD, safe='')}"
 PROXY_URL = f"http://{LOGIN}@proxy.example:3128"
-DEADLINE_S = 240.0
 _SQUID = """
 auth_param basic program /usr/lib/squid/basic_ncsa_auth /etc/squid/passwords
 acl staff proxy_auth REQUIRED
@@ -183,13 +182,15 @@ class ProxiedNetwork:
         is_online = re.compile(rf"{device.name} +online").search
         self.until(lambda: bool(is_online(self.server.run("roost device list"))))
 
-    def until(self, condition: Callable[[], bool], deadline_s: float = DEADLINE_S) -> None:
+    def until(self, condition: Callable[[], bool], deadline_s: float = 2 * DEADLINE_S) -> None:
         """Wait for a condition. A timeout, or a command that exits, shows every machine's log."""
+
+        def probe() -> bool:
+            assert not any(machine.has_crashed for machine in self.machines)
+            return condition()
+
         try:
-            for _ in ticks(deadline_s, poll_s=0.2):
-                assert not any(machine.has_crashed for machine in self.machines)
-                if condition():
-                    return
+            wait_until(probe, describe(condition), deadline_s=deadline_s)
         except AssertionError as error:
             logs = "\n".join(machine.tail() for machine in self.machines)
             raise AssertionError(f"{error}\n{logs}") from None

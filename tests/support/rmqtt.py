@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
-from tests.support.loopback_site import DEADLINE_S, eventually
 from tests.support.ports import wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 PROGRAM = Path.home() / ".cache" / "roost" / "rmqtt-0.24.0" / "bin" / "rmqttd"
 NODES = (1, 2, 3)
@@ -66,7 +66,7 @@ class Cluster:
             assert process.poll() is None, log.read_text()
             return wait_open(node_host(node), self.ports[0], 0.1)
 
-        eventually(is_listening)
+        wait_until(is_listening)
 
     def kill(self, node: int) -> None:
         """Kill a node, as a power failure does."""
@@ -92,7 +92,7 @@ class Cluster:
             leader = self.get(node, f"health/check/{node}").get("leader_id")
             return leader if leader in self.processes else None
 
-        return eventually(find)
+        return wait_until(find)
 
 
 @contextmanager

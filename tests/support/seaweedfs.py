@@ -22,6 +22,7 @@ import pytest
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.programs import require_program
+from tests.support.waiting import DEADLINE_S, wait_until
 
 ACCESS_KEY = "roost-test-key"
 SECRET_KEY = "roost-test-secret-0123456789"
@@ -34,7 +35,6 @@ ENVIRONMENT = {
     "AWS_SHARED_CREDENTIALS_FILE": "/dev/null",
 }
 """The variables that a process needs besides ``ROOST_BLOB_URL``."""
-_DEADLINE_S = 240.0
 _WARM_UP_S = 15.0
 """A new master waits this long for volume servers, and may block any write until then."""
 
@@ -92,7 +92,7 @@ class SeaweedFS:
         """Stop the server as ``kill -9`` does."""
         if self.process is not None:
             self.process.kill()
-            self.process.wait(_DEADLINE_S)
+            self.process.wait(2 * DEADLINE_S)
             self.process = None
 
     def client(self) -> Any:
@@ -117,19 +117,24 @@ class SeaweedFS:
     def _create_bucket(self, name: str) -> None:
         from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415
 
-        self.s3, deadline = self.client(), time.monotonic() + _DEADLINE_S
-        while True:
-            try:
+        self.s3, log = self.client(), self.folder / "weed.log"
+
+        def is_writable() -> bool:
+            assert self.process is not None
+            assert self.process.poll() is None, log.read_text()[-4000:]
+            with suppress(BotoCoreError, ClientError):
                 with suppress(ClientError):  # After a restart, it exists.
                     self.s3.create_bucket(Bucket=name)
                 self.s3.put_object(Bucket=name, Key="ready", Body=b"x")
-            except (BotoCoreError, ClientError):
-                assert self.process is not None
-                is_starting = self.process.poll() is None and time.monotonic() < deadline
-                assert is_starting, (self.folder / "weed.log").read_text()[-4000:]
-                time.sleep(0.1)
-            else:
-                break
+                return True
+            return False
+
+        wait_until(
+            is_writable,
+            "SeaweedFS accepts an object",
+            details=lambda: log.read_text()[-4000:],
+            deadline_s=2 * DEADLINE_S,
+        )
         warm_at = time.monotonic() + _WARM_UP_S
         while time.monotonic() < warm_at:
             self.s3.put_object(Bucket=name, Key="warm/up/ready", Body=b"x")

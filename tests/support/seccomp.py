@@ -8,6 +8,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from tests.support.waiting import DEADLINE_S
+
 PIDFD_OPEN = 434
 SOCKET = 41 if platform.machine() == "x86_64" else 198
 MOUNT, UNSHARE = (165, 272) if platform.machine() == "x86_64" else (40, 97)
@@ -57,7 +59,7 @@ def run_without(call: int, error: int, code: str, folder: Path, but: Sequence[in
         env={**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])},
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=DEADLINE_S,
         check=False,
     )
     assert done.returncode == 0, done.stderr

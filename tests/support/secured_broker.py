@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import queue
 import ssl
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -29,9 +28,8 @@ from roost.site.tls import certificates
 
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-DEADLINE_S = 60.0
-STARTED_WITHIN_S = 60.0
 NOT_AUTHORIZED = 135
 WORKLOADS = Path(__file__).parents[2] / "workloads"
 NOW = datetime.now(UTC)
@@ -116,25 +114,24 @@ def running_broker(
 
 def await_connected(log: Path, process: Process[bytes]) -> None:
     """Wait until a service is connected, since earlier requests are lost."""
-    for _ in range(int(STARTED_WITHIN_S * 20)):
-        if "broker.connected" in log.read_text():
-            return
-        try:
-            process.wait(0.05)
-        except subprocess.TimeoutExpired:
-            continue
-        break
-    raise AssertionError(log.read_text())
+
+    def is_connected() -> bool:
+        found = "broker.connected" in log.read_text()
+        assert found or process.poll() is None, log.read_text()
+        return found
+
+    wait_until(is_connected, "the service is connected", details=log.read_text)
 
 
 def await_certificate(broker: SecuredBroker) -> None:
     """Wait until Mosquitto presents the certificate in its folder."""
     wanted = certificates.fingerprint(broker.folder.paths.certificate.read_bytes())
-    for _ in range(int(DEADLINE_S * 100)):
+
+    def is_presented() -> bool:
         shown = ssl.get_server_certificate(("127.0.0.1", broker.site.port), timeout=DEADLINE_S)
-        if certificates.fingerprint(shown.encode()) == wanted:
-            return
-    raise AssertionError("mosquitto shows another certificate")
+        return certificates.fingerprint(shown.encode()) == wanted
+
+    wait_until(is_presented, "Mosquitto presents the new certificate")
 
 
 @pytest.fixture(scope="module")

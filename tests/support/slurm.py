@@ -4,16 +4,15 @@ import os
 import shutil
 import socket
 import subprocess
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 PROGRAMS = ("munged", "slurmctld", "slurmd", "srun", "squeue", "nsenter", "ip")
-_DEADLINE_S = 120.0
 # The resolver returns no IPv4 address on a host that has only loopback.
 _NETWORK = (
     "ip link set lo up && ip link add name v0 type veth peer name v1"
@@ -41,14 +40,6 @@ PartitionName=gpu Nodes=ALL Default=YES State=UP
 """
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    """Poll a condition until it holds."""
-    ends_at = time.monotonic() + _DEADLINE_S
-    while not condition():
-        assert time.monotonic() < ends_at
-        time.sleep(0.2)
-
-
 @dataclass(frozen=True)
 class Slurm:
     """A running cluster, whose commands are in the folder `bin`."""
@@ -57,7 +48,7 @@ class Slurm:
 
     def run(self, command: str, *args: str) -> str:
         """Run one of Slurm's commands, and return its output."""
-        return subprocess.check_output([self.bin / command, *args], text=True, timeout=_DEADLINE_S)
+        return subprocess.check_output([self.bin / command, *args], text=True, timeout=DEADLINE_S)
 
     def jobs(self) -> list[str]:
         """Return the state of each job in `squeue`."""

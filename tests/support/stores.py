@@ -1,12 +1,9 @@
 """Opens a service's store in SQLite or PostgreSQL, so that one test can run on both."""
 
-import threading
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from roost.chassis.audit import REJECTED, AuditEntry, AuditOutcome, AuditTask
 from roost.chassis.core import Migration
@@ -18,12 +15,12 @@ from roost.chassis.storage.postgres.lease import PostgresLease, Standby
 from roost.chassis.storage.postgres.transfer import export_state
 from roost.chassis.storage.store import STORE_NAME, SqliteBackend, open_readonly
 
-DEADLINE_S = 60.0
+from tests.support.waiting import wait_until
+
 LONG_LEASE_S = 600.0
 """A lease that no overloaded machine loses."""
 ODD_TEXT = ("", "a\0b", "\0", "a,b", "\\x00", "'\"{}", "NULL", "%_", "é🐔\uffff", " ", "A", "a")
 TABLES = ("entities", "outbox", "timers", "retained", "set_aside", "deaths", "audit", "audit_tasks")
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -36,18 +33,9 @@ class Note:
 KINDS = {"note": Note, "other": Note}
 
 
-def eventually(condition: Callable[[], T | None]) -> T:
-    """Return the first true result of `condition`."""
-    deadline, pause = time.monotonic() + DEADLINE_S, threading.Event()
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition was never met"
-        pause.wait(0.02)
-    return result
-
-
 def acquire(url: str, service: str = "notes", lease_s: float = LONG_LEASE_S) -> PostgresLease:
     """Wait for a service's lease."""
-    return eventually(Standby(parse_store_url(url), service, lease_s).poll)
+    return wait_until(Standby(parse_store_url(url), service, lease_s).poll)
 
 
 @dataclass

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import DEADLINE_S
+
 ROOT = Path(__file__).parents[2]
-LIMIT_S = 600
 
 
 def find_uv() -> str:
@@ -31,7 +32,7 @@ def uv(arguments: Sequence[object], settings: Mapping[str, str] | None = None) -
     told = ""
     for offline in (("--offline",), ()):
         ended = subprocess.run(
-            [find_uv(), *words, *offline], cwd=ROOT, env=variables, timeout=LIMIT_S,
+            [find_uv(), *words, *offline], cwd=ROOT, env=variables, timeout=4 * DEADLINE_S,
             capture_output=True, text=True, check=False,
         )  # fmt: skip
         if ended.returncode == 0:

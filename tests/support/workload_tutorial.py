@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 
 from tests.support.tutorial import Page
+from tests.support.waiting import DEADLINE_S
 
 PAGE = Page("python-workload.md")
-TIMEOUT_S = 900
 
 
 def run_script(script: str, folder: Path) -> subprocess.CompletedProcess[str]:
@@ -21,7 +21,7 @@ def run_script(script: str, folder: Path) -> subprocess.CompletedProcess[str]:
         env=env,
         capture_output=True,
         text=True,
-        timeout=TIMEOUT_S,
+        timeout=5 * DEADLINE_S,
         check=False,
     )
 

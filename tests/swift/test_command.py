@@ -13,9 +13,10 @@ from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 from roost.tables import import_table
 
-from tests.ios_bridge.conftest import DEADLINE_S, Operator
+from tests.ios_bridge.conftest import Operator
 from tests.support.cli import GREETER, up, wasm
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 from tests.system.browser.webdriver import missing_requirement, running
 
 from .world import WITH_SWIFT, App, Command, Roost

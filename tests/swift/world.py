@@ -15,9 +15,10 @@ import pytest
 from roost.site.state_dir import StateDir
 
 from scripts import swift_build
-from tests.ios_bridge.conftest import DEADLINE_S, Operator
+from tests.ios_bridge.conftest import Operator
 from tests.support.network import Network
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 WITH_SWIFT = [
     pytest.mark.system,

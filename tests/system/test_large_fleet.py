@@ -22,7 +22,8 @@ from roost.site.accounts.users import Role
 from tests.support import cli
 from tests.support.cli import CommandResult
 from tests.support.large_site import Site
-from tests.support.secured_broker import DEADLINE_S, make_site, running_broker
+from tests.support.secured_broker import make_site, running_broker
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 

@@ -24,10 +24,9 @@ from roost.protocol.task.request import TaskStream
 
 from tests.conftest import Mosquitto
 from tests.support.limited_brokers import late_subscriptions
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
-
-DEADLINE_S = 60.0
 
 
 @pytest.fixture

@@ -21,10 +21,11 @@ from roost.site.login_check import broker_settings_from_env, find_login_error
 
 from tests.support.cli import GREETER, Roost, roost, wasm
 from tests.support.enrolled_devices import proplet
-from tests.support.loopback_site import DEADLINE_S, SERVICES, Machine, eventually, machine
+from tests.support.loopback_site import SERVICES, Machine, machine
 from tests.support.ports import free_port
 from tests.support.postgresql import Server, postgresql
 from tests.support.seaweedfs import Bucket, s3_bucket
+from tests.support.waiting import DEADLINE_S, wait_until
 
 __all__ = ["postgresql", "roost", "s3_bucket"]
 pytestmark = [
@@ -77,31 +78,31 @@ def test_site_survives_the_loss_of_its_first_server_and_broker(
             "line"
         ]
         join = ("proplet", "join", invitation, "--dir", tmp_path / "attic")
-        eventually(lambda: roost(*join).code == 0)  # The enrollment server may still be starting.
+        wait_until(lambda: roost(*join).code == 0)  # The enrollment server may still be starting.
         settings = tmp_path / "attic" / "proplet.env"
         stack.enter_context(proplet(settings))
         app = wasm(tmp_path, GREETER.replace("CODE", "0"))
         image = roost("image", "push", app, "--json", *first.at).json[-1]["image"]
-        eventually(lambda: list((second.state / "images").glob("*.wasm")))
+        wait_until(lambda: list((second.state / "images").glob("*.wasm")))
         (tmp_path / "workloads").mkdir()
         (tmp_path / "workloads" / "notes.toml").write_text('[[forward]]\nfrom = "a/b"\nto = "c/d"')
-        eventually(lambda: roost("workload", "reload", *first.at).code == 0)
+        wait_until(lambda: roost("workload", "reload", *first.at).code == 0)
 
         first.kill()
         second.wait_for("role", active=SERVICES)
         broker.kill()
         stack.enter_context(machine(tmp_path / "broker-2", store, *serve)).wait_for("serving")
-        eventually(lambda: guest_digest() in retained(second, "blobs/operator/#"))
-        eventually(lambda: "notes.toml" in roost("workload", "list", *second.at).out)
-        eventually(lambda: "attic" in online_proplets(second))
+        wait_until(lambda: guest_digest() in retained(second, "blobs/operator/#"))
+        wait_until(lambda: "notes.toml" in roost("workload", "list", *second.at).out)
+        wait_until(lambda: "attic" in online_proplets(second))
         result = roost("task", "run", image, "--proplet", "attic", "--timeout", 180, *second.at)
         assert result.code == 0, result
 
         found = roost("doctor", "--json", *second.at).json
         assert any(finding["found"].startswith("active for manager") for finding in found)
 
-        eventually(lambda: retained(second, "proplets/attic/presence"))
+        wait_until(lambda: retained(second, "proplets/attic/presence"))
         assert roost("proplet", "revoke", "attic", *second.at).code == 0
-        eventually(lambda: "attic" not in retained(second, "proplets/+/presence"))
+        wait_until(lambda: "attic" not in retained(second, "proplets/+/presence"))
         device = dict(line.split("=", 1) for line in settings.read_text().split() if "=" in line)
-        eventually(lambda: find_login_error(broker_settings_from_env(device)))
+        wait_until(lambda: find_login_error(broker_settings_from_env(device)))

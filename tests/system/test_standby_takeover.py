@@ -27,11 +27,12 @@ from roost.site.login_check import broker_settings_from_env, find_login_error
 
 from tests.support.cli import GREETER, wasm
 from tests.support.enrolled_devices import command, json_result, proplet
-from tests.support.loopback_site import DEADLINE_S, SERVICES, Machine, eventually, machine
+from tests.support.loopback_site import SERVICES, Machine, machine
 from tests.support.ports import free_port, wait_open
 from tests.support.postgresql import running_postgresql
 from tests.support.seaweedfs import shared_server
 from tests.support.tcp_gate import TcpGate
+from tests.support.waiting import DEADLINE_S, wait_until
 from tests.system.faults.fleet import write_samples
 
 pytestmark = [
@@ -43,6 +44,8 @@ pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: needs mosquitto"),
 ]
 
+COMMAND_TIMEOUT_S = 180.0
+ROUND_TIMEOUT_S = 180.0
 LEASED = [*SERVICES, "ios-bridge"]
 SUMMED = "--participants attic,cellar,phone-1 -k 3 --update-type sum --strategy fedavgm"
 CHUNKED = "--participants attic,cellar -k 2"
@@ -104,7 +107,7 @@ class Site:
 
     def _await_role(self, server: Machine, role: str) -> None:
         server.wait_for("ready")
-        eventually(lambda: any({*event[role]} == {*LEASED} for event in server.events("role")))
+        wait_until(lambda: any({*event[role]} == {*LEASED} for event in server.events("role")))
 
     def _start_device(self, name: str, port: int) -> None:
         settings = self.join(self.invite(name), name)
@@ -142,7 +145,7 @@ class Site:
         self.run(
             *("experiment", "start", "--id", name, "--model", model, "--rounds", rounds),
             *(SUMMED if size == "small" else CHUNKED).split(),
-            *("--hyperparams", json.dumps(hyperparams), "--time", DEADLINE_S, "--detach"),
+            *("--hyperparams", json.dumps(hyperparams), "--time", ROUND_TIMEOUT_S, "--detach"),
         )
 
     def _experiment(self, name: str) -> ExperimentState | None:
@@ -153,7 +156,7 @@ class Site:
 
     def finish(self, name: str, model: str) -> list[str]:
         """Wait for an experiment's end, and return the tensor digest of each of its versions."""
-        eventually(lambda: (s := self._experiment(name)) and s.state is ExperimentStatus.COMPLETED)
+        wait_until(lambda: (s := self._experiment(name)) and s.state is ExperimentStatus.COMPLETED)
         versions = model_index(self.connection).models[model].versions
         return [version.digest for version in sorted(versions, key=lambda entry: entry.version)]
 
@@ -208,9 +211,9 @@ class Takeover:
 
         site.uplink.stall_after(4_000_000)
         site.start("chunked", "chunked", "large", 1)
-        eventually(lambda: site.uplink.is_stalled and site.awaits_only_cellar("chunked"))
+        wait_until(lambda: site.uplink.is_stalled and site.awaits_only_cellar("chunked"))
         site.start("summed-2", "summed", "small", 2)
-        eventually(lambda: site.awaits_only_cellar("summed-2"))
+        wait_until(lambda: site.awaits_only_cellar("summed-2"))
         site.switch_servers()
         site.uplink.resume()
 
@@ -237,7 +240,7 @@ def test_secure_aggregation_resumes_with_the_momentum_and_the_phone(takeover: Ta
 def test_an_earlier_invitation_enrolls_a_device(takeover: Takeover) -> None:
     """BROKER-101."""
     settings = read_settings(takeover.site.join(takeover.invitation, "shed"))
-    eventually(lambda: find_login_error(broker_settings_from_env(settings)) is None)
+    wait_until(lambda: find_login_error(broker_settings_from_env(settings)) is None)
 
 
 def test_a_dashboard_login_stays_valid(takeover: Takeover) -> None:
@@ -253,7 +256,7 @@ def test_a_pushed_image_is_on_the_standby_and_runs(takeover: Takeover, device: s
     site = takeover.site
     (copy,) = (site.second.state / "images").glob(f"{takeover.program.stem}-*.wasm")
     assert copy.read_bytes() == takeover.program.read_bytes()
-    site.run("task", "run", takeover.image, "--proplet", device, "--timeout", DEADLINE_S)
+    site.run("task", "run", takeover.image, "--proplet", device, "--timeout", COMMAND_TIMEOUT_S)
 
 
 def test_the_doctor_finds_the_object_store_without_settings(takeover: Takeover) -> None:

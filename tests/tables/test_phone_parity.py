@@ -18,6 +18,7 @@ from roost.tables import import_table
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import columns_from_dictionary
 
+from tests.support.waiting import DEADLINE_S
 from tests.tables.fixture_recorder import FIXTURES
 from tests.tables.test_vectors import assert_matches_case
 
@@ -67,7 +68,9 @@ def run_page(requests, model=None):
     shared = {"model": encode_model(model).decode("latin-1")} if model else {}
     text = json.dumps([{"label": "died", **shared, **request} for request in requests])
     return json.loads(
-        subprocess.check_output([shutil.which("node"), RUNNER], input=text.encode(), timeout=60)
+        subprocess.check_output(
+            [shutil.which("node"), RUNNER], input=text.encode(), timeout=DEADLINE_S
+        )
     )
 
 

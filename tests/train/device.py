@@ -23,8 +23,8 @@ from roost.protocol.round.formats.update import Update, parse_update
 from roost.train.weights.model_files import read_model
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 300.0
 #: Two at most: other tests run beside these.
 THREADS = {"OMP_NUM_THREADS": "2", "MKL_NUM_THREADS": "2"}
 PROPLET = "device-1"
@@ -107,7 +107,7 @@ def run(
         env=environment(given, **env),
         capture_output=True,
         text=True,
-        timeout=DEADLINE_S,
+        timeout=2 * DEADLINE_S,
         check=False,
     )
 
@@ -123,7 +123,7 @@ class WarmScript:
     def await_done(self) -> None:
         """Wait until the script reports that the current task is done."""
         line = self._lines.readline()
-        assert line, self.process.communicate(timeout=DEADLINE_S)
+        assert line, self.process.communicate(timeout=2 * DEADLINE_S)
         assert json.loads(line) == {"done": True}
 
     def run_task(self, given: ScriptTask) -> None:
@@ -134,7 +134,7 @@ class WarmScript:
     def finish(self) -> tuple[str, str]:
         """Send no further task, and return the script's output."""
         self._control.shutdown(socket.SHUT_WR)
-        return self.process.communicate(timeout=DEADLINE_S)
+        return self.process.communicate(timeout=2 * DEADLINE_S)
 
 
 @contextmanager
@@ -148,7 +148,7 @@ def warm_script(
     """Start a script, or Python with other arguments, that can run several tasks."""
     words = script if isinstance(script, tuple) else (script,)
     ours, theirs = socket.socketpair()
-    ours.settimeout(DEADLINE_S)
+    ours.settimeout(2 * DEADLINE_S)
     with ours, theirs:
         process = Process(
             [python, *words],

@@ -10,7 +10,9 @@ import numpy as np
 import pytest
 from roost.train.project.source_snapshots import Source, SourceSnapshot
 
-from .device import DEADLINE_S, ScriptTask, environment, run, warm_script
+from tests.support.waiting import DEADLINE_S
+
+from .device import ScriptTask, environment, run, warm_script
 
 SCRIPT = """
 import numpy as np
@@ -132,7 +134,9 @@ def test_script_run_as_a_module_keeps_its_relative_imports(tmp_path):
         write_project(tmp_path / "app", text, step)
         task = make_task(tmp_path, round_id)
         command = [sys.executable, "-u", "-m", "app.train"]
-        subprocess.run(command, cwd=tmp_path, env=environment(task), check=True, timeout=DEADLINE_S)
+        subprocess.run(
+            command, cwd=tmp_path, env=environment(task), check=True, timeout=2 * DEADLINE_S
+        )
         assert task.updated_tensors()["w"].tolist() == [1, 1]
 
 

@@ -12,6 +12,8 @@ import pytest
 from roost.protocol.task.warnings import warnings_in
 from roost.train.output.progress_output import WARNINGS
 
+from tests.support.waiting import DEADLINE_S
+
 from .device import ScriptTask, environment, run, warm_script
 
 ONE = """
@@ -348,7 +350,7 @@ def test_preloaded_script_fails_with_its_own_exit_code_and_traceback(
     script.write_text(AGAIN)
     given = ScriptTask(tmp_path / "t", {"w": np.zeros(2, np.float32)}, settings={"bad": 1})
     with warm_script(("-m", "roost.train", str(script), "--fast"), given) as process:
-        out, err = process.process.communicate(timeout=60)
+        out, err = process.process.communicate(timeout=DEADLINE_S)
         assert (process.process.returncode, out) == (1, "")
     assert err.splitlines()[:2] == [
         "Traceback (most recent call last):",

@@ -9,6 +9,8 @@ import pytest
 from roost.train.weights import writeback
 from roost.train.weights.model_files import read_model, write_model
 
+from tests.support.waiting import DEADLINE_S
+
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sync_file_range")
 
 LARGE = {"w": np.arange(writeback.STEP_BYTES, dtype=np.float32)}
@@ -17,7 +19,7 @@ LARGE = {"w": np.arange(writeback.STEP_BYTES, dtype=np.float32)}
 def join_hints():
     for thread in threading.enumerate():
         if thread.name == "writeback":
-            thread.join(60)
+            thread.join(DEADLINE_S)
 
 
 @pytest.mark.parametrize(("tensors", "expected"), [(LARGE, [0]), ({"w": LARGE["w"][:1000]}, [])])
@@ -26,7 +28,7 @@ def test_a_busy_disk_does_not_block_the_script(tmp_path, monkeypatch, tensors, e
     is_free, results, start_writing = threading.Event(), [], writeback._sync_file_range
 
     def wait_for_disk(descriptor):
-        is_free.wait(60)
+        is_free.wait(DEADLINE_S)
         results.append(start_writing(descriptor))
 
     monkeypatch.setattr(writeback, "_sync_file_range", wait_for_disk)

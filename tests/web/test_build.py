@@ -9,6 +9,7 @@ from roost.dashboard.adapters.app import PAGE_DIR as DASHBOARD
 from roost.ios_bridge.adapters.web_page import FOLDER as PHONE
 
 from tests.support.built_pages import ROOT, copy_web_sources, files
+from tests.support.waiting import DEADLINE_S
 
 OLDEST_NODE = (20, 19)
 
@@ -32,7 +33,12 @@ def test_checked_in_bundles_match_a_fresh_build(tmp_path: Path) -> None:
 
     def run(*words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            [npm, *words], cwd=copy, capture_output=True, text=True, check=False, timeout=300
+            [npm, *words],
+            cwd=copy,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=2 * DEADLINE_S,
         )
 
     fetched = run("ci", "--ignore-scripts", "--prefer-offline")

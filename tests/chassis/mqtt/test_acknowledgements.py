@@ -15,6 +15,8 @@ from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
 
+from tests.support.waiting import DEADLINE_S
+
 
 @given(st.permutations(range(1, 9)), st.integers(0, 8))
 def test_acks_are_sent_in_arrival_order_up_to_the_first_unfinished_message(
@@ -54,11 +56,11 @@ def test_session_acks_in_arrival_order_on_a_real_broker(broker: Any) -> None:
 
     session.subscribe("a", take)
     session.start()
-    assert session.wait_connected(60)
+    assert session.wait_connected(DEADLINE_S)
     session._client.ack = lambda mid, _qos: sent.append(mid)
     for _ in range(2):
         session.publish(Publish("a"))
-    first, second = arrived.get(timeout=60), arrived.get(timeout=60)
+    first, second = arrived.get(timeout=DEADLINE_S), arrived.get(timeout=DEADLINE_S)
     session.ack(second)
     assert sent == []
     session.ack(first)

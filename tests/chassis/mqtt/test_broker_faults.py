@@ -22,8 +22,8 @@ from roost.chassis.settings import BrokerSettings
 
 from tests import conftest as broker_setup
 from tests.conftest import Mosquitto
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S: Final = 60.0
 OLD: Final = "the broker supports only MQTT 3.1.1; Roost needs MQTT 5"
 ACCEPTED_3: Final = b"\x20\x02\0\0"
 PASSING: Final = {136, 137, 151, 159}

@@ -18,6 +18,8 @@ from roost.chassis.ports import AckToken
 from roost.chassis.settings import BrokerSettings
 from structlog.testing import capture_logs
 
+from tests.support.waiting import DEADLINE_S
+
 # MQTT 5.0, sections 3.1 to 3.8: the first four bits of a packet.
 _CONNECT, _CONNACK, _PUBLISH, _PUBACK, _SUBSCRIBE, _SUBACK = 1, 2, 3, 4, 8, 9
 _NOT_AUTHORIZED: Final = 135
@@ -25,14 +27,13 @@ _DISCONNECT: Final = 14
 _TAKEN_OVER: Final = 142
 _QOS_1: Final = 2
 _RECEIVE_MAXIMUM: Final = 33
-_DEADLINE_S: Final = 20.0
 
 
 class Peer:
     """The broker's end of one connection, packet by packet."""
 
     def __init__(self, connection: socket.socket) -> None:
-        connection.settimeout(_DEADLINE_S)
+        connection.settimeout(DEADLINE_S)
         self._connection = connection
         self._bytes = connection.makefile("rb")
 
@@ -89,7 +90,7 @@ def broker(
 ) -> Iterator[tuple[Session, socket.socket]]:
     """Yield a session that was not started, and where its broker listens."""
     with socket.create_server(("127.0.0.1", 0)) as server:
-        server.settimeout(_DEADLINE_S)
+        server.settimeout(DEADLINE_S)
         url = f"mqtt://127.0.0.1:{server.getsockname()[1]}"
         session = Session(
             BrokerSettings(broker=url), "s", rng=random.Random(1), clock=clock, resends=resends
@@ -109,7 +110,7 @@ def connected(receive_maximum: int) -> Iterator[tuple[Session, Peer]]:
         with connection:
             peer = Peer(connection)
             peer.welcome(receive_maximum)
-            assert session.wait_connected(_DEADLINE_S)
+            assert session.wait_connected(DEADLINE_S)
             yield session, peer
 
 
@@ -133,7 +134,7 @@ def test_truncated_packet_closes_only_the_connection() -> None:
     with connected(receive_maximum=2) as (session, peer):
         session.on_disconnected = lost.set
         peer.send(_PUBLISH, b"\x00\x01t")
-        assert lost.wait(_DEADLINE_S)
+        assert lost.wait(20)  # Much later, the keepalive would close the connection too.
 
 
 def test_messages_queued_offline_keep_order_and_respect_receive_maximum() -> None:
@@ -172,7 +173,7 @@ def test_stale_ack_is_not_sent_before_connect() -> None:
             peer = Peer(connection)
             peer.welcome(receive_maximum=2)
             peer.send(_PUBLISH, b"\x00\x01t\x00\x07\x00", flags=_QOS_1)
-            token = came.get(timeout=_DEADLINE_S)
+            token = came.get(timeout=DEADLINE_S)
             # Committed while the session connects again, as it does on a slow network.
             session._client.on_pre_connect = lambda *_: session.ack(token)
             connection.shutdown(socket.SHUT_RDWR)
@@ -203,7 +204,7 @@ def test_unacknowledged_messages_are_dropped_on_reconnect_if_resends_are_off() -
                     connection.shutdown(socket.SHUT_RDWR)
                     continue
                 peer.acknowledge(sent)
-                assert answers.get(timeout=_DEADLINE_S) == "t/2"
+                assert answers.get(timeout=DEADLINE_S) == "t/2"
     assert answers.empty()
 
 
@@ -214,8 +215,8 @@ def test_invalid_utf8_topic_does_not_block_later_messages() -> None:
         session.subscribe("+", lambda received, _token: came.put(received.topic))
         peer.send(_PUBLISH, b"\x00\x01\xff\x00")
         peer.send(_PUBLISH, b"\x00\x01t\x00")
-        assert came.get(timeout=_DEADLINE_S) == "\ufffd"
-        assert came.get(timeout=_DEADLINE_S) == "t"
+        assert came.get(timeout=DEADLINE_S) == "\ufffd"
+        assert came.get(timeout=DEADLINE_S) == "t"
 
 
 def test_rejected_subscription_is_logged_with_topic_and_reason() -> None:
@@ -223,7 +224,7 @@ def test_rejected_subscription_is_logged_with_topic_and_reason() -> None:
     with capture_logs() as log, connected(receive_maximum=2) as (session, peer):
         session.publish(Publish("not/mine"), answers.put)
         peer.acknowledge(peer.read()[1], reason=bytes([_NOT_AUTHORIZED, 0]))
-        problem = answers.get(timeout=_DEADLINE_S)
+        problem = answers.get(timeout=DEADLINE_S)
         assert problem == "not/mine: the broker refused it: Not authorized"
         assert BrokerRejectedError(problem).is_denied
         session.subscribe(["mine", "nor/this"], lambda *_: None)
@@ -231,7 +232,7 @@ def test_rejected_subscription_is_logged_with_topic_and_reason() -> None:
         peer.send(_SUBACK, asked[:2] + bytes([0, 1, _NOT_AUTHORIZED]))
         session.publish(Publish("after/that"), answers.put)
         peer.acknowledge(peer.read()[1])
-        answers.get(timeout=_DEADLINE_S)
+        answers.get(timeout=DEADLINE_S)
     (refused,) = [line for line in log if line["event"] == "subscription.refused"]
     assert (refused["topic"], refused["reason"]) == ("nor/this", "Not authorized")
 
@@ -280,7 +281,7 @@ def test_session_takeover_is_fatal_only_for_the_newer_process() -> None:
             connection, _ = server.accept()
             with connection:
                 Peer(connection).welcome(receive_maximum=2)
-                assert session.wait_connected(_DEADLINE_S)
+                assert session.wait_connected(DEADLINE_S)
                 clock.now += lasted_s
                 Peer(connection).send(_DISCONNECT, bytes([_TAKEN_OVER]))
         connection, _ = server.accept()
@@ -292,6 +293,6 @@ def test_session_takeover_is_fatal_only_for_the_newer_process() -> None:
         connection, _ = server.accept()
         with connection:
             Peer(connection).welcome(receive_maximum=2)
-            assert session.wait_connected(_DEADLINE_S)
+            assert session.wait_connected(DEADLINE_S)
             Peer(connection).send(_DISCONNECT, bytes([_TAKEN_OVER]))
-            assert "another process connected" in fatal.get(timeout=_DEADLINE_S)
+            assert "another process connected" in fatal.get(timeout=DEADLINE_S)

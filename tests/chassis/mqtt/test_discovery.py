@@ -16,6 +16,8 @@ from roost.chassis.mqtt.discovery import Advertiser, browse_services, local_addr
 from roost.chassis.mqtt.mdns_records import SERVICE_TYPE, ServiceRecord
 from zeroconf import DNSOutgoing, DNSPointer, EventLoopBlocked, ServiceInfo, Zeroconf
 
+from tests.support.waiting import DEADLINE_S
+
 LOOPBACK = "127.0.0.1"
 LOOKS_S = (0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6)
 """Each longer than the one before: on a busy machine answers take their time."""
@@ -42,7 +44,7 @@ def test_advertised_record_is_discoverable_and_updated_until_stopped() -> None:
     advertiser = Advertiser(describe, LOOPBACK, check_s=0.1)
     advertiser.start()
     try:
-        assert asked.wait(60)
+        assert asked.wait(DEADLINE_S)
         found = seen(site, 8883)
         # Others on this machine may say under its host name that it has more addresses.
         assert LOOPBACK in found.addresses
@@ -115,7 +117,7 @@ def test_advertiser_retries_after_a_zeroconf_error(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(discovery, "Zeroconf", busy)
     advertiser = Advertiser(lambda: ServiceRecord(site="s", port=1), LOOPBACK, check_s=0.01)
     advertiser.start()
-    assert again.wait(60)
+    assert again.wait(DEADLINE_S)
     advertiser.stop()
 
 
@@ -137,7 +139,7 @@ def test_advertiser_does_not_claim_the_machine_hostname(monkeypatch: pytest.Monk
     monkeypatch.setattr(discovery.socket, "gethostname", lambda: "hub.example")
     advertiser = Advertiser(lambda: ServiceRecord(site="s" * 64, port=1), LOOPBACK)
     advertiser.start()
-    name = said.get(timeout=60).server
+    name = said.get(timeout=DEADLINE_S).server
     advertiser.stop()
     assert name.startswith("roost-hub-sss")
     assert len(name.removesuffix(".local.")) <= 63

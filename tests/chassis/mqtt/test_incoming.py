@@ -23,8 +23,8 @@ from roost.chassis.transfer.fetcher import publish_all
 from roost.wire.topic import matches
 
 from tests.conftest import Mosquitto
+from tests.support.waiting import DEADLINE_S
 
-WAIT_S = 60.0
 OPTIONS = SubscribeOptions(qos=1)
 
 
@@ -111,10 +111,10 @@ def test_wait_for_acknowledgements_returns_when_disconnected() -> None:
     subscriptions.on_suback(2)
     assert subscriptions.wait_acknowledged(0)
     wire.add("c")
-    waiting = threading.Thread(target=lambda: subscriptions.wait_acknowledged(WAIT_S * 9))
+    waiting = threading.Thread(target=lambda: subscriptions.wait_acknowledged(DEADLINE_S * 9))
     waiting.start()
     subscriptions.closed()
-    waiting.join(WAIT_S)
+    waiting.join(DEADLINE_S)
     assert not waiting.is_alive()
 
 
@@ -202,7 +202,7 @@ def connect(broker: Mosquitto) -> Iterator[Callable[[], Session]]:
         session = Session(BrokerSettings(broker=broker.url), "one", rng=random.Random(1))
         opened.append(session)
         session.start()
-        assert session.wait_connected(WAIT_S)
+        assert session.wait_connected(DEADLINE_S)
         return session
 
     yield make
@@ -224,8 +224,8 @@ def subscribed(session: Session, *names: str) -> "queue.SimpleQueue[str]":
 
 def synced(session: Session, inbox: "queue.SimpleQueue[str]", topic: str) -> None:
     """Wait until the broker has obeyed all that this session said."""
-    publish_all(session, [Publish(topic)], WAIT_S)
-    while inbox.get(timeout=WAIT_S) != topic:
+    publish_all(session, [Publish(topic)], DEADLINE_S)
+    while inbox.get(timeout=DEADLINE_S) != topic:
         pass
 
 
@@ -238,12 +238,12 @@ def left_at(broker: Mosquitto, topics: list[str], last: str) -> list[str]:
     heir.on_message = lambda _client, _userdata, message: came.put(message.topic)
     heir.connect("127.0.0.1", broker.port, clean_start=False)
     heir.loop_start()
-    ready.get(timeout=WAIT_S)
+    ready.get(timeout=DEADLINE_S)
     found = []
     for topic in (*topics, last):
         heir.publish(topic, b"x", qos=1)
     while not found or found[-1] != last:
-        found.append(came.get(timeout=WAIT_S))
+        found.append(came.get(timeout=DEADLINE_S))
     heir.disconnect()
     heir.loop_stop()
     return found
@@ -259,7 +259,7 @@ def test_offline_unsubscribe_takes_effect_on_the_broker_after_reconnect(
     session.stop()
     session.unsubscribe("a")
     session.start()
-    assert session.wait_connected(WAIT_S)
+    assert session.wait_connected(DEADLINE_S)
     synced(session, inbox, "b")
     session.stop()
     assert left_at(broker, ["a"], "b") == ["b"]
@@ -274,7 +274,7 @@ def test_leftover_subscription_is_removed_on_its_first_message(
     first.stop()
     second = connect()
     inbox = subscribed(second, "b")
-    publish_all(second, [Publish("a")], WAIT_S)
+    publish_all(second, [Publish("a")], DEADLINE_S)
     # The answer to what comes after the stray: it is dealt with by then.
     synced(second, inbox, "b")
     second.stop()

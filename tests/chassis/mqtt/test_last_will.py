@@ -11,8 +11,8 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
 
 from tests.conftest import Mosquitto
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 60.0
 TOPIC = "p/presence"
 
 

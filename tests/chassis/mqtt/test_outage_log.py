@@ -12,8 +12,9 @@ from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
 from structlog.testing import capture_logs
 
-from tests.architecture.test_acl_suffices import DEADLINE_S, await_log_text
+from tests.architecture.test_acl_suffices import await_log_text
 from tests.support.processes import start_service
+from tests.support.waiting import DEADLINE_S
 
 
 def test_each_kind_of_error_is_repeated_rarely_and_the_recovery_is_logged():

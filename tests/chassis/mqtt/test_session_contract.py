@@ -13,11 +13,10 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
 
 from tests.support.memory_broker import MemoryBroker
+from tests.support.waiting import DEADLINE_S
 from tests.system.simulation.broker import SimBroker
 from tests.system.simulation.scheduler import Scheduler
 from tests.system.simulation.session import SimSession
-
-DEADLINE_S = 60.0
 
 
 class Broker(Protocol):

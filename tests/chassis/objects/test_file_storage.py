@@ -20,10 +20,10 @@ from roost.chassis.storage.disk_faults import describe_disk_error, is_storage_er
 from roost.chassis.storage.store import Store
 
 from tests.support.memory_objects import OUTAGE, MemoryObjects
+from tests.support.waiting import DEADLINE_S
 
 PATTERNS = ("files/**/*",)
 GRACE_S = 300
-DEADLINE_S = 60
 
 
 class Process:

@@ -6,7 +6,8 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerUnavailableError
 
-from tests.chassis.word_service import DEADLINE_S, ServiceHarness, Shout, Shouted
+from tests.chassis.word_service import ServiceHarness, Shout, Shouted
+from tests.support.waiting import DEADLINE_S
 
 
 def test_event_that_raises_in_the_core_is_dead_lettered(harness: ServiceHarness) -> None:

@@ -21,9 +21,9 @@ from roost.chassis.storage.store import Store
 
 from tests.conftest import Mosquitto
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
-DEADLINE_S = 60.0
 MAX_CRASHES = 2
 SERVICE = f"""
 import os, signal, sys
@@ -86,13 +86,15 @@ def start(broker: Mosquitto, folder: Path) -> Process[bytes]:
 
 def await_answer(operator: Session, said: "queue.SimpleQueue[bytes]") -> None:
     """Ask until the service has subscribed, and answers."""
-    until = time.monotonic() + DEADLINE_S
-    while time.monotonic() < until:
+
+    def ask() -> bytes | None:
         operator.publish(Publish("word", b"ready"))
         with contextlib.suppress(queue.Empty):
-            assert said.get(timeout=0.3) == b"ready"
-            return
-    pytest.fail("the service never answered")
+            return said.get(timeout=0.3)
+        return None
+
+    answer = wait_until(ask, "the service answers", accept=lambda seen: seen is not None)
+    assert answer == b"ready"
 
 
 def test_service_dead_letters_poison_messages_and_continues(

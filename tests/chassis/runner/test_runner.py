@@ -13,7 +13,8 @@ from roost.chassis.errors import StateTooNewError
 from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
 
-from tests.chassis.word_service import DEADLINE_S, Count, ServiceHarness, Shout, Word, WordCore
+from tests.chassis.word_service import Count, ServiceHarness, Shout, Word, WordCore
+from tests.support.waiting import DEADLINE_S
 
 
 def test_message_updates_state_and_effect_results_return_as_events(harness: ServiceHarness) -> None:

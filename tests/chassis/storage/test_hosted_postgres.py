@@ -18,6 +18,7 @@ from tests.support.postgresql import PASSWORD
 from tests.support.processes import Process
 from tests.support.programs import require_program
 from tests.support.stores import Location, fill
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
@@ -43,7 +44,7 @@ def pgbouncer(postgresql, mode):
     user = "nobody" if os.geteuid() == 0 else None
     with Process([require_program("pgbouncer"), config], user=user) as process:
         try:
-            wait_open("127.0.0.1", port, 60)
+            wait_open("127.0.0.1", port, DEADLINE_S)
             yield postgresql.new_store_url().replace(f":{postgresql.port}/", f":{port}/")
         finally:
             process.kill()

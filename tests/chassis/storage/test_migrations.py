@@ -15,6 +15,7 @@ from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
 
 from tests.support.hypothesis_settings import examples
+from tests.support.waiting import DEADLINE_S
 
 
 @dataclass(frozen=True)
@@ -174,7 +175,7 @@ def template(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         if not kept.exists():
             kept.mkdir()
             command = [sys.executable, "-c", LEFT_BY_KILL, str(kept / "state.sqlite"), *statements]
-            subprocess.run(command, check=True, timeout=60)
+            subprocess.run(command, check=True, timeout=DEADLINE_S)
             assert (kept / "state.sqlite-wal").stat().st_size
         for file in kept.iterdir():
             (path.parent / file.name).write_bytes(file.read_bytes())

@@ -10,7 +10,8 @@ from roost.chassis.storage.postgres.lease import Standby
 from roost.chassis.storage.postgres.schema import SCHEMA_VERSION
 
 from tests.support.database_link import DatabaseLink
-from tests.support.stores import KINDS, LONG_LEASE_S, Location, Note, eventually, fill
+from tests.support.stores import KINDS, LONG_LEASE_S, Location, Note, fill
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -45,7 +46,7 @@ def test_commit_is_refused_after_the_term_has_changed(postgresql, tmp_path):
 def test_leader_does_not_commit_after_its_lease_has_expired(postgresql, tmp_path):
     """STORE-013."""
     url, now = postgresql.new_store_url(), [0.0]
-    lease = eventually(Standby(parse_store_url(url), "notes", LONG_LEASE_S, lambda: now[0]).poll)
+    lease = wait_until(Standby(parse_store_url(url), "notes", LONG_LEASE_S, lambda: now[0]).poll)
     location = Location(tmp_path, url)
     with closing(PostgresBackend(lease, tmp_path).open_store(KINDS, (Note,), (), float)) as store:
         now[0] = LONG_LEASE_S * 7 / 8

@@ -24,7 +24,8 @@ from tests.support.fault_injection import limit_files
 from tests.support.ports import free_port
 from tests.support.postgresql import PASSWORD
 from tests.support.processes import Process
-from tests.support.stores import DEADLINE_S, LONG_LEASE_S, Location, eventually
+from tests.support.stores import LONG_LEASE_S, Location
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 SERVICE = Path(__file__).with_name("counter_service.py")
@@ -54,7 +55,7 @@ class Service:
 
     def wait_for(self, event: str) -> dict[str, object]:
         """Wait until an event is logged, and return it."""
-        return eventually(lambda: self.events(event))[0]
+        return wait_until(lambda: self.events(event))[0]
 
     def get(self, path: str) -> tuple[int, str]:
         """Return the status and body of a request to the health server."""
@@ -78,7 +79,7 @@ class Client:
 
     def wait_for(self, count: int) -> None:
         """Wait until the service has published a count."""
-        eventually(lambda: count in self.counts)
+        wait_until(lambda: count in self.counts)
 
 
 Start = Callable[..., Service]
@@ -187,13 +188,13 @@ def test_leader_with_a_full_disk_yields_only_to_a_writable_standby(postgresql, s
 
     for service in (leader, standby):
         limit_files(service.process.pid, 32_768)
-    eventually(lambda: "full or read-only" in standby.get("/healthz")[1])
+    wait_until(lambda: "full or read-only" in standby.get("/healthz")[1])
     client.send("100001")
     client.wait_for(3)
     assert not leader.events("lease.lost")
 
     limit_files(standby.process.pid, resource.RLIM_INFINITY)
-    eventually(lambda: standby.get("/healthz")[1] == "standby")
+    wait_until(lambda: standby.get("/healthz")[1] == "standby")
     client.send("100002")
     client.wait_for(4)
     assert (standby.folder / "blob").stat().st_size == 100_002

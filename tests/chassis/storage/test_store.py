@@ -12,6 +12,8 @@ from roost.chassis.errors import CorruptStateError
 from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
 
+from tests.support.waiting import DEADLINE_S
+
 
 @dataclass(frozen=True)
 class Count:
@@ -106,7 +108,9 @@ def test_service_with_corrupt_state_exits_with_code_2_and_no_traceback(tmp_path:
         "ROOST_LOG_FORMAT": "json",
     }
     command = [sys.executable, "-m", "roost.model_server"]
-    ended = subprocess.run(command, env=environment, capture_output=True, check=False, timeout=60)
+    ended = subprocess.run(
+        command, env=environment, capture_output=True, check=False, timeout=DEADLINE_S
+    )
     assert ended.returncode == 2
     (line,) = ended.stderr.decode().splitlines()
     assert "state.sqlite cannot be read (file is not a database)" in line

@@ -25,8 +25,9 @@ from roost.wire.blob import BLOB_REQUEST, MAX_RANGE_BYTES, BlobRequest, Manifest
 from roost.wire.refusal import RejectedError
 
 from tests.support.memory_broker import MemoryBroker, MemorySession
+from tests.support.waiting import DEADLINE_S
 
-WAIT_S = 20.0
+FETCH_TIMEOUT_S = 20.0
 
 
 @pytest.fixture
@@ -103,7 +104,9 @@ def test_blob_larger_than_free_space_is_rejected_immediately(
     for digit in (2, 3):
         manifest = Manifest(owner="o", sha256=str(digit) * 64, size=5100)
         with pytest.raises(InsufficientSpaceError, match=r"needs 5,\d00 bytes, but .* 1,000 free"):
-            RetainedFetcher(session, partials=partials).fetch_blob(manifest, WAIT_S, tmp_path / "x")
+            RetainedFetcher(session, partials=partials).fetch_blob(
+                manifest, FETCH_TIMEOUT_S, tmp_path / "x"
+            )
     assert digits(tmp_path) == [1, 2]
     assert list(map(type, reported)) == [InsufficientSpaceError] * 2
 
@@ -138,19 +141,21 @@ def test_a_flooding_reader_neither_fills_memory_nor_starves_others(file: Path) -
     request("invalid", b"\xff")
     for _ in range(3 * MAX_QUEUED_PER_READER):
         request("greedy", valid.encode())
-    in_flight = [session.pending.get(timeout=WAIT_S) for _ in range(MAX_IN_FLIGHT)]
+    in_flight = [session.pending.get(timeout=DEADLINE_S) for _ in range(MAX_IN_FLIGHT)]
     request("modest", valid.encode())
     assert session.pending.empty()
     assert server._queued <= MAX_QUEUED_PER_READER + 1
     assert all(piece.topic.endswith("-greedy") for piece, _ in in_flight)
     for _, done in in_flight[:2]:
         done(None)
-    assert any(session.pending.get(timeout=WAIT_S)[0].topic.endswith("-modest") for _ in range(2))
+    assert any(
+        session.pending.get(timeout=DEADLINE_S)[0].topic.endswith("-modest") for _ in range(2)
+    )
 
     session.drop()  # The acknowledgements never arrive.
     session.start()
     request("later", valid.encode())
-    while not session.pending.get(timeout=WAIT_S)[0].topic.endswith("-later"):
+    while not session.pending.get(timeout=DEADLINE_S)[0].topic.endswith("-later"):
         pass
     assert server._queued == 0
     server.withdraw(manifest)
@@ -177,12 +182,12 @@ def test_without_blake3_sha256_is_used(
 ) -> None:
     """Only a blob without SHA-256 is refused, with the fix (BLOB-018)."""
     both, blake3_only = build_manifest("o", file), build_manifest("o", file, sha256=False)
-    publish_all(session, blob_messages(both, file), WAIT_S)
+    publish_all(session, blob_messages(both, file), DEADLINE_S)
     monkeypatch.setattr(hashing, "_load_blake3", lambda: None)
     assert build_manifest("o", file, sha256=False) == both.pinned()
-    assert RetainedFetcher(session).fetch_bytes(both, WAIT_S) == file.read_bytes()
+    assert RetainedFetcher(session).fetch_bytes(both, FETCH_TIMEOUT_S) == file.read_bytes()
     with pytest.raises(UnsupportedDigestError, match="pip install blake3"):
-        RetainedFetcher(session).fetch_bytes(blake3_only, WAIT_S)
+        RetainedFetcher(session).fetch_bytes(blake3_only, FETCH_TIMEOUT_S)
 
 
 def test_a_pinned_blob_is_verified_with_sha256(
@@ -190,13 +195,16 @@ def test_a_pinned_blob_is_verified_with_sha256(
 ) -> None:
     """Neither a matching BLAKE3 nor a trusted local file can stand in for it (BLOB-019)."""
     forged = build_manifest("o", file).model_copy(update={"sha256": "a" * 64})
-    publish_all(session, blob_messages(forged, file), WAIT_S)
+    publish_all(session, blob_messages(forged, file), DEADLINE_S)
     folder = BlobFolder(tmp_path / "blobs")
     folder.put(forged, file, trusted=True)
     fetcher = RetainedFetcher(session, folder)
     with pytest.raises(CorruptBlobError):
         fetcher.fetch_blob(
-            fetcher.fetch_manifest("o", "a" * 64, WAIT_S), WAIT_S, tmp_path / "x", link=True
+            fetcher.fetch_manifest("o", "a" * 64, FETCH_TIMEOUT_S),
+            FETCH_TIMEOUT_S,
+            tmp_path / "x",
+            link=True,
         )
 
 
@@ -211,7 +219,7 @@ def test_only_a_file_marked_as_trusted_is_not_hashed_again(
     assert not folder.link(manifest, into)
     folder.put(manifest, file, trusted=True)
     for link in (False, True):
-        RetainedFetcher(session, folder).fetch_blob(manifest, WAIT_S, into, link=link)
+        RetainedFetcher(session, folder).fetch_blob(manifest, FETCH_TIMEOUT_S, into, link=link)
         assert into.samefile(file) is link
     folder.remove(manifest)
     assert list((tmp_path / "blobs").iterdir()) == []

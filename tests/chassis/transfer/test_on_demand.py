@@ -29,10 +29,11 @@ from roost.wire.blob import (
 )
 
 from tests.support.memory_broker import MemoryBroker, MemoryTransport
+from tests.support.waiting import DEADLINE_S
 
 SIZE = 5 * CHUNK_BYTES + 7
 CONTENT = random.Random(1).randbytes(SIZE)
-WAIT_S = 20.0
+FETCH_TIMEOUT_S = 20.0
 
 
 class FaultyBroker(MemoryBroker):
@@ -66,7 +67,7 @@ class Link:
 
     def fetch(self, manifest: Manifest | None = None) -> None:
         """Fetch the blob and check its content."""
-        self.fetcher().fetch_blob(manifest or self.manifest, WAIT_S, self.into)
+        self.fetcher().fetch_blob(manifest or self.manifest, FETCH_TIMEOUT_S, self.into)
         assert self.into.read_bytes() == CONTENT
 
     def interrupt(self, manifest: Manifest) -> Path:
@@ -74,7 +75,9 @@ class Link:
         done = [0]
         fetcher = self.fetcher().until(lambda: done[-1] > SIZE // 2)
         with pytest.raises(FetchTimeoutError, match="cancelled"):
-            fetcher.fetch_blob(manifest, WAIT_S, self.into, progress=lambda n, _: done.append(n))
+            fetcher.fetch_blob(
+                manifest, FETCH_TIMEOUT_S, self.into, progress=lambda n, _: done.append(n)
+            )
         (partial,) = self.partials.iterdir()
         assert partial.read_bytes() == CONTENT[: done[-1]]
         self.broker.published.clear()
@@ -88,7 +91,7 @@ class Link:
     def retain(self, *, on_demand: bool, chunks: int | None = None) -> Manifest:
         """Retain the blob's first chunks, or all of them, and return a manifest that says so."""
         manifest = build_manifest("owner", self.source, on_demand=on_demand)
-        publish_all(self.owner, list(blob_messages(manifest, self.source))[:chunks], WAIT_S)
+        publish_all(self.owner, list(blob_messages(manifest, self.source))[:chunks], DEADLINE_S)
         return manifest
 
 
@@ -186,9 +189,9 @@ def test_concurrent_fetches_of_one_blob_do_not_interfere(link: Link, tmp_path: P
     def fetch(name: str) -> bytes:
         def progress(done: int, _total: int) -> None:
             if done == SIZE:
-                together.wait(WAIT_S)
+                together.wait(DEADLINE_S)
 
-        fetcher.fetch_blob(link.manifest, WAIT_S, tmp_path / name, progress=progress)
+        fetcher.fetch_blob(link.manifest, FETCH_TIMEOUT_S, tmp_path / name, progress=progress)
         return (tmp_path / name).read_bytes()
 
     with ThreadPoolExecutor(3) as pool:
@@ -227,7 +230,7 @@ def test_a_withdrawn_blob_times_out_naming_its_owner(link: Link) -> None:
 
 def test_a_prefix_needs_only_the_first_window(link: Link) -> None:
     """A reader can look at a header without downloading the rest."""
-    assert link.fetcher().fetch_prefix(link.manifest, 100, WAIT_S) == CONTENT[:100]
+    assert link.fetcher().fetch_prefix(link.manifest, 100, FETCH_TIMEOUT_S) == CONTENT[:100]
     assert sum(request.length for request in link.requests()) < SIZE // 4
 
 
@@ -270,12 +273,12 @@ def test_a_request_on_a_local_link_covers_two_pieces(
         route(message)
 
     monkeypatch.setattr(link.broker, "route", record)
-    monkeypatch.setattr(requester, "RETRY_S", WAIT_S)
+    monkeypatch.setattr(requester, "RETRY_S", FETCH_TIMEOUT_S)
     monkeypatch.setattr(Window, "is_local", True)
     monkeypatch.setattr(Window, "size", lambda *_: MAX_WINDOW_BYTES)
     link.server.offer(manifest, link.source)
     try:
-        assert link.fetcher().fetch_bytes(manifest, WAIT_S) == content
+        assert link.fetcher().fetch_bytes(manifest, FETCH_TIMEOUT_S) == content
     finally:
         link.server.withdraw(manifest)
     assert lengths == [2 * MAX_PIECE_BYTES, 2 * MAX_PIECE_BYTES, 5]

@@ -20,10 +20,12 @@ from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
 from roost.wire.blob import Manifest
 
+from tests.support.waiting import DEADLINE_S
+
 pytestmark = pytest.mark.system
 
 SIZE = 12_000_001
-WAIT_S = 30.0
+FETCH_TIMEOUT_S = 30.0
 
 
 class Transfer:
@@ -46,14 +48,14 @@ class Transfer:
         session = Session(BrokerSettings(broker=self._url), name, rng=random.Random(1))
         session.start()
         self._stack.callback(session.stop)
-        assert session.wait_connected(WAIT_S)
+        assert session.wait_connected(DEADLINE_S)
         return session
 
     def serve(self, manifest: Manifest) -> None:
         """Offer the blob from this process."""
         session = self.connect("owner")
         if manifest.retained:
-            publish_all(session, blob_messages(manifest, self.blob), WAIT_S)
+            publish_all(session, blob_messages(manifest, self.blob), DEADLINE_S)
         server = BlobServer(session)
         server.offer(manifest, self.blob)
         self._stack.callback(server.withdraw, manifest)
@@ -62,7 +64,9 @@ class Transfer:
         """Run one side in a process that is killed halfway."""
         script = Path(__file__).with_name("transfer_process.py")
         command = [sys.executable, script, side, self._url, self._folder]
-        assert subprocess.run(command, timeout=WAIT_S, check=False).returncode == -signal.SIGKILL
+        assert (
+            subprocess.run(command, timeout=DEADLINE_S, check=False).returncode == -signal.SIGKILL
+        )
 
     def fetch(self, manifest: Manifest, on_progress: Any = lambda _done: None) -> None:
         """Fetch the blob in this process, and check that no byte was written twice."""
@@ -73,7 +77,7 @@ class Transfer:
 
         partials, copy = PartialFiles(self._folder / "partials"), self._folder / "copy"
         fetcher = RetainedFetcher(self.connect("reader"), partials=partials)
-        fetcher.fetch_blob(manifest, WAIT_S, copy, progress=progress, offline_s=math.inf)
+        fetcher.fetch_blob(manifest, FETCH_TIMEOUT_S, copy, progress=progress, offline_s=math.inf)
         assert copy.read_bytes() == self.blob.read_bytes()
         assert self.positions == sorted(set(self.positions))
 

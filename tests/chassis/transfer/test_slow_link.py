@@ -30,7 +30,7 @@ from roost.wire.blob import (
 from tests.support.memory_broker import MemoryBroker
 
 CONTENT = random.Random(1).randbytes(30 * CHUNK_BYTES + 7)
-TIMEOUT_S = 30.0
+FETCH_TIMEOUT_S = 30.0
 FAST_BYTES_PER_S = 1e8
 
 
@@ -89,7 +89,7 @@ class Downlink:
 
     def fetch(self) -> None:
         """Fetch the blob, and check its content and that no subscription remains."""
-        assert self.fetcher.fetch_bytes(self.manifest, TIMEOUT_S) == CONTENT
+        assert self.fetcher.fetch_bytes(self.manifest, FETCH_TIMEOUT_S) == CONTENT
         assert self.session._filters == {}
 
     def _send(self, size: int, arrive: Callable[[], object]) -> None:
@@ -205,7 +205,7 @@ def test_a_silent_owner_gets_no_extra_time(local_link: Downlink, is_shared: bool
     local_link.served_bytes = 2 * MAX_PIECE_BYTES
     with pytest.raises(FetchTimeoutError, match="check that owner is online"):
         local_link.fetch()
-    assert local_link.now < TIMEOUT_S + 1
+    assert local_link.now < FETCH_TIMEOUT_S + 1
 
 
 def test_the_wait_for_a_large_piece_is_limited(local_link: Downlink) -> None:
@@ -213,22 +213,22 @@ def test_the_wait_for_a_large_piece_is_limited(local_link: Downlink) -> None:
     local_link.slow_bytes_per_s = 1
     with pytest.raises(FetchTimeoutError, match="timed out"):
         local_link.fetch()
-    assert local_link.now == pytest.approx(4 * TIMEOUT_S, abs=1)
+    assert local_link.now == pytest.approx(4 * FETCH_TIMEOUT_S, abs=1)
 
 
 def test_waiting_for_a_large_piece_can_be_cancelled(local_link: Downlink) -> None:
     """A closed round does not wait for the extra timeouts."""
     local_link.slow_bytes_per_s = 1
-    local_link.fetcher = local_link.fetcher.until(lambda: local_link.now > TIMEOUT_S + 1)
+    local_link.fetcher = local_link.fetcher.until(lambda: local_link.now > FETCH_TIMEOUT_S + 1)
     with pytest.raises(FetchTimeoutError, match="cancelled"):
         local_link.fetch()
-    assert local_link.now < TIMEOUT_S + 2
+    assert local_link.now < FETCH_TIMEOUT_S + 2
 
 
 def test_a_small_piece_gets_no_extra_time(local_link: Downlink) -> None:
     """Otherwise an owner could stay far below the minimum rate (BLOB-013)."""
     local_link.fast_bytes, local_link.served_bytes = 0, CHUNK_BYTES
-    local_link.slow_bytes_per_s = CHUNK_BYTES / (TIMEOUT_S + 5)
+    local_link.slow_bytes_per_s = CHUNK_BYTES / (FETCH_TIMEOUT_S + 5)
     with pytest.raises(FetchTimeoutError, match="waiting for byte 0 "):
         local_link.fetch()
 

@@ -11,8 +11,11 @@ from roost.chassis.transfer.server import BlobServer
 from roost.chassis.transfer.stable_parts import StablePartCache, assemble, hash_ranges
 from roost.wire.blob import PIECE_HEADER, Manifest, PayloadManifest, StablePart
 
-from .test_on_demand import WAIT_S, FaultyBroker
+from tests.support.waiting import DEADLINE_S
 
+from .test_on_demand import FaultyBroker
+
+FETCH_TIMEOUT_S = 20.0
 FIRST, SECOND = random.Random(1).randbytes(300_000), random.Random(2).randbytes(5000)
 
 
@@ -28,7 +31,7 @@ class Versions:
         self.server, self.fetcher = BlobServer(self.owner), fetcher.RetainedFetcher(reader)
         self.fetcher.stable_parts = StablePartCache(folder / "parts")
 
-    def transfer(self, label, *, retained=False, served=True, timeout_s=WAIT_S):
+    def transfer(self, label, *, retained=False, served=True, timeout_s=FETCH_TIMEOUT_S):
         """Publish and fetch a blob that has a label three times; return the bytes sent."""
         source, size = self.folder / "source", len(label)
         source.write_bytes(label + FIRST + label + SECOND + label)
@@ -37,7 +40,7 @@ class Versions:
         stable = StablePart(sha256=hash_ranges(source, ranges), ranges=ranges)
         message = manifest_message("t", PayloadManifest(**dict(plain), stable=stable), retain=True)
         assert Manifest.decode(message.payload) == plain
-        fetcher.publish_all(self.owner, [*blob_messages(plain, source), message], WAIT_S)
+        fetcher.publish_all(self.owner, [*blob_messages(plain, source), message], DEADLINE_S)
         if served:
             self.server.offer(plain, source)
         self.pieces.clear()

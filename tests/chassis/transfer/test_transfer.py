@@ -25,8 +25,9 @@ from roost.wire.blob import CHUNK_BYTES, MANIFEST_CONTENT_TYPE
 from roost.wire.refusal import RejectedError
 
 from tests.support.memory_broker import MemoryBroker
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 60.0
+FETCH_TIMEOUT_S = 60.0
 SIZES = [0, 1, CHUNK_BYTES, 20 * CHUNK_BYTES + 7]
 
 
@@ -163,7 +164,7 @@ def test_concurrent_fetches_of_a_blob_succeed_on_a_real_broker(
     fetcher = RetainedFetcher(real)
     threads = [
         threading.Thread(
-            target=fetcher.fetch_blob, args=(manifest, DEADLINE_S, tmp_path / f"copy-{n}")
+            target=fetcher.fetch_blob, args=(manifest, FETCH_TIMEOUT_S, tmp_path / f"copy-{n}")
         )
         for n in range(4)
     ]

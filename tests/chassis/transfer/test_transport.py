@@ -20,8 +20,9 @@ from roost.wire.blob import INLINE_LIMIT
 from roost.wire.refusal import TOO_LARGE, RejectedError
 
 from tests.support.memory_broker import MemoryBroker, MemoryTransport
+from tests.support.waiting import DEADLINE_S
 
-WAIT_S = 60.0
+TRANSFER_TIMEOUT_S = 60.0
 SOON_S = 0.05
 LIMIT = 4_194_304
 
@@ -86,19 +87,19 @@ class SessionSite:
 
     def hold(self, topic: str, payload: bytes) -> None:
         """Publish it retained."""
-        publish_all(self._other, [Publish(topic, payload, retain=True)], WAIT_S)
+        publish_all(self._other, [Publish(topic, payload, retain=True)], DEADLINE_S)
 
     def offer(self, path: Path) -> str:
         """Publish it."""
         manifest = build_manifest("op", path)
-        publish_all(self._other, blob_messages(manifest, path), WAIT_S)
+        publish_all(self._other, blob_messages(manifest, path), DEADLINE_S)
         return manifest.sha256
 
     def published(self) -> list[str]:
         """Return what the other client heard until now."""
-        publish_all(self._other, [Publish("end")], WAIT_S)
+        publish_all(self._other, [Publish("end")], DEADLINE_S)
         found = []
-        while (topic := self._heard.get(timeout=WAIT_S)) != "end":
+        while (topic := self._heard.get(timeout=DEADLINE_S)) != "end":
             found.append(topic)
         return found
 
@@ -127,7 +128,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
     sessions = [Session(settings, name, rng=random.Random(1), clean=True) for name in "ab"]
     for session in sessions:
         session.start()
-        assert session.wait_connected(WAIT_S)
+        assert session.wait_connected(DEADLINE_S)
     yield SessionSite(*sessions)
     for session in sessions:
         session.stop()
@@ -135,7 +136,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
 
 def test_topic_is_fetched_into_a_file_or_times_out(site: Site, tmp_path: Path) -> None:
     site.hold("given", b"payload")
-    site.transport.fetch_topic("given", tmp_path / "into", WAIT_S)
+    site.transport.fetch_topic("given", tmp_path / "into", TRANSFER_TIMEOUT_S)
     assert (tmp_path / "into").read_bytes() == b"payload"
     with pytest.raises(FetchTimeoutError):
         site.transport.fetch_topic("missing", tmp_path / "none", SOON_S)
@@ -149,12 +150,12 @@ def test_blob_is_fetched_only_within_the_size_limit(site: Site, tmp_path: Path) 
     sha256 = site.offer(body)
     into = tmp_path / "into"
     with pytest.raises(RejectedError, match="300000 bytes, the limit is 299999") as refused:
-        site.transport.fetch_blob("op", sha256, into, WAIT_S, 299_999)
+        site.transport.fetch_blob("op", sha256, into, TRANSFER_TIMEOUT_S, 299_999)
     assert refused.value.refusal is TOO_LARGE
     with pytest.raises(FetchTimeoutError):
         site.transport.fetch_blob("op", "0" * 64, into, SOON_S)
     assert not into.exists()
-    site.transport.fetch_blob("op", sha256, into, WAIT_S, 300_000)
+    site.transport.fetch_blob("op", sha256, into, TRANSFER_TIMEOUT_S, 300_000)
     assert into.read_bytes() == body.read_bytes()
 
 
@@ -196,15 +197,15 @@ def test_fetch_while_offline_waits_for_a_reconnect(tmp_path: Path, *, comes_back
 
 
 def test_send_publishes_all_messages_in_order_before_returning(site: Site) -> None:
-    site.transport.send([Publish(f"out/{n}", b"x") for n in range(40)], WAIT_S)
+    site.transport.send([Publish(f"out/{n}", b"x") for n in range(40)], TRANSFER_TIMEOUT_S)
     assert site.published() == [f"out/{n}" for n in range(40)]
 
 
 def test_oversized_message_is_rejected_before_sending(site: Site) -> None:
     """The broker would close the connection (WIRE-019)."""
     with pytest.raises(PacketTooLargeError, match=rf"^out/1: .*\d+ bytes, .*{LIMIT}"):
-        site.transport.send([Publish("out/1", b"x" * LIMIT), Publish("out/2")], WAIT_S)
-    site.transport.send([Publish("out/3")], WAIT_S)
+        site.transport.send([Publish("out/1", b"x" * LIMIT), Publish("out/2")], TRANSFER_TIMEOUT_S)
+    site.transport.send([Publish("out/3")], TRANSFER_TIMEOUT_S)
     assert site.published() == ["out/3"]
 
 

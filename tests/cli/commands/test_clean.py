@@ -18,6 +18,7 @@ from roost.site.broker.retained_topics import RETAINED, RetainedTopic, find_reta
 from roost.wire.topic import Topic
 
 from tests.support.cli import CommandResult, RunningRoost
+from tests.support.waiting import DEADLINE_S
 
 Roost = Callable[..., CommandResult]
 one_broker = pytest.mark.parametrize("broker", ["mosquitto"], indirect=True)
@@ -139,7 +140,7 @@ def stubborn(
 
     def clear_then_wait(wire: BrokerConnection, topics: list[RetainedTopic]) -> None:
         clear_retained(wire, topics)
-        assert there.wait(60)
+        assert there.wait(DEADLINE_S)
 
     monkeypatch.setattr("roost.cli.commands.clean.clear_retained", clear_then_wait)
     client.on_message, client.on_publish = again, acknowledged

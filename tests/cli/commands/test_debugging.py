@@ -13,6 +13,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 SCRIPT = """
 import numpy as np
@@ -41,7 +42,7 @@ def run(
         input=typed,
         capture_output=True,
         text=True,
-        timeout=280,
+        timeout=2 * DEADLINE_S,
         check=False,
     )
 

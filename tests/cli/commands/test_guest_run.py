@@ -17,6 +17,7 @@ from safetensors.numpy import save
 
 from tests.proplet import components, guests
 from tests.support.cli import GREETER, CommandResult, start, wasm
+from tests.support.waiting import DEADLINE_S
 
 Roost = Callable[..., CommandResult]
 
@@ -145,7 +146,7 @@ def test_sigterm_removes_temporary_files(tmp_path: Path, monkeypatch: pytest.Mon
         assert process.stdout.readline() == "hi\n"
         assert list(temporary.iterdir()) != []
         process.terminate()
-        assert process.wait(60) == -signal.SIGTERM
+        assert process.wait(DEADLINE_S) == -signal.SIGTERM
     assert list(temporary.iterdir()) == []
 
 

@@ -8,7 +8,7 @@ from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.wire.service_messages import LOG_LEVEL_NOW, Level, LogLevelNow
 
 from tests.support.cli import PROPLETS, Roost, RunningRoost
-from tests.support.fault_injection import wait_until
+from tests.support.waiting import DEADLINE_S, wait_until
 
 SERVICES = ("manager", "coordinator", "model-server", *PROPLETS)
 PATIENT = ("--timeout", 60)
@@ -27,7 +27,7 @@ def test_every_service_applies_and_confirms_a_level_change(
     assert answer.code == 0, answer
     assert answer.json == [{"service": service, "level": "debug", "for_s": 90.0}]
     log = running.state.logs / f"{service}.log"
-    wait_until(lambda: "log.level_changed" in log.read_text(), "it did not log the change")
+    wait_until(lambda: "log.level_changed" in log.read_text(), "the change is logged")
     answer = roost("log", "level", service, "usual", *PATIENT, *running.at)
     assert (answer.code, answer.out) == (0, f"{service} logs at level info\n"), answer
 
@@ -47,7 +47,7 @@ def test_level_reverts_after_the_duration(running: RunningRoost, roost: Roost) -
             now = decode_received(LOG_LEVEL_NOW, received, LogLevelNow)
             return now is not None and (now.level, now.for_s) == (Level.INFO, None)
 
-        wire.await_message(is_back, 60.0, "it did not go back")
+        wire.await_message(is_back, DEADLINE_S, "it did not go back")
 
 
 @pytest.mark.system

@@ -25,6 +25,7 @@ from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_comma
 from roost.supervisor.local_roost import build_process_specs as local_services
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture
@@ -234,7 +235,7 @@ def test_a_program_runs_as_soon_as_it_is_allowed(
         order = ["task", "launch", "program:double", "--out", "twice=doubled", *running.at]
         done = roost(*order, "21")
         assert done.code == 0, done
-        received = wire.next(60)
+        received = wire.next(DEADLINE_S)
         assert received is not None
         assert received.payload == b"42"
     failed = roost(*order, "one")

@@ -17,10 +17,11 @@ from roost.site.fleet import draining
 
 from tests.support.cli import SLEEPER, Roost, RunningRoost, kill_and_wait, start, wasm
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 
-DEADLINE_S = 60.0
+COMMAND_TIMEOUT_S = 60.0
 
 
 def row(roost: Roost, running: RunningRoost, name: str) -> dict[str, Any]:
@@ -50,15 +51,13 @@ def test_drained_proplet_finishes_tasks_and_accepts_none_until_undone(
         assert "1 task still running" in waiting.stderr.readline()
         for killed in ("proplet-2", "manager"):
             kill_and_wait(running.ready["pids"][killed])
-        patient = ("--timeout", DEADLINE_S)  # the manager is only starting
+        patient = ("--timeout", COMMAND_TIMEOUT_S)  # the manager is only starting
         assert roost("task", "launch", image, "--id", "drain-new", *patient, *on_it).code == 0
         (state,) = roost("task", "show", "drain-new", "--json", *running.at).json
         assert (state["state"], state["attempt"]) == ("queued", 0)
         await_running(running, "proplet-2", ["drain-old"], draining=True)
-        deadline = time.monotonic() + DEADLINE_S
-        while row(roost, running, "proplet-2")["drain"] != "draining":
-            # Until its manager, killed as well, has heard that it is back, it is shown as away.
-            assert time.monotonic() < deadline
+        # The proplet is shown as offline until its manager, which was killed too, sees it again.
+        wait_until(lambda: row(roost, running, "proplet-2")["drain"] == "draining")
         started = roost("task", "launch", image, "--id", "drain-any", "--detach", *running.at)
         assert started.code == 0
         assert roost("task", "cancel", "drain-old", *running.at).code == 0

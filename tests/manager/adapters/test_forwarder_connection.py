@@ -16,8 +16,9 @@ from roost.manager.adapters.wiring import forwarding_session
 
 from tests import conftest as broker_setup
 from tests.conftest import Mosquitto
-from tests.manager.client import DEADLINE_S, Client
+from tests.manager.client import Client
 from tests.manager.forwarding import RULES, DropRecorder
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 
@@ -47,14 +48,12 @@ def test_forwarder_resubscribes_after_a_broker_restart(
 
 def _publish_until_readied(client: Client) -> None:
     """Publish on a topic that is forwarded until one arrives: then all filters are in force."""
-    for _ in range(int(DEADLINE_S * 5)):
+
+    def is_forwarded() -> bool:
         client.publish("ready", b"")
-        try:
-            client.wait("readied", patience_s=0.2)
-        except AssertionError:
-            continue
-        return
-    pytest.fail("nothing is forwarded")
+        return client.arrives("readied", b"", 0.2)
+
+    wait_until(is_forwarded, "a message is forwarded")
 
 
 @pytest.fixture

@@ -24,7 +24,6 @@ from roost.manager.settings import ManagerSettings
 from tests.manager.world import EACH_BINDING, EPOCH
 from tests.support.memory_broker import MemoryBroker, MemorySession
 
-WAIT_S = 60.0
 JOB = b'{"id": "j1", "image": "oci://r/i:1", "devices": ["p1"], "options": 1}'
 
 

@@ -14,8 +14,7 @@ from roost.manager.core.events import InputOrigin
 from roost.manager.settings import ManagerSettings
 
 from tests.support.service_wiring import offline_context
-
-TIMEOUT_S = 30
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture
@@ -29,7 +28,7 @@ def context(broker, events, monkeypatch):
         monkeypatch.setattr(module, "MISSING_AFTER_S", 0.3)
     context = replace(offline_context(ManagerSettings(broker=broker.url)), post=events.put)
     context.session.start()
-    assert context.session.wait_connected(TIMEOUT_S)
+    assert context.session.wait_connected(DEADLINE_S)
     yield context
     context.session.stop()
 
@@ -45,8 +44,8 @@ def test_missing_followed_input_is_republished_and_its_echo_is_recognized(
     """TASK-315."""
     copies = input_copies.InputCopies(context, tmp_path / "inputs")
     copies.watch(WatchInput("config"))
-    publish_all(context.session, [Publish("config", b"x" * size)], TIMEOUT_S)
-    fingerprint = events.get(timeout=TIMEOUT_S).fingerprint
+    publish_all(context.session, [Publish("config", b"x" * size)], DEADLINE_S)
+    fingerprint = events.get(timeout=DEADLINE_S).fingerprint
     (copied,) = copies.copy(CopyInput("config", fingerprint))
     restore = RestoreInput("config", copied.sha256, fingerprint, only_if_missing=True)
     copies.watch(WatchInput("config"))
@@ -54,9 +53,9 @@ def test_missing_followed_input_is_republished_and_its_echo_is_recognized(
         patch.setattr(input_copies, "publish_all", deny)
         copies.restore(restore)
     copies.restore(restore)
-    echo = events.get(timeout=TIMEOUT_S)
+    echo = events.get(timeout=DEADLINE_S)
     assert (echo.origin, echo.fingerprint) == (InputOrigin.ECHO, fingerprint)
-    context.fetcher.fetch_payload("config", TIMEOUT_S, tmp_path / "read")
+    context.fetcher.fetch_payload("config", DEADLINE_S, tmp_path / "read")
     assert (tmp_path / "read").read_bytes() == b"x" * size
 
 
@@ -68,19 +67,19 @@ def test_lost_blob_is_republished_with_its_expiry_and_deleted_when_unused(
     file.write_bytes(b"x" * 600_000)
     manifest, blobs = build_manifest("operator", file), task_blobs.TaskBlobs(context, folder)
     effect = SyncBlobs((), (manifest.digest,))  # An invalid bundle is stored like any blob.
-    publish_all(context.session, blob_messages(manifest, file, 3600), TIMEOUT_S)
+    publish_all(context.session, blob_messages(manifest, file, 3600), DEADLINE_S)
     with monkeypatch.context() as patch:
         patch.setattr(task_blobs, "RESERVED_BYTES", 2**60)
         blobs.sync(effect)
     assert list(folder.iterdir()) == []
     blobs.sync(effect)
-    publish_all(context.session, clear_blob_messages(manifest), TIMEOUT_S)
+    publish_all(context.session, clear_blob_messages(manifest), DEADLINE_S)
     with monkeypatch.context() as patch:
         patch.setattr(task_blobs, "publish_all", deny)
         blobs.sync(effect)
     blobs.sync(effect)
-    assert context.fetcher.fetch_bytes(manifest, TIMEOUT_S) == file.read_bytes()
-    assert context.fetcher.fetch_topic(f"blobs/{manifest.name}/manifest", TIMEOUT_S).expiry_s
+    assert context.fetcher.fetch_bytes(manifest, DEADLINE_S) == file.read_bytes()
+    assert context.fetcher.fetch_topic(f"blobs/{manifest.name}/manifest", DEADLINE_S).expiry_s
     blobs.delete(DeleteBlobs((manifest.digest,), ()))
     assert len(list(folder.iterdir())) == 2
     blobs.delete(DeleteBlobs((), ()))

@@ -17,11 +17,11 @@ from tests.manager.world import EACH_BINDING, IMAGE, World, make_world
 from tests.support.hypothesis_settings import examples
 
 PROPLETS = ("p", "q", "r")
-DEADLINE_S = 200
+TASK_DEADLINE_S = 200
 # Mostly long enough for something to happen; one is over before a start order is repeated.
 # Mostly a guest: what only some can run has fewer ways to go on.
 IMAGES = st.sampled_from([IMAGE, IMAGE, f"program:x {IMAGE}", "program:x"])
-DEADLINES = st.sampled_from([DEADLINE_S, DEADLINE_S, DEADLINE_S, 1])
+DEADLINES = st.sampled_from([TASK_DEADLINE_S, TASK_DEADLINE_S, TASK_DEADLINE_S, 1])
 FINAL = {status.value for status in TaskStatus if status.final}
 pick = st.randoms(use_true_random=False)
 
@@ -279,7 +279,7 @@ class Histories(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         """In the end everything ends."""
-        self.world.wait(DEADLINE_S + 1)
+        self.world.wait(TASK_DEADLINE_S + 1)
         self.observe()
         assert not self.going()
         assert set(self.ended) == set(self.launched_at)

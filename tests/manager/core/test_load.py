@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import mosquitto_path
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.system,
@@ -25,7 +26,7 @@ def test_no_task_is_lost_or_finishes_twice_when_proplets_are_killed() -> None:
         cwd=ROOT,
         capture_output=True,
         check=False,
-        timeout=120,
+        timeout=DEADLINE_S,
     )
     assert ran.returncode == 0, ran.stderr.decode()
     verdict = json.loads(ran.stdout.splitlines()[-1])

@@ -17,7 +17,7 @@ from roost.protocol.task.services.rolling_update import UpdatePolicy
 from roost.protocol.task.state import Launch
 
 LAUNCH = Launch(topic="tasks/launch", sha256="0" * 64, key="s")
-MONITOR_S, TIMEOUT_S, AWAY_S = 30.0, 100.0, 30.0
+MONITOR_S, UPDATE_TIMEOUT_S, AWAY_S = 30.0, 100.0, 30.0
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class Fate:
     def is_good(self) -> bool:
         """Whether the version can prove itself there."""
         lasts = min(self.gone_s, self.ends_s) >= self.well_s + MONITOR_S
-        return self.well_s < TIMEOUT_S and lasts
+        return self.well_s < UPDATE_TIMEOUT_S and lasts
 
 
 FATES = st.builds(
@@ -68,7 +68,7 @@ FATES = st.builds(
 def test_update_completes_or_rolls_back_within_the_concurrency_limit(
     fates: list[Fate], at_once: int
 ) -> None:
-    policy = UpdatePolicy(at_once=at_once, monitor_s=MONITOR_S, timeout_s=TIMEOUT_S)
+    policy = UpdatePolicy(at_once=at_once, monitor_s=MONITOR_S, timeout_s=UPDATE_TIMEOUT_S)
     request = TaskRequest(
         image="program:x", task_id="s", proplets="all", restart=Restart.ALWAYS, update=policy
     )

@@ -42,6 +42,7 @@ from roost.protocol.task.topics import FOLLOW, PRINTED
 
 from tests.proplet import guests, programs
 from tests.support.memory_broker import MemoryBroker, MemoryTransport
+from tests.support.waiting import DEADLINE_S
 
 NOW = 1000.0
 
@@ -440,7 +441,7 @@ def test_a_stop_frees_a_task_that_hangs_in_preparation(
 
     def find(*_: Any) -> None:
         asked.set()
-        answers.wait(60)
+        answers.wait(2 * DEADLINE_S)
 
     monkeypatch.setattr(RuntimeRegistry, "find", find)
     ended: list[Any] = []
@@ -449,9 +450,9 @@ def test_a_stop_frees_a_task_that_hangs_in_preparation(
         target=lambda: ended.append(list(executor_harness.executor.execute(order)))
     )
     runs.start()
-    assert asked.wait(60)
+    assert asked.wait(DEADLINE_S)
     executor_harness.executor.stop(StopGuest("t:1", 2))
-    runs.join(30)
+    runs.join(DEADLINE_S)
     assert (ended, executor_harness.executor.running) == ([[]], 0)
     answers.set()
 

@@ -11,6 +11,7 @@ from roost.proplet.errors import InputUnavailableError
 
 from tests.proplet.adapters.test_executor import MemoryTransport
 from tests.proplet.adapters.test_streams import StreamHarness, stream
+from tests.support.waiting import DEADLINE_S
 
 
 def provide(folder, transport, sha256):
@@ -51,7 +52,7 @@ def test_old_version_runs_until_the_download_ends_or_the_service_is_cancelled(tm
     handover.stop(StopGuest("cancelled", 2))
     assert [stops.get_nowait() for _ in range(2)] == [StopGuest("cancelled", n) for n in (2, 1)]
     link_is_up.set()
-    assert stops.get(timeout=60) == StopGuest("updated", 1, digests)
+    assert stops.get(timeout=DEADLINE_S) == StopGuest("updated", 1, digests)
     assert handover.inputs.has_all("updated", digests)
 
 

@@ -40,6 +40,7 @@ from roost.proplet.settings import PropletSettings
 
 from tests.support.memory_broker import MemoryTransport
 from tests.support.registry import FakeRegistry, digest
+from tests.support.waiting import DEADLINE_S
 
 WASM = b"\0asm\x01\0\0\0" + b"one" * 100
 SHA256 = hashlib.sha256(WASM).hexdigest()
@@ -368,8 +369,8 @@ def test_waiting_task_wakes_when_the_concurrent_fetch_finishes(
     )
     with store._fetch_locks.acquire(reference, 1.0):
         other.start()
-        assert waits.wait(60), "it did not wait for its turn"
-    other.join(60)
+        assert waits.wait(DEADLINE_S), "it did not wait for its turn"
+    other.join(DEADLINE_S)
     assert found == [SHA256], "nobody woke it"
 
 
@@ -391,7 +392,7 @@ def test_fetch_failure_is_shared_with_waiters_unless_its_deadline_had_passed(
             waits(store)
             store._fetch(reference, 60.0, None)
         with pytest.raises(ImageUnavailableError, match="not found on the broker"):
-            other.result(60)
+            other.result(DEADLINE_S)
     assert len(transport.fetched) == asked
 
 

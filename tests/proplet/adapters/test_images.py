@@ -17,6 +17,7 @@ from roost.proplet.errors import ImageRefusedError, ImageUnavailableError
 
 from tests.support.memory_broker import MemoryTransport
 from tests.support.registry import FakeRegistry, digest
+from tests.support.waiting import DEADLINE_S
 
 WASM = b"\0asm\x01\0\0\0" + b"one" * 100
 OTHER = b"\0asm\x01\0\0\0" + b"two" * 100
@@ -224,7 +225,7 @@ def test_cancelled_pull_stops_immediately(
             os.sched_yield()
         interrupt.cancel()
         with pytest.raises(ImageUnavailableError):
-            pull.result(60)
+            pull.result(DEADLINE_S)
     getattr(registry, how).clear()
     assert store.fetch(reference).path.read_bytes() == WASM
 

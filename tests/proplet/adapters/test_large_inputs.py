@@ -16,6 +16,8 @@ from roost.proplet.errors import InputUnavailableError
 from roost.protocol.task.request import TaskInput
 from roost.wire.transfers import TransferDirection
 
+from tests.support.waiting import DEADLINE_S
+
 LARGE = 100_000_000
 DOWNLOAD = TransferDirection.DOWNLOAD
 
@@ -63,12 +65,12 @@ def test_a_task_waits_for_a_running_download_of_its_input(tmp_path: Path) -> Non
     def first(*_args: Any, progress: Any, **_options: Any) -> None:
         progress(1000, LARGE)
         begun.set()
-        waiting.wait(10)
+        waiting.wait(DEADLINE_S)
         order.append("first")
 
     thread = threading.Thread(target=fetcher.fetch, args=(request(tmp_path), transport(first)))
     thread.start()
-    assert begun.wait(10)
+    assert begun.wait(DEADLINE_S)
     second = replace(
         request(tmp_path), folder=tmp_path / "second", is_cancelled=lambda: bool(waiting.set())
     )

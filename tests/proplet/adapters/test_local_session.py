@@ -17,7 +17,7 @@ from roost.proplet.adapters.streams.session_file import SessionFile
 from roost.proplet.adapters.streams.stdio_lines import StreamStats
 from roost.protocol.task.request import TaskStream
 
-from tests.support.loopback_site import eventually
+from tests.support.waiting import wait_until
 
 
 class _Device:
@@ -178,7 +178,7 @@ def test_changed_topics_and_removal_leave_nothing(device):
     assert device.read_next_run("other") == []
     assert (device.filters, device.stats.dropped) == ({"other"}, 1)
     device.session.end()
-    eventually(lambda: not device.filters)
+    wait_until(lambda: not device.filters)
     assert not any(device.path.parent.iterdir())
 
 

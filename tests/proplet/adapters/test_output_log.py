@@ -13,6 +13,7 @@ from roost.protocol.task.logs import LogPage, ReadLog
 from roost.protocol.task.topics import LOG, LOGGED
 
 from tests.support.memory_broker import MemoryBroker
+from tests.support.waiting import DEADLINE_S
 
 MB = 1024 * 1024
 
@@ -151,7 +152,7 @@ def test_log_requests_are_paginated(device: Device, monkeypatch: pytest.MonkeyPa
     for wanted in (["a", "b"], ["c"]):
         wish = ReadLog(request_id="r", after=after)
         broker.route(Publish(LOG.format(proplet_id="p"), wish.encode()))
-        page = LogPage.decode(heard.get(timeout=30))
+        page = LogPage.decode(heard.get(timeout=DEADLINE_S))
         assert [line.text for line in page.lines] == wanted
         after = page.next
     assert after is None

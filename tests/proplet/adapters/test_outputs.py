@@ -28,6 +28,7 @@ from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, MANIFEST_CONTENT_TYPE, Ma
 
 from tests.proplet.sums import make_masker
 from tests.support.memory_broker import MemoryTransport
+from tests.support.waiting import DEADLINE_S
 
 NOW = 1000.0
 SPEC = TaskSpec(
@@ -230,7 +231,7 @@ def test_publishing_a_blob_waits_for_its_concurrent_withdrawal(
 
     monkeypatch.setattr(transport, "send", slow)
     outputs.discard(Discard("t:1", 2))
-    other.join(60)
+    other.join(DEADLINE_S)
     assert order[:2] == ["withdrawn", "offered"]
     last = {each.topic: each.payload for each in transport.sent if each.retain}
     assert all(last.values()), "nothing of it is cleared in the end"

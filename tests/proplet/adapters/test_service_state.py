@@ -14,6 +14,7 @@ from roost.protocol.task.request import TaskSpec
 
 from tests.proplet import guests, programs
 from tests.proplet.adapters.test_executor import ExecutorHarness
+from tests.support.waiting import DEADLINE_S
 
 COUNTER = ["/bin/sh", "-c", "cd; mkdir -p d; printf x >> d/n; cat d/n >&2"]
 GRACEFUL = "cd; trap 'echo >> $HOME/flushed; exit' TERM; echo > ready; tail -f /dev/null & wait"
@@ -64,7 +65,7 @@ class _Device(ExecutorHarness):
 
     def stop(self, thread):
         self.executor.stop(StopGuest("s", 1))
-        thread.join(30)
+        thread.join(DEADLINE_S)
         assert not thread.is_alive()
 
 

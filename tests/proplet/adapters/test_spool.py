@@ -12,8 +12,8 @@ from roost.proplet.adapters.streams.spool import Spool
 from roost.proplet.adapters.streams.spool_file import SpoolFile
 
 from tests.support.memory_broker import MemoryBroker
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 30
 LINES = [b"%d" % number for number in range(3000)]
 
 

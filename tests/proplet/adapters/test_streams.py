@@ -27,8 +27,7 @@ from roost.wire.topic import covers, overlaps
 
 from tests.proplet import guests, programs
 from tests.support.memory_broker import MemoryBroker
-
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
 
 
 class StreamHarness:

@@ -26,6 +26,7 @@ from roost.updater.record import UpdateRecord
 from roost.updater.release_store import ReleaseStore
 
 from tests.proplet.programs import allow, entry, runtime
+from tests.support.waiting import DEADLINE_S
 
 RUNNING = ServiceSnapshot(attempt=1, is_running=True)
 HEALTHY = replace(RUNNING, health="healthy")
@@ -91,7 +92,7 @@ def test_the_trial_compares_with_the_state_that_the_previous_release_left(tmp_pa
         clock=itertools.count().__next__,
     )  # fmt: skip
     trial.start()
-    trial.thread.join(30)
+    trial.thread.join(DEADLINE_S)
     record = updates.read()
     assert (record.trial, restarted.is_set()) == (None, restarts > 0)
     if restarts:

@@ -24,10 +24,10 @@ from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
 from roost.protocol.task.report import FailureReason, Usage
 
 from tests.support.memory_broker import MemoryBroker
+from tests.support.waiting import DEADLINE_S
 
 from .test_core import CARD, SPEC
 
-WAIT_S = 60.0
 PLACE = "proplets/p1/tasks/t:1/"
 OUTCOMES = {
     "success": AttemptOutcome(None, exit_code=0, usage=Usage(wall_s=0.5, out_bytes=3)),
@@ -46,11 +46,11 @@ class Device:
         """Wait for the test to say what comes of it."""
         answer: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.wanted.put((effect, answer))
-        return answer.get(timeout=WAIT_S)  # a test that failed must not wait for ever
+        return answer.get(timeout=DEADLINE_S)  # a test that failed must not wait for ever
 
     def take(self) -> tuple[Any, queue.SimpleQueue[tuple[Any, ...]]]:
         """Return the next effect and where its result goes."""
-        return self.wanted.get(timeout=WAIT_S)
+        return self.wanted.get(timeout=DEADLINE_S)
 
 
 class Manager:
@@ -73,7 +73,7 @@ class Manager:
     def hear(self, status: str) -> dict[str, Any]:
         """Return the next report of a status."""
         while True:
-            report = self.heard.get(timeout=WAIT_S)
+            report = self.heard.get(timeout=DEADLINE_S)
             if report["status"] == status:
                 return report
 

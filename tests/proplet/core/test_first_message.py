@@ -14,6 +14,7 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskStream
 
 from tests.proplet.core.test_services import CRASH, JOB, SERVICE, ServiceHarness
+from tests.support.waiting import DEADLINE_S
 
 STREAM = SERVICE.model_copy(update={"stream": TaskStream(topics=("in",), to="out")})
 
@@ -92,4 +93,4 @@ def test_a_silent_program_has_handled_a_message_if_it_outlives_it(monkeypatch):
     handled = threading.Event()
     with first_message.FirstMessageWatch(handled.set) as watch:
         watch.record_input()
-        assert handled.wait(30)
+        assert handled.wait(DEADLINE_S)

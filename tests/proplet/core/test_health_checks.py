@@ -18,6 +18,7 @@ from roost.protocol.task.services.health import Health, HealthCheck
 
 from tests.proplet import guests, programs
 from tests.proplet.adapters.test_executor import ExecutorHarness
+from tests.support.waiting import DEADLINE_S
 
 from .test_services import CRASH, SERVICE, ServiceHarness
 
@@ -44,7 +45,7 @@ def test_service_without_output_is_stopped_as_unhealthy() -> None:
     with ServiceHealthMonitor(
         check, lambda: float(next(ticks)), lambda *news: told.append(news), over.set
     ) as watch:
-        assert over.wait(30)
+        assert over.wait(DEADLINE_S)
     assert [health for health, _ in told] == [Health.UNHEALTHY] * 2
     assert watch.failure is not None
     assert watch.failure.startswith("no line for ")
@@ -63,7 +64,7 @@ def test_complete_output_line_immediately_marks_the_service_healthy() -> None:
         watch.record_output(b"half")
         assert not watch._wake.is_set()
         watch.record_output(b" a line\n")
-        assert heard.wait(30)
+        assert heard.wait(LINES.interval_s / 2)
     assert told == [(Health.HEALTHY, None)]
 
 

@@ -15,6 +15,10 @@ from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests
 from tests.support.child_processes import children
+from tests.support.waiting import DEADLINE_S
+
+#: A guest must end well before this limit, which would end it anyway.
+WALL_LIMIT_S = 60
 
 
 class Guests:
@@ -31,11 +35,13 @@ class Guests:
         """Return the stopper and the outcome of a guest that has begun to sleep."""
         image, begun, stopper = self._folder / "sleeper", threading.Event(), Stopper()
         image.write_bytes(guests.prints("x", then=guests.SLEEP))
-        run = GuestRun(image, self._folder / name, self._folder / f"{name}.txt", wall_s=60)
+        run = GuestRun(
+            image, self._folder / name, self._folder / f"{name}.txt", wall_s=WALL_LIMIT_S
+        )
         ended = self._pool.submit(
             run_guest, run, self._modules, stopper=stopper, on_output=lambda *_: begun.set()
         )
-        assert begun.wait(60)
+        assert begun.wait(DEADLINE_S)
         return stopper, ended
 
 
@@ -50,22 +56,22 @@ def test_worker_exit_is_detected_while_other_workers_run(sleepers: Guests) -> No
     stopper, ended = sleepers.begin("older")
     younger, last = sleepers.begin("younger")
     stopper.stop()
-    assert ended.result(30).stopped
+    assert ended.result(WALL_LIMIT_S / 2).stopped
     assert not last.done()
     younger.stop()
-    assert last.result(30).stopped
+    assert last.result(WALL_LIMIT_S / 2).stopped
 
 
 def test_killed_fork_server_fails_its_workers_and_restarts_on_demand(sleepers: Guests) -> None:
     """GUEST-030."""
     _, ended = sleepers.begin("victim")
     os.kill(sleepers.starter, signal.SIGKILL)
-    outcome = ended.result(30)
+    outcome = ended.result(WALL_LIMIT_S / 2)
     assert outcome.reason is FailureReason.INTERNAL
     assert "-9" in outcome.message
     stopper, ended = sleepers.begin("next")
     stopper.stop()
-    assert ended.result(30).stopped
+    assert ended.result(WALL_LIMIT_S / 2).stopped
 
 
 def test_failure_to_start_a_worker_raises_os_error(

@@ -19,6 +19,7 @@ from tests.proplet import guests
 from tests.proplet.conftest import RunGuest
 from tests.support.child_processes import children, workers
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 
 def test_successful_guest_has_stdout_and_usage_recorded(run: RunGuest, tmp_path: Path) -> None:
@@ -254,7 +255,7 @@ def test_the_guest_dies_with_its_parent(tmp_path: Path) -> None:
     (worker,) = children(starter)
     guest = os.pidfd_open(worker)
     parent.send_signal(signal.SIGKILL)
-    parent.wait(60)
+    parent.wait(DEADLINE_S)
     parent.stdout.close()
     os.set_blocking(guest, False)
     _await_end(guest)

@@ -16,6 +16,7 @@ from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture
@@ -50,11 +51,11 @@ def test_cache_hit_does_not_wait_for_other_compilations(own: ModuleCache, image:
     """Regression: one slow compilation blocked a sixteenth of all cache hits."""
     place = own.get_or_compile(image)
     with ThreadPoolExecutor(1) as other, own._compile_lock(place.name[:64], None):
-        assert other.submit(own.get_or_compile, image).result(30) == place
+        assert other.submit(own.get_or_compile, image).result(DEADLINE_S) == place
 
 
 def test_proplets_that_share_a_cache_compile_once(own, image, monkeypatch):
-    compiled, compile_image, all_missed = [], ModuleCache._compile, Barrier(3, timeout=30)
+    compiled, compile_image, all_missed = [], ModuleCache._compile, Barrier(3, timeout=DEADLINE_S)
 
     def count(*args, **options):
         compiled.append(compile_image(*args, **options))
@@ -252,7 +253,7 @@ def slow_compiler(monkeypatch):
     def compile_slowly(cache, image, key, canceller, **options):
         cancellers.append(canceller)
         task[0].stop()
-        assert may_finish.wait(30)
+        assert may_finish.wait(DEADLINE_S)
         return compile_image(cache, image, key, canceller, **options)
 
     monkeypatch.setattr(ModuleCache, "_compile", compile_slowly)

@@ -15,6 +15,7 @@ from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests, programs
+from tests.support.waiting import DEADLINE_S
 
 BEHAVIOURS = {
     "prints": (guests.prints('{"n": 1}\n'), """echo '{"n": 1}'"""),
@@ -137,5 +138,5 @@ def test_running_task_can_be_stopped(runtime: Runtime) -> None:
 
     thread = threading.Thread(target=run)
     thread.start()
-    thread.join(60.0)
+    thread.join(DEADLINE_S)
     assert [outcome.stopped for outcome in outcomes] == [True]

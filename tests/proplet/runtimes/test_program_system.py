@@ -9,7 +9,8 @@ import pytest
 from roost.protocol.task.proplet_requests import StopReason
 
 from tests.proplet.programs import PYTHON, allow, entry
-from tests.proplet.test_system import WAIT_S, Operator, PropletProcess, operator, running
+from tests.proplet.test_system import Operator, PropletProcess, operator, running
+from tests.support.waiting import DEADLINE_S
 
 from .test_programs import find_processes
 
@@ -73,7 +74,7 @@ control.recv(1)
     assert len(processes) >= len(marks)
     running.stop(signal.SIGKILL)
     for process in processes:
-        ended, _, _ = select.select([process], [], [], WAIT_S)
+        ended, _, _ = select.select([process], [], [], DEADLINE_S)
         assert ended == [process]
         os.close(process)
     running.start()

@@ -35,6 +35,7 @@ from tests.proplet.programs import (
     sandboxed,
 )
 from tests.support.child_processes import children
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.fixture
@@ -177,7 +178,7 @@ time.sleep(3600)
     for process in find_processes(mark):  # it was killed, and may still be ending
         with suppress(ProcessLookupError):
             handle = os.pidfd_open(int(process))
-            assert select.select([handle], [], [], 60.0)[0], "it goes on"
+            assert select.select([handle], [], [], DEADLINE_S)[0], "it goes on"
             os.close(handle)
 
 

@@ -31,9 +31,9 @@ from roost.updater.release_store import INSTALLED, ReleaseStore
 
 from tests.proplet.programs import run_request
 from tests.support.memory_broker import MemoryTransport
+from tests.support.waiting import DEADLINE_S
 
 KIND = "python-3.11 x86_64"
-WITHIN_S = 30.0
 
 
 @dataclass
@@ -98,7 +98,7 @@ class Board:
             yield ended
         finally:
             stopper.stop()
-            thread.join(WITHIN_S)
+            thread.join(DEADLINE_S)
 
 
 @pytest.fixture
@@ -111,7 +111,7 @@ def test_new_release_is_installed_and_restart_waits_for_running_tasks(board: Boa
     """RELEASE-002."""
     board.busy = [True]
     with board.running(board.order(board.release())) as ended:
-        assert board.restarted.wait(WITHIN_S)
+        assert board.restarted.wait(DEADLINE_S)
     assert board.busy == [], "tasks end first"
     assert ended[0].stopped
     assert board.updates.read().switch == PendingReleaseSwitch("0.3.0+new", "t:1:2")
@@ -133,7 +133,7 @@ def test_package_shared_by_two_releases_is_fetched_once(board: Board) -> None:
     """RELEASE-003."""
     for name in ("0.3.0+one", "0.3.0+two"):
         with board.running(board.order(board.release(name))):
-            assert board.restarted.wait(WITHIN_S)
+            assert board.restarted.wait(DEADLINE_S)
         board.restarted.clear()
     assert len(board.transport.fetched) == 1
 
@@ -143,7 +143,7 @@ def test_already_running_release_prints_its_version_and_prunes_old_releases(boar
     board.updates.write(UpdateRecord(runs="0.3.0+new"))
     (board.updates.releases / "older").mkdir(parents=True)
     with board.running(board.order(board.release())):
-        assert board.printed.wait(WITHIN_S)
+        assert board.printed.wait(DEADLINE_S)
         assert board.lines == [b"Roost 0.3.0+new\n"]
     assert not board.restarted.is_set()
     assert list(board.updates.releases.iterdir()) == []
@@ -160,10 +160,10 @@ def test_recorded_update_failure_fails_the_task_with_its_reason(board: Board) ->
 def test_request_without_a_release_rolls_back_to_the_marked_version(board: Board) -> None:
     """This allows a rollback to a manually installed version (RELEASE-007)."""
     with board.running(board.order(None, **{MARK: "m"})):
-        assert board.printed.wait(WITHIN_S)
+        assert board.printed.wait(DEADLINE_S)
     board.updates.write(UpdateRecord(runs="0.3.0+new", marks={"m": None}))
     with board.running(board.order(None, **{MARK: "m"})):
-        assert board.restarted.wait(WITHIN_S)
+        assert board.restarted.wait(DEADLINE_S)
     assert board.updates.read().switch == PendingReleaseSwitch(None, "t:1:2")
 
 
@@ -218,7 +218,7 @@ def test_trial_passes_after_connecting_and_running_a_test_task(
     )
     trial.start()
     assert trial.thread is not None
-    trial.thread.join(WITHIN_S)
+    trial.thread.join(DEADLINE_S)
     assert board.updates.read().trial is None
     assert not board.restarted.is_set()
 
@@ -237,7 +237,7 @@ def test_another_release_cannot_pass_the_trial(
     )
     trial.start()
     assert trial.thread is not None
-    trial.thread.join(WITHIN_S)
+    trial.thread.join(DEADLINE_S)
     failure = board.updates.read().failure
     assert failure is not None
     assert f"0.3.0+new did not start: {running} runs instead" in failure.why

@@ -15,8 +15,8 @@ from roost.protocol.task.report import FailureReason
 
 from tests.proplet.programs import PYTHON, allowed_program, entry, run_request
 from tests.support.platforms import linux_only
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 60.0
 BEGIN = """
 import json, os, signal, socket, threading
 control = socket.socket(fileno=int(os.environ["ROOST_CONTROL"])).makefile("rw")

@@ -13,6 +13,8 @@ from roost.protocol.phone.topics import TOPICS
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
 
+from tests.support.waiting import DEADLINE_S
+
 ROOT = Path(__file__).parents[3]
 VECTORS = ROOT / "specs" / "vectors" / "phone"
 WEB = ROOT / "web" / "phone"
@@ -106,7 +108,12 @@ def test_javascript_passes_the_same_vectors() -> None:
     # By name: what Node makes of a folder depends on its version. Without any npm package.
     files = sorted(path.relative_to(WEB) for path in WEB.glob("src/**/*.test.js"))
     ended = subprocess.run(
-        [node, "--test", *files], cwd=WEB, capture_output=True, text=True, check=False, timeout=300
+        [node, "--test", *files],
+        cwd=WEB,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=2 * DEADLINE_S,
     )
     assert ended.returncode == 0, ended.stdout
     ran = int(ended.stdout.split("# pass ")[1].split()[0])

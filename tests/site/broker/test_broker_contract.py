@@ -23,8 +23,8 @@ from roost.wire.mqtt_properties import varint
 
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-TIMEOUT_S = 20
 CONNECT = b"\x10\x0c\0\4MQTT\4\2\0\x3c\0\0"
 ACCEPTED = b"\x20\2\0\0"
 
@@ -39,7 +39,7 @@ def plan(
     plan = plan_broker(request.param, free_port(), StateDir.at(tmp_path_factory.mktemp("broker")))
     with Process(plan.argv, stderr=subprocess.PIPE, text=True) as process:
         try:
-            assert wait_open(plan.host, plan.port, 60)
+            assert wait_open(plan.host, plan.port, DEADLINE_S)
             yield plan
         finally:
             process.terminate()
@@ -67,11 +67,11 @@ class Client(paho.Client):
     def listen(self, topic: str, qos: int) -> int:
         """Subscribe, and return the granted QoS."""
         self.subscribe(topic, qos)
-        return self.acks.get(timeout=TIMEOUT_S)[0].value
+        return self.acks.get(timeout=DEADLINE_S)[0].value
 
     def receive(self) -> paho.MQTTMessage:
         """Wait for the next message."""
-        return self.messages.get(timeout=TIMEOUT_S)
+        return self.messages.get(timeout=DEADLINE_S)
 
     def close(self) -> None:
         """Disconnect cleanly."""
@@ -96,7 +96,7 @@ def connect(plan: BrokerLaunchPlan) -> Iterator[Connect]:
             client.connect("localhost", plan.port)
             client.loop_start()
             stack.callback(client.close)
-            assert not client.acks.get(timeout=TIMEOUT_S).is_failure
+            assert not client.acks.get(timeout=DEADLINE_S).is_failure
             return client
 
         yield open_client
@@ -121,7 +121,7 @@ def test_retained_messages_cross_versions(connect: Connect, service: BrokerConne
     client.listen("from/5", 1)
     message = client.receive()
     assert (message.payload, message.retain) == (b"five", True)
-    client.publish("from/3", b"three", 1, retain=True).wait_for_publish(TIMEOUT_S)
+    client.publish("from/3", b"three", 1, retain=True).wait_for_publish(DEADLINE_S)
     assert [message.payload for message in service.collect("from/3")] == [b"three"]
 
 
@@ -131,7 +131,7 @@ def test_wildcard_at_qos_1_receives_all_retained_messages(
 ) -> None:
     """The messages exceed the window of unacknowledged messages."""
     topics = {f"many/{number}" for number in range(250)}
-    publish_all(service.session, (Publish(t, b"1", retain=True) for t in topics), TIMEOUT_S)
+    publish_all(service.session, (Publish(t, b"1", retain=True) for t in topics), DEADLINE_S)
     client = connect(protocol=protocol)
     assert client.listen("many/#", 1) == 1
     assert {client.receive().topic for _ in topics} == topics
@@ -182,7 +182,7 @@ def test_each_unsubscribe_is_acknowledged_once(plan: BrokerLaunchPlan) -> None:
         (b"\xa2\5\0\3\0\1c", b"\xb0\2\0\3"),
         (b"\xc0\0", b"\xd0\0"),
     ]
-    with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
+    with socket.create_connection((plan.host, plan.port), DEADLINE_S) as raw:
         for request, response in exchanges:
             raw.sendall(request)
             assert raw.recv(100) == response
@@ -212,7 +212,7 @@ def test_no_local_and_retain_as_published_are_respected(
     client = connect(protocol=paho.MQTTv5)
     options = SubscribeOptions(noLocal=True, retainAsPublished=as_published, retainHandling=2)
     client.subscribe("flags", options=options)
-    client.publish("flags", b"own", 1).wait_for_publish(TIMEOUT_S)
+    client.publish("flags", b"own", 1).wait_for_publish(DEADLINE_S)
     connect().publish("flags", b"other", 1, retain=True)
     message = client.receive()
     assert (message.payload, message.retain) == (b"other", as_published)
@@ -223,8 +223,7 @@ def test_subscriptions_do_not_shorten_the_expiry(service: BrokerConnection) -> N
     started = time.monotonic()
     service.publish("expiry/long", b"1", retain=True, expiry_s=600)
     service.publish("expiry/short", b"1", retain=True, expiry_s=1)
-    while service.collect("expiry/short"):
-        assert time.monotonic() < started + TIMEOUT_S
+    wait_until(lambda: not service.collect("expiry/short"), "the short-lived message expires")
     for _ in range(20):
         (message,) = service.collect("expiry/+")
     assert 599 - (time.monotonic() - started) <= message.expiry_s < 600
@@ -261,7 +260,7 @@ def test_delayed_will_is_cancelled_by_a_reconnect(plan: BrokerLaunchPlan, connec
     for delay_s, payload in ((600, b"a"), (1, b"b")):
         body = b"\0\4MQTT\5\4\0\x3c\5\x11\0\1\0\0\0\1d"
         body += b"\5\x18" + delay_s.to_bytes(4) + b"\0\1d\0\1" + payload
-        with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
+        with socket.create_connection((plan.host, plan.port), DEADLINE_S) as raw:
             raw.sendall(b"\x10" + varint(len(body)) + body)
             raw.shutdown(socket.SHUT_WR)
             assert b"".join(iter(lambda: raw.recv(100), b""))
@@ -278,7 +277,7 @@ def test_unsubscribe_in_a_resumed_session_stops_delivery(connect: Connect) -> No
     client.unsubscribe("resumed/old")
     assert client.listen("resumed/new", 1) == 1
     for topic in ("resumed/old", "resumed/new"):
-        client.publish(topic, b"1", 1).wait_for_publish(TIMEOUT_S)
+        client.publish(topic, b"1", 1).wait_for_publish(DEADLINE_S)
     assert client.receive().topic == "resumed/new"
 
 
@@ -286,7 +285,7 @@ def test_unsubscribe_in_a_resumed_session_stops_delivery(connect: Connect) -> No
 def test_retain_handling_is_respected(connect: Connect, handling: int, copies: int) -> None:
     """Retained messages are sent always, only for a new subscription, or never."""
     client = connect(protocol=paho.MQTTv5)
-    client.publish("handling", b"retained", 1, retain=True).wait_for_publish(TIMEOUT_S)
+    client.publish("handling", b"retained", 1, retain=True).wait_for_publish(DEADLINE_S)
     for _ in range(2):
         client.subscribe("handling", options=SubscribeOptions(retainHandling=handling))
     client.publish("handling", b"live")
@@ -298,7 +297,7 @@ def test_retained_message_resolves_alias_and_gains_subscription_id(connect: Conn
     client = connect(protocol=paho.MQTTv5)
     alias = PackedProperties(b"\3\x23\0\1")
     client.publish("aliased", b"1", 1, properties=alias)
-    client.publish("", b"2", 1, retain=True, properties=alias).wait_for_publish(TIMEOUT_S)
+    client.publish("", b"2", 1, retain=True, properties=alias).wait_for_publish(DEADLINE_S)
     client.subscribe("aliased", properties=PackedProperties(b"\2\x0b\7"))
     message = client.receive()
     assert (message.payload, message.properties.json()) == (b"2", {"SubscriptionIdentifier": [7]})

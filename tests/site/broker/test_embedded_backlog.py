@@ -12,9 +12,9 @@ from roost.manager.adapters.forwarder import Forwarder
 from roost.manager.adapters.wiring import forwarding_session
 from roost.site.broker import BrokerLaunchPlan
 
-pytestmark = pytest.mark.parametrize("broker", ["embedded"], indirect=True)
+from tests.support.waiting import DEADLINE_S
 
-TIMEOUT_S = 20
+pytestmark = pytest.mark.parametrize("broker", ["embedded"], indirect=True)
 
 
 def start_forwarder(url: str) -> Forwarder:
@@ -23,7 +23,7 @@ def start_forwarder(url: str) -> Forwarder:
     forwarder = Forwarder(session, print)
     forwarder.apply((("in", "out"),))
     forwarder.start()
-    assert session.wait_connected(TIMEOUT_S)
+    assert session.wait_connected(DEADLINE_S)
     return forwarder
 
 
@@ -39,15 +39,15 @@ def test_manager_forwards_a_backlog(broker: BrokerLaunchPlan, is_restarted: bool
             received.put(message.payload)
 
         client.session.subscribe("out", receive)
-        assert client.session.wait_subscribed(TIMEOUT_S)
+        assert client.session.wait_subscribed(DEADLINE_S)
         forwarder = start_forwarder(broker.url)
         try:
-            assert forwarder._session.wait_subscribed(TIMEOUT_S)
+            assert forwarder._session.wait_subscribed(DEADLINE_S)
             if is_restarted:
                 forwarder.stop()
-            publish_all(client.session, (Publish("in", body) for body in payloads), TIMEOUT_S)
+            publish_all(client.session, (Publish("in", body) for body in payloads), DEADLINE_S)
             if is_restarted:
                 forwarder = start_forwarder(broker.url)
-            assert [received.get(timeout=TIMEOUT_S) for _ in payloads] == payloads
+            assert [received.get(timeout=DEADLINE_S) for _ in payloads] == payloads
         finally:
             forwarder.stop()

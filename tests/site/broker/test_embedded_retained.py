@@ -17,11 +17,12 @@ from roost.client.mqtt.asyncio_session import AsyncioSession
 from roost.client.mqtt.connection import BrokerConnection
 from roost.site.broker import BrokerLaunchPlan
 
+from tests.support.waiting import DEADLINE_S
+
 pytestmark = pytest.mark.parametrize("broker", ["embedded"], indirect=True)
 
 FILTERS = ("a/+", "b/#", "index")
 STATES = {"index", *(f"{kind}/{number}" for kind in "ab" for number in range(300))}
-TIMEOUT_S = 20
 
 Inbox = queue.SimpleQueue[tuple[ReceivedMessage, AckToken]]
 
@@ -31,7 +32,7 @@ def client(broker: BrokerLaunchPlan) -> Iterator[BrokerConnection]:
     """Connect to a broker that retains all of `STATES`."""
     with BrokerConnection.connect(broker.url) as connection:
         states = (Publish(topic, b"1", retain=True) for topic in STATES)
-        publish_all(connection.session, states, TIMEOUT_S)
+        publish_all(connection.session, states, DEADLINE_S)
         yield connection
 
 
@@ -48,8 +49,8 @@ def subscribed(session: SessionPort) -> Iterator[Inbox]:
     session.subscribe("requests/+", lambda *delivery: inbox.put(delivery), as_published=True)
     session.start()
     try:
-        assert session.wait_connected(TIMEOUT_S)
-        assert session.wait_subscribed(TIMEOUT_S)
+        assert session.wait_connected(DEADLINE_S)
+        assert session.wait_subscribed(DEADLINE_S)
         yield inbox
     finally:
         session.stop()
@@ -57,7 +58,7 @@ def subscribed(session: SessionPort) -> Iterator[Inbox]:
 
 def receive(inbox: Inbox, count: int) -> set[str]:
     """Return the topics of the next messages."""
-    return {inbox.get(timeout=TIMEOUT_S)[0].topic for _ in range(count)}
+    return {inbox.get(timeout=DEADLINE_S)[0].topic for _ in range(count)}
 
 
 def service(client: BrokerConnection) -> Session:
@@ -74,7 +75,7 @@ def test_restarted_service_receives_all_state_and_open_requests(client: BrokerCo
     client.publish("requests/during", b"1")
     with subscribed(session := service(client)) as inbox:
         for topic in ("requests/before", "requests/during"):
-            message, token = inbox.get(timeout=TIMEOUT_S)
+            message, token = inbox.get(timeout=DEADLINE_S)
             assert message.topic == topic
             session.ack(token)
         assert receive(inbox, len(STATES)) == STATES
@@ -92,7 +93,7 @@ def test_repeated_subscription_delivers_the_retained_message(client: BrokerConne
 def test_state_is_not_marked_as_droppable(client: BrokerConnection) -> None:
     """A runner with a long queue drops the messages whose token has QoS 0."""
     with subscribed(service(client)) as inbox:
-        assert {inbox.get(timeout=TIMEOUT_S)[1].qos for _ in STATES} == {1}
+        assert {inbox.get(timeout=DEADLINE_S)[1].qos for _ in STATES} == {1}
 
 
 def test_listing_of_more_than_100_topics_is_complete(client: BrokerConnection) -> None:

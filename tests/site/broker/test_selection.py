@@ -23,6 +23,7 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import BROKERS
 from tests.support.ports import wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 
 def test_auto_selects_mosquitto_when_installed(state: StateDir) -> None:
@@ -79,7 +80,7 @@ def test_startup_waits_for_an_orphaned_broker_to_exit(
     port = free_port()
     plan = plan_broker(kind, port, state)
     with Process(plan.argv, stdout=subprocess.DEVNULL) as left, state.locked():
-        assert wait_open(plan.host, port, 60)
+        assert wait_open(plan.host, port, DEADLINE_S)
 
         def look(wanted: int) -> PortOwner | None:
             found = find_port_owner(wanted)
@@ -98,9 +99,9 @@ def test_startup_stops_an_orphaned_mosquitto(state: StateDir) -> None:
     plan = plan_broker("mosquitto", port, state)
     with Process(plan.argv, stdout=subprocess.DEVNULL) as orphan, state.locked():
         try:
-            assert wait_open(plan.host, port, 60)
+            assert wait_open(plan.host, port, DEADLINE_S)
             assert plan_broker("mosquitto", port, state) == plan
-            assert orphan.wait(60) == 0
+            assert orphan.wait(DEADLINE_S) == 0
         finally:
             orphan.kill()
 
@@ -212,7 +213,7 @@ def test_prolonged_broker_outage_raises_no_broker(
     monkeypatch.setattr("roost.client.mqtt.connection._MAX_OUTAGE_S", 0.1)
     plan = plan_broker("auto", free_port(), state)
     with Process(plan.argv, stdout=subprocess.DEVNULL) as process:
-        assert wait_open(plan.host, plan.port, 60)
+        assert wait_open(plan.host, plan.port, DEADLINE_S)
         with BrokerConnection.connect(plan.url) as wire:
             process.terminate()
             with pytest.raises(NoBroker, match=f"{plan.port} has been unreachable"):

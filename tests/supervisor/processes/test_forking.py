@@ -8,6 +8,7 @@ import pytest
 from roost.supervisor.processes.child_process import ProcessSpec
 
 from tests.support.platforms import linux_only
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = linux_only
 
@@ -57,7 +58,7 @@ def test_forked_service_has_its_own_environment_and_exit_code(
     (tmp_path / "service.py").write_text(_SERVICE.replace("{ends}", ends))
     command = [sys.executable, "-c", _PARENT, *how]
     done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+        command, cwd=tmp_path, capture_output=True, text=True, timeout=DEADLINE_S, check=False
     )
     assert done.stderr == ""
     first, *more = done.stdout.splitlines()

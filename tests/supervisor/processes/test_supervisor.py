@@ -21,6 +21,7 @@ from roost.supervisor.processes.supervisor import Supervisor
 from tests.support.full_disk import file_size_limit
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 LISTENER = (
     "import socket,sys,signal;s=socket.create_server(('127.0.0.1',int(sys.argv[1])));"
@@ -223,23 +224,17 @@ def test_no_child_outlives_the_supervisor(tmp_path: Path, number: signal.Signals
     with supervisor.stdout:
         child = int(supervisor.stdout.readline().split("|")[1])
         supervisor.send_signal(number)
-        assert supervisor.wait(60) == (-number if number == signal.SIGKILL else number)
-    assert _gone(child)
+        assert supervisor.wait(DEADLINE_S) == (-number if number == signal.SIGKILL else number)
+    wait_until(lambda: _is_gone(child), "the child has ended")
 
 
-def _gone(pid: int) -> bool:
-    """Whether the process ends soon (no longer there, or a zombie)."""
-    deadline = time.monotonic() + 60
-    while time.monotonic() < deadline:
-        try:
-            os.kill(pid, 0)
-            state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-        except (ProcessLookupError, FileNotFoundError):
-            return True
-        if state == "Z":
-            return True
-        os.sched_yield()
-    return False
+def _is_gone(pid: int) -> bool:
+    """Return whether a process no longer exists or is a zombie."""
+    try:
+        os.kill(pid, 0)
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    except (ProcessLookupError, FileNotFoundError):
+        return True
 
 
 def test_sighup_is_ignored_under_nohup(tmp_path: Path) -> None:

@@ -11,9 +11,10 @@ import pytest
 
 from tests.conftest import mosquitto_path
 from tests.support.cli import roost  # noqa: F401 - a fixture
+from tests.support.waiting import DEADLINE_S
 
 from .deployment import ROWS, Deployment, running_site
-from .webdriver import DEADLINE_S, SMALL, Browser, missing_requirement, running
+from .webdriver import SMALL, Browser, missing_requirement, running
 
 PICTURES = "ROOST_TEST_PICTURES"
 """Environment: where screenshots go; by default to the test's own folder."""

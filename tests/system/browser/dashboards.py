@@ -9,9 +9,10 @@ import httpx
 import pytest
 
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 from .deployment import running_service
-from .webdriver import DEADLINE_S, SMALL, Browser, missing_requirement, running
+from .webdriver import SMALL, Browser, missing_requirement, running
 
 SAID: Final = "document.querySelector(args[0])?.innerText.includes(args[1])"
 FITS: Final = "return document.documentElement.scrollWidth <= innerWidth"

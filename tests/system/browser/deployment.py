@@ -23,9 +23,10 @@ from roost.site.tls.certificates import create_ca, issue_certificate
 from roost.tables import import_table, merge_schemas
 
 from tests.conftest import Mosquitto
-from tests.ios_bridge.conftest import DEADLINE_S, Bridge, Operator
+from tests.ios_bridge.conftest import Bridge, Operator
 from tests.support.ports import free_port
 from tests.support.processes import Process, start_service
+from tests.support.waiting import DEADLINE_S
 
 LINUX: Final = ("proplet-1", "proplet-2")
 WORKLOADS: Final = Path(__file__).parents[3] / "workloads"

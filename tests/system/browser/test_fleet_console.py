@@ -16,6 +16,7 @@ from tests.support.enrolled_devices import (
 )
 from tests.support.ports import free_port
 from tests.support.uv import find_uv
+from tests.support.waiting import DEADLINE_S
 
 from .dashboards import FITS, SAID, chromium, fill, visit
 from .webdriver import Browser
@@ -63,7 +64,7 @@ def page(tmp_path_factory: pytest.TempPathFactory, state: list[object]) -> Itera
         patch.chdir(bindings)
         with up(*at, "--proplets", 1, *options, *listen), chromium(folder) as browser:
             with command("program", "allow", "clock", *at, "--", "/bin/sh", "-c", SCRIPT) as allow:
-                assert allow.wait(60) == 0
+                assert allow.wait(DEADLINE_S) == 0
             invitation = json_result("proplet", "invite", "--name", "attic", *at)["line"]
             json_result("proplet", "join", invitation, "--dir", folder / "attic")
             with supervised_proplet(folder / "attic" / "proplet.env"):

@@ -13,8 +13,8 @@ from roost.datasets import ModelInput, import_images
 from roost.protocol.round.formats.model import encode_model
 
 from tests.support.frozen_models import GraphSketch, N
-from tests.support.loopback_site import eventually
 from tests.support.media_models import image_model
+from tests.support.waiting import wait_until
 
 from .deployment import LINUX
 from .test_phone_media import mount, phone, stored  # noqa: F401 - a fixture
@@ -122,4 +122,4 @@ def test_deleting_data_deletes_its_features(phone):
     phone.release_guest()
     site.operator.wait(f"fl/rounds/{name}-1/complete")
     assert stored(phone, "derived") == []
-    eventually(lambda: not list(derived.iterdir()))
+    wait_until(lambda: not list(derived.iterdir()))

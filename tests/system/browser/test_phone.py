@@ -10,9 +10,10 @@ import pytest
 from roost.protocol.round.formats.model import parse_model
 from roost.protocol.task.request import TaskRequest
 
+from tests.support.waiting import DEADLINE_S
+
 from .conftest import Phone
 from .deployment import LINUX, ROWS
-from .webdriver import DEADLINE_S
 
 pytestmark = pytest.mark.system
 PERCENT = 100

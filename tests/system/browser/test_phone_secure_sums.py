@@ -12,9 +12,9 @@ from tests.proplet.guests import build
 
 from .conftest import Phone
 from .deployment import LINUX
-from .webdriver import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
+TASK_DEADLINE_S = 60.0
 WARM = """
   (drop (call $write (i32.const 2) (i32.const 1024) (i32.const 5)))
   (drop (call $write (i32.const 1) (i32.const 1024) (i32.const 5)))"""
@@ -44,7 +44,7 @@ def add_up(
     topic = f"outputs/house/{sum_id}"
     request = TaskRequest(
         task_id=sum_id, image=site.publish_image(build(WARM, "21.5\n")),
-        proplets=(*LINUX, phone.device), deadline_s=DEADLINE_S,
+        proplets=(*LINUX, phone.device), deadline_s=TASK_DEADLINE_S,
         outputs=(TaskOutput(file="warm", topic=topic, sum=PrivateSum(at_least=3)),),
     )  # fmt: skip
     site.operator.publish("tasks/launch", request)

@@ -30,10 +30,10 @@ from roost.protocol.task import protocol_versions
 from roost.tables import import_table
 
 from tests.conftest import mosquitto_path
-from tests.ios_bridge.conftest import DEADLINE_S
 from tests.proplet import guests
 from tests.proplet.test_noexec import IN_A_SPACE
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 from . import deployment as sites
 from .conftest import Phone

@@ -5,7 +5,6 @@ import contextlib
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,8 +14,8 @@ import httpx
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-DEADLINE_S: Final = 60.0
 BLANK: Final = "about:blank"
 MINI_BROWSERS: Final = "/usr/lib/*/webkit2gtk-4.*/MiniBrowser"
 IPHONE: Final = (
@@ -271,7 +270,7 @@ def running(
         answer = browser.call("POST", "/session", {"capabilities": {"alwaysMatch": wanted}})
         browser.session = f"/session/{answer['sessionId']}"
         stack.callback(_close, browser)
-        limits = {"script": DEADLINE_S * 1000, "pageLoad": DEADLINE_S * 1000}
+        limits = dict.fromkeys(("script", "pageLoad"), round(DEADLINE_S * 1000))
         browser.call("POST", "/timeouts", limits)
         if name == "webkit":
             browser.call("POST", "/window/rect", {"width": screen.width, "height": screen.height})
@@ -360,18 +359,20 @@ def _started(
 def _driver(argv: list[str], log: Path, environment: dict[str, str]) -> Iterator[str]:
     """Run a driver until the block ends, and yield its address once it answers."""
     with log.open("w+b") as file, _process(argv, stdout=file, stderr=file, env=environment) as run:
-        port = argv[1].partition("=")[2]
-        ends = time.monotonic() + DEADLINE_S
-        while time.monotonic() < ends and run.poll() is None:
+
+        def find_address() -> str | None:
+            if run.poll() is not None:
+                said = log.read_text()
+                kind = PortTakenError if "Address already in use" in said else BrowserError
+                raise kind(f"{argv[0]} does not answer: {said}")
+            port = argv[1].partition("=")[2]
             if port == "0":
                 _, found, rest = log.read_text().partition("started successfully on port ")
                 port = rest.partition(".")[0] if found else "0"
-            if port != "0" and _answers(f"http://127.0.0.1:{port}"):
-                yield f"http://127.0.0.1:{port}"
-                return
-        said = log.read_text()
-        kind = PortTakenError if "Address already in use" in said else BrowserError
-        raise kind(f"{argv[0]} does not answer: {said}")
+            address = f"http://127.0.0.1:{port}"
+            return address if port != "0" and _answers(address) else None
+
+        yield wait_until(find_address, f"{argv[0]} answers", details=log.read_text)
 
 
 def _answers(address: str) -> bool:

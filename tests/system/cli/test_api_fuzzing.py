@@ -15,6 +15,7 @@ import pytest
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
+from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[3]
 SECONDS = os.environ.get("ROOST_TEST_FUZZ_S", "30")
@@ -46,7 +47,7 @@ def fuzz(folder: Path) -> int:
     ) as ready:
         api = f"{ready['dashboard']}/api/v1"
         httpx.post(
-            f"{api}/samples/digits?wait=120", json={"rounds": 1}, timeout=180
+            f"{api}/samples/digits?wait=120", json={"rounds": 1}, timeout=DEADLINE_S
         ).raise_for_status()
         command = [Path(sys.executable).with_name("schemathesis"), "run", f"{api}/openapi.json"]
         command += [

@@ -19,6 +19,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, start, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 BASE = "fl/models/global_model_v0"
 #: Goes its device's step from the model that it got, once the test lets it.
@@ -69,7 +70,7 @@ def test_stale_update_is_down_weighted_and_applied_in_the_next_round(
             first = json.loads(experiment.stdout.readline())
             (folders[slow] / "e-0001").touch()
             second = json.loads(experiment.stdout.readline())
-            assert experiment.wait(60) == 0, second
+            assert experiment.wait(DEADLINE_S) == 0, second
         verified = roost("round", "verify", "e:0002", *at)
         model = roost("model", "pull", "latest", "--name", "gated", "-o", "-", *at)
         with monkeypatch.context() as retention:  # It deletes the base of the stale update.

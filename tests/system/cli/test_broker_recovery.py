@@ -16,11 +16,11 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import RunningRoost, up
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
 MIB = 1024**2
-DEADLINE_S = 60.0
 START_BROKER = """
 import os, resource, sys
 from roost.site.broker.selection import plan_broker

@@ -2,7 +2,6 @@
 
 import json
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost, RunningRoost, kill_and_wait, up
 from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 Found = TypeVar("Found")
@@ -45,13 +45,13 @@ def site(state: StateDir) -> Iterator[RunningRoost]:
 
 def awaited(find: Callable[[], Found | None]) -> Found:
     """Return what is found, as soon as it is."""
-    end = time.monotonic() + 60
-    while time.monotonic() < end:
+
+    def find_if_readable() -> Found | None:
         with suppress(OSError):  # files and processes come and go
-            if found := find():
-                return found
-        time.sleep(0.005)
-    raise AssertionError("it did not come")
+            return find()
+        return None
+
+    return wait_until(find_if_readable, "the script reaches its next step", max_pause_s=0.005)
 
 
 def holder(parent: int, folder: Path) -> int | None:

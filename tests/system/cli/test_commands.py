@@ -27,6 +27,7 @@ from tests.support.cli import PROPLETS, Roost, RunningRoost, kill_and_wait, star
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.success_messages import breaks
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
@@ -394,7 +395,7 @@ def test_ctrl_c_during_watch_exits_with_code_130(running: RunningRoost) -> None:
         # It waits once its connection is there; the interpreter is up long before.
         wait_for_connection(process.pid)
         process.send_signal(signal.SIGINT)
-        assert process.wait(60) == 130
+        assert process.wait(DEADLINE_S) == 130
 
 
 def wait_for_connection(pid: int) -> None:
@@ -425,7 +426,7 @@ def test_killed_proplet_restarts_with_a_new_boot_id(running: RunningRoost) -> No
                 json.loads(r.payload)["boot_id"] != before
                 and json.loads(r.payload)["status"] == PresenceStatus.ONLINE
             ),
-            60,
+            DEADLINE_S,
             "proplet-2 did not come back",
         )
 
@@ -442,7 +443,7 @@ def test_up_prints_next_steps_with_a_valid_round_request(tmp_path: Path) -> None
                 break
         process.send_signal(signal.SIGTERM)
         process.stdout.read()
-        assert process.wait(60) == 0
+        assert process.wait(DEADLINE_S) == 0
     text = "".join(lines)
     assert "mosquitto_sub -h 127.0.0.1" in text
     assert "data digits --proplets 1" in text

@@ -11,9 +11,9 @@ import pytest
 
 from tests.proplet import components
 from tests.support.enrolled_devices import up
-from tests.support.fault_injection import wait_until
 from tests.support.ports import free_port
 from tests.support.releases import export_release
+from tests.support.waiting import wait_until
 from tests.upgrade.test_neighbours import await_online, roost, running
 
 pytestmark = [
@@ -56,7 +56,7 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
 
     def run(task_id: str, **fields: object) -> dict[str, Any]:
         launch(task_id, **fields)
-        wait_until(lambda: state(task_id)["state"] in ("succeeded", "failed"), task_id)
+        wait_until(lambda: state(task_id)["state"] in ("succeeded", "failed"), f"{task_id} ends")
         return state(task_id)
 
     with (
@@ -80,5 +80,5 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
         # The manager cannot read a device's file, and learns its format from the refusal.
         assert roost(today, "proplet", "drain", "proplet-1", *at).returncode == 0
         launch("file", image=f"file:{app}")
-        wait_until(lambda: "WebAssembly component" in state("file").get("message", ""), "refusal")
+        wait_until(lambda: "WebAssembly component" in state("file").get("message", ""))
         assert state("file")["state"] == "queued"

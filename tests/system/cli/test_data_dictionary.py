@@ -4,8 +4,6 @@ import os
 import re
 import subprocess
 import sys
-import threading
-import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -16,9 +14,10 @@ import statsmodels.formula.api as smf
 from roost.client import connect
 from roost.client.state.queries import model_index
 
-from tests.support.enrolled_devices import DEADLINE_S, up
+from tests.support.enrolled_devices import up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
@@ -56,11 +55,12 @@ def run(folder, code, status=0):
 
 
 def wait_for_presences(home, text):
-    deadline = time.monotonic() + DEADLINE_S
     with connect(state=home).wire() as wire:
-        while sum(text in m.payload for m in wire.collect("proplets/+/presence")) < len(SITES):
-            assert time.monotonic() < deadline
-            threading.Event().wait(0.1)
+        wait_until(
+            lambda: sum(text in m.payload for m in wire.collect("proplets/+/presence")),
+            f"{len(SITES)} presences contain {text!r}",
+            accept=lambda found: found >= len(SITES),
+        )
 
 
 def write_exports(home):

@@ -9,6 +9,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 GUIDE = Path(__file__).parents[3] / "docs/guides/tasks/services.md"
@@ -39,7 +40,9 @@ def test_devices_follow_the_file_and_a_reload_reports_each_result(
         assert instance is not None
         with BrokerConnection.connect(instance.broker) as connection:
             connection.subscribe("tasks/display/state")
-            connection.await_message(lambda m: b'"running":2' in m.payload, 60, "not deployed")
+            connection.await_message(
+                lambda m: b'"running":2' in m.payload, DEADLINE_S, "not deployed"
+            )
         member = roost("task", "restart", "display:proplet-1", *at)
         assert (member.code, "`roost service restart display`" in member.err) == (1, True), member
         assert "withholds" in roost("task", "logs", "display", *at).err
@@ -53,7 +56,9 @@ def test_devices_follow_the_file_and_a_reload_reports_each_result(
         roost("workload", "reload", *at)
         with BrokerConnection.connect(instance.broker) as connection:
             connection.subscribe("tasks/local/state")
-            connection.await_message(lambda m: b'"unhealthy":2' in m.payload, 60, "not refused")
+            connection.await_message(
+                lambda m: b'"unhealthy":2' in m.payload, DEADLINE_S, "not refused"
+            )
         (folder / "local.toml").write_text(local.replace("small", "big"))
         refused = roost("workload", "reload", *at)
         assert (refused.code, REFUSES in refused.err) == (1, True), refused

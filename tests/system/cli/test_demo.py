@@ -50,6 +50,7 @@ from tests.support.cli import BROKERS, CommandResult, start, up
 from tests.support.parts import sample_for_ci
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system]
 
@@ -81,7 +82,7 @@ def demo(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         pytest.skip("mosquitto is not installed: the demo is tested with the embedded broker only")
     state = StateDir.at(tmp_path_factory.mktemp(f"demo-{request.param}") / "state")
     process = start("demo", "--json", "--state", state.root, "--broker", request.param)
-    out, said = process.communicate(timeout=300)
+    out, said = process.communicate(timeout=2 * DEADLINE_S)
     events = [json.loads(line) for line in out.splitlines()]
     return Demo(request.param, state, process.returncode, events, said)
 
@@ -154,10 +155,10 @@ def test_second_demo_continues_training_and_stay_keeps_the_dashboard_up(
         assert "training continues from there" in out
         assert "round  1 of 1" in out
         (page,) = set(re.findall(r"http://\S+", out))
-        with urllib.request.urlopen(f"{page}/api/v1/now", timeout=30) as answer:
+        with urllib.request.urlopen(f"{page}/api/v1/now", timeout=DEADLINE_S) as answer:
             assert json.load(answer)["counts"]["proplets_online"] == 5
         process.send_signal(signal.SIGINT)
-        out, said = process.communicate(timeout=60)
+        out, said = process.communicate(timeout=DEADLINE_S)
         assert process.returncode == 0, (out, said)
         assert "The state is saved." in out
     finally:  # a red test would leave it running for ever
@@ -260,14 +261,14 @@ def test_ctrl_c_stops_all_demo_processes_and_next_demo_resumes(state: StateDir) 
             if json.loads(line).get("round") == 3:
                 break
         process.send_signal(signal.SIGINT)
-        assert process.wait(60) == 130
+        assert process.wait(DEADLINE_S) == 130
     instance = state.read_instance()
     assert instance is not None
     assert not is_port_open("127.0.0.1", instance.port)
     with pytest.raises(ProcessLookupError):
         os.kill(instance.pid, 0)
     process = start("demo", "--state", state.root)
-    out, said = process.communicate(timeout=300)
+    out, said = process.communicate(timeout=2 * DEADLINE_S)
     assert process.returncode == 0, (out, said)
     assert "Continuing the demo that was interrupted." in out
     assert "round  3 of 15" not in out

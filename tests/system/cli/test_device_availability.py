@@ -22,6 +22,7 @@ from roost.client.state import watch
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentState, RoundComplete
 
 from tests.support.cli import Roost, RunningRoost, kill_and_wait
+from tests.support.waiting import DEADLINE_S
 
 PAGE = Path(__file__).parents[3] / "docs/guides/training/stragglers.md"
 GUEST = "blob:operator/guest"
@@ -122,7 +123,7 @@ def test_documented_commands_work_and_match_the_rest_api(
     assert "    proplet-2: " in roost("round", "show", "backed:0001", *running.at).out
     slip = roost("round", "start", "--reserve", "cluod", *running.at)
     assert "unknown proplet 'cluod' in the reserve" in slip.err
-    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/", timeout=60) as web:
+    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/", timeout=DEADLINE_S) as web:
         settings = web.get("experiments/backed").json()["settings"]
         assert settings.items() >= {("Devices", "all ready devices"), ("Updates needed", "all")}
         assert web.get("rounds/backed:0001").json()["reserve_told"][0].startswith(told[:27])

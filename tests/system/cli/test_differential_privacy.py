@@ -15,7 +15,7 @@ from roost.site.state_dir import StateDir
 from roost.tables import import_table
 
 from tests.support.cli import Roost, RunningRoost, partition_digits, up
-from tests.support.loopback_site import eventually
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 ROOT = Path(__file__).parents[3]
@@ -152,7 +152,7 @@ def test_a_request_over_budget_is_rejected_with_the_largest_epsilon(roost, site)
     allow = ("data", "allow", "--proplet", "proplet-2", "--mount", "scarce", "--epsilon", 3)
     assert roost(*allow, *site.at).code == 0
     # The device reconnects to announce new terms, and an experiment that starts meanwhile omits it.
-    eventually(lambda: "proplet-2, scarce: " in roost("device", "list", *site.at).err)
+    wait_until(lambda: "proplet-2, scarce: " in roost("device", "list", *site.at).err)
     model = new_model(roost, site, "scarce")
     start = ("experiment", "start", "--fresh", "--hyperparams", '{"dataset": "scarce"}', *model)
     assert roost(*start, "--rounds", 1, "--epsilon", 2).code == 0

@@ -27,12 +27,12 @@ from roost.supervisor.startup_hints import example_round_request
 
 from tests.support.cli import Roost, kill_and_wait, start, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 PROPLETS = ["proplet-1", "proplet-2", "proplet-3"]
 OLD_TASKS = {f"old-{number}" for number in range(250)}
-TIMEOUT_S = 60
 both_signals = pytest.mark.parametrize(
     "stop",
     [signal.SIGKILL, pytest.param(signal.SIGTERM, marks=pytest.mark.thorough)],
@@ -67,7 +67,7 @@ class Site:
         """Signal a service and wait until it exits. The supervisor then restarts it."""
         with os.fdopen(os.pidfd_open(self.pid(name)), "rb", buffering=0) as process:
             signal.pidfd_send_signal(process.fileno(), stop)
-            assert select.select([process], [], [], TIMEOUT_S)[0]
+            assert select.select([process], [], [], DEADLINE_S)[0]
 
     @contextmanager
     def suspended(self, name: str) -> Iterator[None]:
@@ -83,7 +83,7 @@ class Site:
         self.connection.subscribe(topic := f"fl/rounds/{round_id}/state")
         self.connection.await_message(
             lambda m: m.topic == topic and fields.items() <= json.loads(m.payload).items(),
-            TIMEOUT_S,
+            DEADLINE_S,
             f"round {round_id} never had {fields}",
         )
 
@@ -109,10 +109,10 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         ):
             init = ["model", "init", "--arch", "mlp", "--layers", "64,16,10"]
             with start(*init, "--state", state.root) as process:
-                assert process.wait(TIMEOUT_S) == 0
+                assert process.wait(DEADLINE_S) == 0
             tasks = (TaskState(task_id=name, state=TaskStatus.SUCCEEDED) for name in OLD_TASKS)
             states = (Publish(f"tasks/{t.task_id}/state", t.encode(), retain=True) for t in tasks)
-            publish_all(connection.session, states, TIMEOUT_S)
+            publish_all(connection.session, states, DEADLINE_S)
             yield Site(state, port, ready, connection)
 
 
@@ -125,11 +125,11 @@ def test_round_from_plain_mosquitto_pub_survives_a_killed_coordinator(site: Site
     )
     with site.suspended("proplet-3"):
         publish = ["mosquitto_pub", *broker, "-t", "fl/rounds/start", "-m", json.dumps(request)]
-        subprocess.run(publish, check=True, timeout=TIMEOUT_S)
+        subprocess.run(publish, check=True, timeout=DEADLINE_S)
         site.await_round("plain", updates=2)
         kill_and_wait(site.pid("coordinator"))
     subscribe = ["mosquitto_sub", *broker, "-t", "fl/rounds/plain/complete", "-C", "1"]
-    outcome = json.loads(subprocess.check_output(subscribe, timeout=TIMEOUT_S))
+    outcome = json.loads(subprocess.check_output(subscribe, timeout=DEADLINE_S))
     assert outcome["verdicts"] == dict.fromkeys(PROPLETS, "accepted")
     site.await_round("plain", state="completed")
 
@@ -156,7 +156,7 @@ def test_restarted_dashboard_lists_every_task(site: Site, stop: signal.Signals) 
     """The port stays open, so the request waits for the new process."""
     site.stop("dashboard", stop)
     url = f"{site.ready['dashboard'].rstrip('/')}/api/v1/tasks?limit=500"
-    with urllib.request.urlopen(url, timeout=TIMEOUT_S) as response:
+    with urllib.request.urlopen(url, timeout=DEADLINE_S) as response:
         assert {task["task_id"] for task in json.load(response)["items"]} >= OLD_TASKS
 
 
@@ -167,7 +167,7 @@ def test_restarted_bridge_invites_a_phone(site: Site, roost: Roost, stop: signal
     site.stop(BRIDGE, stop)
     site.connection.await_message(
         lambda m: m.topic == CARD.template and json.loads(m.payload)["boot_id"] != before,
-        TIMEOUT_S,
+        DEADLINE_S,
         "the bridge did not return",
     )
     invited = roost("phone", "invite", f"phone-{stop.value}", *site.at)

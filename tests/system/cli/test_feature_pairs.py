@@ -38,6 +38,7 @@ from tests.support import cli
 from tests.support.cli import start, up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -208,7 +209,7 @@ class Site:
                     lambda got, topic=topic: (
                         got.topic == topic and is_ready(decode_received(PRESENCE, got, Presence))
                     ),
-                    60,
+                    DEADLINE_S,
                     f"{name} is not ready",
                 )
 
@@ -267,7 +268,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         stack.callback(phones.terminate)
         upstream = ("--upstream", client.broker, "--site", CHILD)
         stack.enter_context(up(child, *upstream, "--proplets", 1, "--port", free_port()))
-        api = stack.enter_context(httpx.Client(base_url=f"{ready['dashboard']}/api/v1", timeout=60))
+        api = stack.enter_context(
+            httpx.Client(base_url=f"{ready['dashboard']}/api/v1", timeout=DEADLINE_S)
+        )
         running = Site(client, api, at, count())
         running.await_presences(proplets, lambda presence: len(presence.programs) == len(SCRIPTS))
         running.await_presences([PHONE], lambda presence: presence.supports_secure_sums)
@@ -425,6 +428,6 @@ def test_invalid_directly_published_round_charges_no_budget(site, mount, fields)
                 return decode_received(STATE, received, TaskState).state.final
             return round_id.encode() in received.payload  # The coordinator refused the start.
 
-        answer = wire.await_message(is_answer, 60, "the request got no answer")
+        answer = wire.await_message(is_answer, DEADLINE_S, "the request got no answer")
     assert b"cannot combine" in answer.payload or b"data_refused" in answer.payload
     assert [proplet.budgets for proplet in site.client.proplets()] == budgets

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cli import GREETER, Roost, RunningRoost, start, wasm
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
@@ -83,7 +84,7 @@ def test_interrupted_experiment_prints_watch_and_stop_commands(
         process.send_signal(signal.SIGINT)
         assert process.stderr is not None
         said = process.stderr.read()
-        assert process.wait(60) == 130
+        assert process.wait(DEADLINE_S) == 130
     at = f"--state {running.state.root}"
     assert f"still running; watch: roost experiment watch e-int {at}" in said
     assert f"stop: roost experiment stop e-int {at}" in said

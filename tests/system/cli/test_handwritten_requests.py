@@ -14,6 +14,7 @@ from wasmtime import wat2wasm
 from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.registry import FakeRegistry
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.system,
@@ -21,7 +22,6 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("mosquitto_pub"), reason="mosquitto_pub is not installed"),
 ]
 
-TIMEOUT_S = 60
 START, COMPLETE, STATUS = "fl/rounds/start", "fl/rounds/r-0001/complete", "fl/coordinator/state"
 REQUEST = """{
   "round_id": "r-0001",
@@ -90,8 +90,8 @@ def test_mistakes_are_named_and_the_corrected_request_completes(broker, tmp_path
                 return message.topic == answer_topic and bool(message.payload)
 
             command = ["mosquitto_pub", "-h", "localhost", "-p", str(port), "-t", topic, "-m", text]
-            subprocess.run(command, check=True, timeout=TIMEOUT_S)
-            return json.loads(connection.await_message(is_answer, TIMEOUT_S, text).payload)
+            subprocess.run(command, check=True, timeout=DEADLINE_S)
+            return json.loads(connection.await_message(is_answer, DEADLINE_S, text).payload)
 
         index = "fl/models/index"
         connection.subscribe(COMPLETE, STATUS, index, "fl/rounds/+/updates/+", retained=False)
@@ -104,7 +104,7 @@ def test_mistakes_are_named_and_the_corrected_request_completes(broker, tmp_path
         assert not connection.collect("tasks/+/state")
         outcome = ask(START, request, COMPLETE)
         assert (outcome["outcome"], outcome["samples"], len(updates)) == ("completed", 1536, 3)
-        model = json.loads(connection.fetch(outcome["model_topic"], TIMEOUT_S))
+        model = json.loads(connection.fetch(outcome["model_topic"], DEADLINE_S))
         assert model["w"] == pytest.approx([0.12, -0.05, 1.01])
     rows = [row for row in read_audit(state) if row.topic == START]
     assert [len(row.devices) for row in rows] == [0] * 20 + [3]

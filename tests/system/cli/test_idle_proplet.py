@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -15,10 +14,9 @@ from roost.protocol.task.topics import DRAIN, FLEET_PACE, PRESENCE, TELEMETRY
 from roost.site.broker import BrokerLaunchPlan
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
-
-DEADLINE_S = 60.0
 
 
 def runs(process: Process[bytes], module: str) -> bool:
@@ -26,13 +24,14 @@ def runs(process: Process[bytes], module: str) -> bool:
     return module.encode() + b"\0" in Path(f"/proc/{process.pid}/cmdline").read_bytes()
 
 
-def wait_until(process: Process[bytes], module: str) -> None:
-    """Wait until it is."""
-    ends = time.monotonic() + DEADLINE_S
-    while not runs(process, module):
+def await_module(process: Process[bytes], module: str) -> None:
+    """Wait until a process runs a module."""
+
+    def is_running() -> bool:
         assert process.poll() is None
-        assert time.monotonic() < ends, f"it did not become {module}"
-        time.sleep(0.05)
+        return runs(process, module)
+
+    wait_until(is_running, f"the proplet runs {module}", max_pause_s=0.05)
 
 
 def test_sleeping_proplet_stays_online_and_handles_requests(
@@ -47,8 +46,8 @@ def test_sleeping_proplet_stays_online_and_handles_requests(
     argv = [sys.executable, "-m", "roost.proplet"]
     with Process(argv, env={**os.environ, **settings}) as proplet:
         try:
-            wait_until(proplet, "roost.proplet")
-            wait_until(proplet, "roost.proplet.idle")
+            await_module(proplet, "roost.proplet")
+            await_module(proplet, "roost.proplet.idle")
             with BrokerConnection.connect(broker.url) as wire:
                 wire.subscribe(TELEMETRY.format(proplet_id="p"), retained=False)
                 assert wire.next(DEADLINE_S) is not None, "it still tells how the device does"
@@ -56,16 +55,15 @@ def test_sleeping_proplet_stays_online_and_handles_requests(
                 assert card is not None
                 assert card.status == "online"
                 wire.publish(DRAIN.format(proplet_id="p"), DrainProplet(drain=True))
-                wait_until(proplet, "roost.proplet")
+                await_module(proplet, "roost.proplet")
                 wire.publish(FLEET_PACE.template, FleetPace(idle_period_s=1.0), retain=True)
                 wire.subscribe(PRESENCE.format(proplet_id="p"))
-                ends = time.monotonic() + DEADLINE_S
-                while (
-                    not (card := get_retained(wire, PRESENCE, Presence, proplet_id="p"))
-                    or not card.draining
-                ):
-                    assert time.monotonic() < ends, card
-                wait_until(proplet, "roost.proplet.idle")
+                wait_until(
+                    lambda: get_retained(wire, PRESENCE, Presence, proplet_id="p"),
+                    "the proplet is draining",
+                    accept=lambda card: card and card.draining,
+                )
+                await_module(proplet, "roost.proplet.idle")
                 with BrokerConnection.connect(
                     broker.url
                 ) as later:  # what has connected says goodbye

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import mosquitto_path
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.system,
@@ -27,7 +28,7 @@ def test_memory_benchmark_measures_every_process_and_records_no_trial_run() -> N
         capture_output=True,
         text=True,
         check=False,
-        timeout=300,
+        timeout=2 * DEADLINE_S,
     )
     assert result.returncode == 0, result.stdout + result.stderr
     table = "\n".join(line for line in result.stdout.splitlines() if line.startswith("|"))

@@ -8,6 +8,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
 TABLE = """\
@@ -42,7 +43,7 @@ def test_a_refusal_is_shown_until_repaired_and_a_late_crash_rolls_back(
     def await_state(task_id, text):
         with BrokerConnection.connect(state.read_instance().broker) as central:
             central.subscribe(f"tasks/{task_id}/state")
-            found = central.await_message(lambda m: text in m.payload, 45, f"no {text}")
+            found = central.await_message(lambda m: text in m.payload, DEADLINE_S, f"no {text}")
         return json.loads(found.payload)
 
     def send(line, until):
@@ -68,7 +69,7 @@ def test_a_refusal_is_shown_until_repaired_and_a_late_crash_rolls_back(
 
         local.subscribe("out")
         assert deploy("poison").code == 0
-        local.await_message(lambda m: m.payload == b"ready poison", 60, "no banner")
+        local.await_message(lambda m: m.payload == b"ready poison", DEADLINE_S, "no banner")
         for crashes in (1, 2):
             send(b"1", b'"restarting":false,"early_crashes":%d' % crashes)
         local.publish("in", b"1")

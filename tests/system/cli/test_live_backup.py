@@ -24,10 +24,11 @@ from roost.supervisor import readiness
 from tests.support.cli import GREETER, PROPLETS, CommandResult, start, up, wasm
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
-ROUNDS, DEADLINE_S = 12, 180.0
+ROUNDS = 12
 MODEL = ("model", "init", "--arch", "mlp", "--layers", "64,16,10")
 EXPERIMENT = (
     "experiment", "start", "--id", "e-1", "--rounds", str(ROUNDS), "--participants",

@@ -10,6 +10,7 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.tcp_gate import TcpGate
+from tests.support.waiting import DEADLINE_S
 
 from .test_late_rollback import TABLE
 
@@ -34,7 +35,7 @@ def test_an_update_skips_the_device_until_its_broker_returns(roost, make_broker,
     def await_text(topic, text):
         with BrokerConnection.connect(state.read_instance().broker) as central:
             central.subscribe(topic)
-            found = central.await_message(lambda m: text in m.payload, 90, f"no {text}")
+            found = central.await_message(lambda m: text in m.payload, DEADLINE_S, f"no {text}")
         return json.loads(found.payload)
 
     try:

@@ -6,8 +6,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.platform_commands import DEADLINE_S, run_on, running_on
+from tests.support.platform_commands import run_on, running_on
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 

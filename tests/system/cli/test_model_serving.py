@@ -16,8 +16,8 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import kill_and_wait, start, up
 from tests.support.enrolled_devices import proplet, supervised_proplet
-from tests.support.loopback_site import eventually
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 GUIDES = Path(__file__).parents[3] / "docs/guides"
@@ -59,11 +59,11 @@ class _Site:
             assert str(SECRET).encode() not in message.payload
             return message.topic == "tasks/serve-pumps:proplet-1/state" and text in message.payload
 
-        return json.loads(self.central.await_message(is_reached, 60, f"no {text}").payload)
+        return json.loads(self.central.await_message(is_reached, DEADLINE_S, f"no {text}").payload)
 
     def ask(self, message):
         self.local.publish("pumps/readings", json.dumps(message, indent=1).encode())
-        return json.loads(self.local.await_message(lambda _: True, 60, "no answer").payload)
+        return json.loads(self.local.await_message(lambda _: True, DEADLINE_S, "no answer").payload)
 
 
 @pytest.fixture
@@ -84,7 +84,7 @@ def site(roost, make_broker, tmp_path_factory, monkeypatch):
 def test_readings_are_collected_and_a_model_serves_them(site):
     """TABLE-040, STREAM-040, STREAM-008, GUEST-120."""
     site.run(*printed("data collect"), *DEVICE, "--interval", 0.2)
-    eventually(lambda: site.status()["collecting"])
+    wait_until(lambda: site.status()["collecting"])
     children = psutil.Process(site.pid).children(recursive=True)
     (sidecar,) = [child for child in children if "roost.site.collection.sidecar" in child.cmdline()]
     for n in range(401):
@@ -92,12 +92,14 @@ def test_readings_are_collected_and_a_model_serves_them(site):
         site.local.publish("pumps/labeled", json.dumps(reading).encode())
         if n == 200:
             kill_and_wait(sidecar.pid)
-    eventually(lambda: site.status()["stored"] >= 400)
+    wait_until(lambda: site.status()["stored"] >= 400)
     assert [site.status()[key] for key in ("stored", "pending", "rejected")] == [400, 0, 1]
     assert "-999" in site.run("data", "collect", "--dataset", "pumps", *DEVICE, "--rejected").out
     site.run("data", "collect", "--dataset", "pumps", *DEVICE, "--stop")
     site.central.await_message(
-        lambda m: m.topic.endswith("/presence") and b'"pumps"' in m.payload, 60, "no dataset"
+        lambda m: m.topic.endswith("/presence") and b'"pumps"' in m.payload,
+        DEADLINE_S,
+        "no dataset",
     )
 
     site.run("model", "init", "--dataset", "pumps", "--name", "pumps")
@@ -115,14 +117,18 @@ def test_readings_are_collected_and_a_model_serves_them(site):
 
     old = Presence(proplet_id="old", status=PresenceStatus.ONLINE, boot_id="b")
     site.central.publish("proplets/old/presence", old)
-    site.central.await_message(lambda m: m.topic == "proplets/old/state", 60, "unknown device")
+    site.central.await_message(
+        lambda m: m.topic == "proplets/old/state", DEADLINE_S, "unknown device"
+    )
     refused = site.roost(
         "model", "serve", "pumps", "--on=old", "--id=o", "--state", site.state.root
     )
     assert refused.code == 1, refused
     assert "'old' cannot run it" in refused.err
     assert "no selected device can run o" in refused.err
-    site.central.await_message(lambda m: b'"then_at_once":10' in m.payload, 60, "no default step")
+    site.central.await_message(
+        lambda m: b'"then_at_once":10' in m.payload, DEADLINE_S, "no default step"
+    )
     models, request = connect(state=site.state.root).models, {"proplets": ["old"], "task_id": "o"}
     site.run("task", "cancel", "o")
     with pytest.warns(UserWarning, match="no selected device can run o"):
@@ -136,7 +142,7 @@ def test_readings_are_collected_and_a_model_serves_them(site):
     assert "`roost task stop serve-pumps`" in site.roost(*delete, "--state", site.state.root).err
     site.run("task", "cancel", "serve-pumps")
     site.await_state(b'"state":"cancelled"')
-    eventually(lambda: site.roost(*delete, "--state", site.state.root).code == 0)
+    wait_until(lambda: site.roost(*delete, "--state", site.state.root).code == 0)
 
 
 def test_a_project_is_handed_the_model(site, tmp_path):
@@ -149,12 +155,12 @@ def test_a_project_is_handed_the_model(site, tmp_path):
     at = ("--state", site.state.root)
     with start("model", "serve", "pumps", folder, *at) as serving:
         try:
-            eventually(
+            wait_until(
                 lambda: "fl.serve" in site.roost("program", "review", *at).out or serving.poll()
             )
             assert serving.poll() is None, serving.communicate()
             site.run("program", "approve", "--python", sys.prefix)
-            errors = serving.communicate(timeout=60)[1]
+            errors = serving.communicate(timeout=DEADLINE_S)[1]
             assert serving.returncode == 0, errors
         finally:
             serving.kill()
@@ -188,7 +194,9 @@ def test_an_enrolled_device_switches_versions_and_reboots_alone(roost, make_brok
 
     def ask(id_):
         local.publish("pumps/readings", b'{"heat": 1, "id": %d}' % id_)
-        reply = json.loads(local.await_message(lambda m: b'"id"' in m.payload, 60, "lost").payload)
+        reply = json.loads(
+            local.await_message(lambda m: b'"id"' in m.payload, DEADLINE_S, "lost").payload
+        )
         assert reply["id"] == id_
         return reply["model"]
 
@@ -202,11 +210,11 @@ def test_an_enrolled_device_switches_versions_and_reboots_alone(roost, make_brok
                 run("data", "local-broker", url, *topics, "--dir", device)
                 run(*collect, "pumps/labeled", "--label", "state", "--interval", 0.2)
                 send_labeled()
-                eventually(lambda: "pumps" in run("proplet", "list", "--json", *at).out)
+                wait_until(lambda: "pumps" in run("proplet", "list", "--json", *at).out)
                 run("experiment", "start", "--id", "e", "--dataset", "pumps", "--rounds", 1, *at)
                 connect(state=state.root).models.serve("pumps")
                 run("model", "promote", 0, "--name", "pumps", *at)
-                eventually(probe)
+                wait_until(probe)
                 with start("model", "promote", 1, "--name", "pumps", *at) as promotion:
                     assert "fl/models/pumps_v1" in map(ask, range(50_000))
                     promotion.communicate()
@@ -214,9 +222,9 @@ def test_an_enrolled_device_switches_versions_and_reboots_alone(roost, make_brok
                 process.kill()
         send_labeled()
         with supervised_proplet(device / "proplet.env"):
-            eventually(probe)
+            wait_until(probe)
             assert ask(-1) == "fl/models/pumps_v1"
-            eventually(lambda: "200 stored, 0 pending" in run(*collect).out)
+            wait_until(lambda: "200 stored, 0 pending" in run(*collect).out)
 
 
 @pytest.mark.thorough
@@ -233,7 +241,7 @@ def test_the_guides_declaration_is_followed_and_its_edits_are_checked(site):
     def send(n):
         site.local.publish("office/lux", b"%d" % n)
         site.local.publish("tele/desk/SENSOR", b'{"SCD40": {"CarbonDioxide": %d}}' % (400 + n))
-        sample = json.loads(site.local.await_message(bool, 60, "no sample").payload)
+        sample = json.loads(site.local.await_message(bool, DEADLINE_S, "no sample").payload)
         label = {"id": sample.pop("id"), "state": ("empty", "busy")[n % 2]}
         site.local.publish("office/notes", json.dumps(label).encode())
         return sample
@@ -246,13 +254,13 @@ def test_the_guides_declaration_is_followed_and_its_edits_are_checked(site):
     expected = {"co2": 429, "light": 29, "door": None, "missing_inputs": ["door"]}
     assert [*map(send, range(30))][-1] == expected
     site.run(*collect, "office/#", "--interval", 0.2)
-    eventually(lambda: status()["stored"] == 30)
+    wait_until(lambda: status()["stored"] == 30)
 
     stored = file.read_text()
     file.write_text(stored.replace('"light": {', '"lux": {'))
     assert "also has the input 'light'" in status()["problem"]
     file.write_text(stored.replace("3600", "60"))
-    eventually(lambda: status()["declaration"]["inputs"]["light"]["hold_s"] == 60)
+    wait_until(lambda: status()["declaration"]["inputs"]["light"]["hold_s"] == 60)
     assert send(30)["light"] == 30
-    eventually(lambda: (status()["stored"], status()["problem"]) == (31, None))
+    wait_until(lambda: (status()["stored"], status()["problem"]) == (31, None))
     assert "no more samples are published" in site.run(*collect, "--stop").err

@@ -9,6 +9,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost, RunningRoost, partition_digits, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 DEVICES = [f"proplet-{n}" for n in range(1, 5)]
@@ -33,7 +34,9 @@ def await_partners(site: RunningRoost) -> None:
     for name in PARTNERS:
         with BrokerConnection.connect(resolve_broker_url(None, site.state.root)) as connection:
             connection.subscribe(PRESENCE.format(proplet_id=name))
-            await_state(connection, PRESENCE, Presence, lambda p: bool(p.policies), 30, "no policy")
+            await_state(
+                connection, PRESENCE, Presence, lambda p: bool(p.policies), DEADLINE_S, "no policy"
+            )
 
 
 def test_a_round_needs_both_partners(roost: Roost, site: RunningRoost) -> None:

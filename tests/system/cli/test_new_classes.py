@@ -8,7 +8,7 @@ import pytest
 from roost.client import connect
 from roost.tables import import_table
 
-from tests.support.loopback_site import eventually
+from tests.support.waiting import wait_until
 
 from .test_privacy_canaries import DEVICES, fleet
 
@@ -38,11 +38,11 @@ def test_a_scheduled_experiment_learns_the_second_class_unattended(fleet, roost)
     client = connect(state=fleet.state.root)
     give(fleet, "room", no=600)
     night = client.experiments.start(data="room", promote=True, at="* * * * *", rounds=3)
-    eventually(lambda: night.state().promotion)
+    wait_until(lambda: night.state().promotion)
     assert "trained on only one class" in night.state().promotion.text
     assert roost("model", "promote", "1", "--name", "room", *fleet.at).code == 0
     give(fleet, "room", no=600, yes=300)
-    eventually(lambda: night.state().promotion.outcome != "single_class")
+    wait_until(lambda: night.state().promotion.outcome != "single_class")
     state = night.state()
     assert (state.promotion.outcome, state.rounds_failed) == ("promoted", None)
     new, old = state.promotion.evidence.candidate, state.promotion.evidence.incumbent

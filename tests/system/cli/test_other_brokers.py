@@ -27,11 +27,13 @@ from tests.support import limited_brokers
 from tests.support.cli import GREETER, Roost, up, wasm
 from tests.support.ejabberd import running_ejabberd
 from tests.support.parts import sample_for_ci
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
 DEVICES = ["proplet-1", "proplet-2", "proplet-3"]
-WAIT_S = 180
+ROUND_TIMEOUT_S = 180
+COMMAND_TIMEOUT_S = 180
 MODELS = {"medium": "64,600,10", "large": "64,3600,10"}
 """180 kB, which is inline unless packets are small, and 1.08 MB, which is always a blob."""
 
@@ -81,16 +83,16 @@ def run_round_with_mosquitto_pub(url: str, round_id: str, model: str, image: str
         "participants": DEVICES,
         "hyperparams": {"epochs": 1, "lr": 0.01, "batch_size": 16},
         "k_of_n": len(DEVICES),
-        "timeout_s": WAIT_S,
+        "timeout_s": ROUND_TIMEOUT_S,
     }
     address = ["-h", "127.0.0.1", "-p", str(urlsplit(url).port), "-V", "5", "-q", "1"]
     if "ROOST_USERNAME" in os.environ:
         address += ["-u", os.environ["ROOST_USERNAME"], "-P", os.environ["ROOST_PASSWORD"]]
     message = ["-t", ROUND_START.template, "-m", json.dumps(request)]
-    subprocess.run(["mosquitto_pub", *address, *message], check=True, timeout=WAIT_S)
+    subprocess.run(["mosquitto_pub", *address, *message], check=True, timeout=DEADLINE_S)
     with BrokerConnection.connect(url) as connection:
         topic = ROUND_COMPLETE.format(round_id=round_id)
-        return RoundComplete.decode(connection.fetch(topic, WAIT_S + 30))
+        return RoundComplete.decode(connection.fetch(topic, ROUND_TIMEOUT_S + DEADLINE_S))
 
 
 @pytest.mark.skipif(not shutil.which("mosquitto_pub"), reason="SKIPPED LOUDLY: no mosquitto_pub")
@@ -111,7 +113,7 @@ def test_rounds_tasks_and_secure_sums_work_across_a_broker_restart(
     partition_digits(state, DEVICES, 0)
 
     def run(*args: object) -> str:
-        done = roost(*args, "--timeout", WAIT_S, "--state", state.root)
+        done = roost(*args, "--timeout", COMMAND_TIMEOUT_S, "--state", state.root)
         assert done.code == 0, done
         return done.out
 

@@ -14,6 +14,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 GUIDE = (Path(__file__).parents[3] / "docs/guides/training/evaluation.md").read_text("utf-8")
@@ -70,7 +71,7 @@ def site(tmp_path_factory):
     with (
         up(state, "--proplets", 3, "--port", free_port(), "--dashboard-port", port),
         httpx.Client(
-            base_url=f"http://127.0.0.1:{port}/api/v1", trust_env=False, timeout=90
+            base_url=f"http://127.0.0.1:{port}/api/v1", trust_env=False, timeout=DEADLINE_S
         ) as api,
     ):
         yield state, api

@@ -24,11 +24,11 @@ from roost.site.state_dir import StateDir
 from roost.site.tls.certificates import create_ca, issue_certificate
 from roost.supervisor.background import running_roost
 
-from tests.support.fault_injection import pid_of, wait_until
+from tests.support.fault_injection import pid_of
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-DEADLINE_S = 60.0
 pytestmark = pytest.mark.system
 
 
@@ -249,7 +249,7 @@ def test_up_phones_starts_the_bridge_and_invites_only_the_first_phone(
         # Its password comes at once; the list that everybody sees is published after it.
         wait_until(
             lambda: roost("phone", "list", *at, "--json").json[0]["presence"] == "asleep",
-            "the list does not say that it is paired",
+            "the list shows the phone as paired",
         )
         assert roost("phone", "invite", "another", *at).code == 0
         os.kill(pid_of(up.process.pid, "supervisor.readiness"), signal.SIGKILL)

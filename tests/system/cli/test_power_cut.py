@@ -3,7 +3,6 @@
 import os
 import signal
 import sys
-import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
@@ -17,10 +16,11 @@ from roost.protocol.task.topics import STATE
 from roost.site.broker.retained_topics import find_retained_topics
 from roost.site.broker_config.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import DEADLINE_S, command, json_result, proplet
+from tests.support.enrolled_devices import command, json_result, proplet
 from tests.support.package_index import write_files
 from tests.support.ports import free_port
 from tests.support.releases import export_release
+from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.system,
@@ -46,13 +46,6 @@ PROJECT = {
     "for _ in fl.rounds(model, samples=10):\n"
     '    model["w"] += len(open("table.dat").read())\n',
 }
-
-
-def wait_until(read, expected=True):
-    deadline = time.monotonic() + DEADLINE_S
-    while (value := read()) != expected:
-        assert time.monotonic() < deadline, value
-        time.sleep(0.1)
 
 
 @contextmanager
@@ -169,9 +162,12 @@ def test_configuration_and_waiting_project_outlive_the_brokers_store(roost, tmp_
             before, newest = topics(), running_version()
 
         with server(options, first), ExitStack() as south:
-            wait_until(configuration, b"30")
-            wait_until(lambda: before - topics(), set())
-            wait_until(lambda: [t for t in topics() if "/gone/" in t or "/old/" in t], [])
+            wait_until(configuration, accept=lambda value: value == b"30")
+            wait_until(lambda: before - topics(), accept=lambda missing: not missing)
+            wait_until(
+                lambda: [t for t in topics() if "/gone/" in t or "/old/" in t],
+                accept=lambda left: not left,
+            )
             assert "config/alarm: stale_input" in roost("doctor", "--state", state).out
             south.enter_context(proplet(tmp_path / "south/proplet.env"))
             with closing(connect(state=state).experiments(name).watch()) as states:
@@ -191,6 +187,6 @@ def test_configuration_and_waiting_project_outlive_the_brokers_store(roost, tmp_
                 others.enter_context(proplet(tmp_path / device / "proplet.env"))
             *_, outcome = connect(state=second / ".roost").experiments(name).watch()
             assert outcome.state == "completed", outcome
-            wait_until(configuration, b"30")
+            wait_until(configuration, accept=lambda value: value == b"30")
             assert running_version() == newest
             configure("10")

@@ -12,6 +12,8 @@ from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.tables import PublicColumn, ReadOptions, import_table
 from safetensors.numpy import save_file
 
+from tests.support.waiting import DEADLINE_S
+
 from .test_privacy_canaries import DEVICES, HEADER, SUM, fleet, ordinary_rows, recording, schema_of
 
 __all__ = ["fleet"]
@@ -142,9 +144,11 @@ def test_non_private_request_can_include_rare_categories(fleet, roost):
         assert ("does not use diagnosis" in answer.err) == (not options)
         assert schema_of(fleet, name).sizes == (inputs, 2)
     url = f"{fleet.ready['dashboard']}/api/v1/models"
-    response = httpx.post(url, json={"name": "by-api", "data": "small"}, timeout=60)
+    response = httpx.post(url, json={"name": "by-api", "data": "small"}, timeout=DEADLINE_S)
     assert "does not use diagnosis" in " ".join(response.json()["notes"])
-    httpx.post(url, json={"name": "all-api", "data": "small", "min_category_rows": 1}, timeout=60)
+    httpx.post(
+        url, json={"name": "all-api", "data": "small", "min_category_rows": 1}, timeout=DEADLINE_S
+    )
     models = connect(state=fleet.state.root).models
     models.init_from_devices("small", name="all-sdk", min_category_rows=1)
     assert schema_of(fleet, "all-api") == schema_of(fleet, "all-sdk") == schema_of(fleet, "all")
@@ -160,7 +164,7 @@ def test_sdk_and_api_report_unprotected_statistics(fleet, roost, caplog):
     assert "the exact means and standard deviations over all devices" in caplog.text
     list(experiment.watch())
     url = f"{fleet.ready['dashboard']}/api/v1/experiments?wait=60"
-    response = httpx.post(url, json={"data": "named", **request}, timeout=90)
+    response = httpx.post(url, json={"data": "named", **request}, timeout=DEADLINE_S)
     assert "the server still sees" in " ".join(response.json()["notes"])
 
 
@@ -230,7 +234,7 @@ def test_script_under_a_data_policy_gets_a_model_push_hint(fleet, roost, rule):
 def test_api_previews_privacy_disclosures_without_launching_tasks(fleet, fields, note):
     url = f"{fleet.ready['dashboard']}/api/v1/previews"
     with recording(fleet) as traffic:
-        response = httpx.post(url, json={"data": "previewed", **fields}, timeout=60)
+        response = httpx.post(url, json={"data": "previewed", **fields}, timeout=DEADLINE_S)
     assert note in " ".join(response.json()["notes"])
     assert not [each.topic for each in traffic if each.topic == "tasks/launch"]
 

@@ -2,7 +2,6 @@
 
 import subprocess
 import threading
-import time
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -20,10 +19,10 @@ from roost.site.tls import certificates
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
 FRUIT = Path(__file__).parents[3] / "examples/fruit/attic.csv"
-DEADLINE_S = 300
 EXPECTED = {
     "service crasher": "service_crashing",
     "service refused": "service_not_started",
@@ -93,11 +92,21 @@ class _Site:
 
     def await_alerts(self, titles, *, are_cleared, reading):
         """Send readings until the webhook has received an alert about each subject."""
-        deadline = time.monotonic() + DEADLINE_S
-        while missing := [title for title in titles if not self.count(title, are_cleared)]:
-            assert time.monotonic() < deadline, (missing, self.run("status", code=None).out)
-            self.connection.publish("sensors/a", reading)
-            self.connection.next(1.0)
+
+        def find_missing():
+            if missing := [title for title in titles if not self.count(title, are_cleared)]:
+                self.connection.publish("sensors/a", reading)
+                self.connection.next(1.0)
+            return missing
+
+        wait_until(
+            find_missing,
+            "no alert is missing",
+            accept=lambda missing: not missing,
+            details=lambda: self.run("status", code=None).out,
+            deadline_s=2 * DEADLINE_S,
+            max_pause_s=0,
+        )
 
     def count(self, title, is_cleared):
         return sum(t.startswith(title) and ("no longer" in t) == is_cleared for t in self.alerts)
@@ -109,7 +118,7 @@ class _Site:
         listed = connect(state=self.state.root).problems().problems
         assert {problem.title: problem.code for problem in listed} == expected
         findings = {finding["what"] for finding in self.run("doctor --json", code=None).json}
-        now = httpx.get(f"{self.dashboard}/api/v1/now", timeout=60).json()
+        now = httpx.get(f"{self.dashboard}/api/v1/now", timeout=DEADLINE_S).json()
         shown = {" ".join(alert["what"].lower().split()[:2]) for alert in now["needs_a_hand"]}
         assert findings & EXPECTED.keys() == shown & EXPECTED.keys() == expected.keys()
         pages = (httpx.get(f"http://127.0.0.1:{self.port + n}/metrics").text for n in (0, 1))

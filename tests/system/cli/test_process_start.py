@@ -11,8 +11,9 @@ import roost.chassis
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import GREETER, kill_and_wait, up, wasm
-from tests.support.fault_injection import pid_of, wait_until
+from tests.support.fault_injection import pid_of
 from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.new_interpreters]
 _FORKED_WITHOUT_EXEC = 0x40
@@ -58,7 +59,7 @@ def test_killed_service_restarts_alone_with_the_code_on_disk(site, tmp_path):
     with (site["chassis"] / "service.py").open("a") as source:
         source.write(f"open({str(marker)!r}, 'w').close()\n")
     kill_and_wait(site["pids"]["manager"])
-    wait_until(marker.exists, "the restarted manager uses the supervisor's modules")
+    wait_until(marker.exists, "the restarted manager imports its modules again")
     assert pid_of(site["pid"], "coordinator") == site["pids"]["coordinator"]
     manager = psutil.Process(pid_of(site["pid"], "manager"))
-    wait_until(lambda: manager.name() == "manager", "the restarted manager has no name")
+    wait_until(lambda: manager.name() == "manager", "the restarted manager has its name")

@@ -15,17 +15,11 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from safetensors.numpy import load_file
 
 from tests.support.cli import Roost
-from tests.support.enrolled_devices import (
-    DEADLINE_S,
-    await_online,
-    command,
-    json_result,
-    proplet,
-    up,
-)
+from tests.support.enrolled_devices import await_online, command, json_result, proplet, up
 from tests.support.package_index import serve_index, write_files
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.system,

@@ -15,6 +15,7 @@ import pytest
 from safetensors.numpy import load_file
 
 from tests.support.network_namespaces import virtual_network
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 HEAD, OTHER = "10.77.0.1", "10.77.0.2"
@@ -68,14 +69,16 @@ def cluster(tmp_path, monkeypatch):
             assert run(host, *RAY, *CREATE_TOKEN).returncode == 0
             sizes = ["--num-cpus=1", f"--num-gpus={gpus}", "--object-store-memory=100000000"]
             command = host.argv(*RAY, *start, *sizes)
-            subprocess.run(command, env={**os.environ, "NODE": name}, check=True, timeout=300)
+            subprocess.run(
+                command, env={**os.environ, "NODE": name}, check=True, timeout=2 * DEADLINE_S
+            )
         monkeypatch.setenv("SCALE", "0.3")
         yield network.hosts
 
 
 def run(host, *command):
     return subprocess.run(
-        host.argv(*command), capture_output=True, text=True, check=False, timeout=280
+        host.argv(*command), capture_output=True, text=True, check=False, timeout=2 * DEADLINE_S
     )
 
 

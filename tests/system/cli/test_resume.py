@@ -10,6 +10,7 @@ from roost.client import connect
 from safetensors.numpy import load_file
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.waiting import DEADLINE_S
 
 SCRIPT = """
 import threading
@@ -54,7 +55,7 @@ def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
     assert "round again:0002:" not in failed.out
 
     fault.write_text("")
-    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/", timeout=60) as web:
+    with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/", timeout=DEADLINE_S) as web:
         refused = web.post("experiments/again/resume", json={"rounds": 1})
         assert "already completed 1 round" in refused.text
         assert web.post("experiments/again/resume", json={"rounds": 3}).status_code == 200

@@ -6,6 +6,7 @@ import pytest
 from roost.client.mqtt.connection import BrokerConnection
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
 GUIDE = Path(__file__).parents[3] / "docs/guides/tasks/services.md"
@@ -28,7 +29,9 @@ def test_a_service_is_started_listed_shown_and_stopped(
     with BrokerConnection.connect(instance.broker) as connection:
         connection.subscribe(f"tasks/{name}{':proplet-1' if ' ' in devices else ''}/state")
         assert roost(*start.split()[1:], *at).code == 0
-        connection.await_message(lambda state: b'"service"' in state.payload, 60, "not started")
+        connection.await_message(
+            lambda state: b'"service"' in state.payload, DEADLINE_S, "not started"
+        )
     once = ("task", "run", "program:display", "--id", f"once-{name}", "--detach", *at)
     assert roost(*once).code == 0
     assert listed() == [name]

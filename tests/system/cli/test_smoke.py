@@ -20,6 +20,7 @@ from tests.proplet.programs import user_for_entry
 from tests.support.cli import Roost, kill_and_wait, start
 from tests.support.platforms import SANDBOX_CONSENT
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.smoke, pytest.mark.system]
 
@@ -84,7 +85,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
             yield Site(state, said)
         finally:
             process.send_signal(signal.SIGINT)
-            process.communicate(timeout=60)
+            process.communicate(timeout=DEADLINE_S)
 
 
 def test_demo_improves_accuracy_with_all_five_devices(site: Site) -> None:
@@ -161,7 +162,7 @@ def test_rest_request_starts_a_round(site: Site, roost: Roost) -> None:
     order = json.dumps({"round_id": "by-rest", "participants": ["proplet-1"], "k_of_n": 1})
     headers = {"Content-Type": "application/json"}
     request = urllib.request.Request(f"{page}/api/v1/rounds", order.encode(), headers)
-    with urllib.request.urlopen(request, timeout=60) as answer:
+    with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
         assert json.load(answer)["round_id"] == "by-rest"
     shown = roost("round", "watch", "by-rest", *site.at)
     assert shown.code == 0, shown
@@ -193,7 +194,9 @@ def test_a_killed_coordinator_finishes_its_round(site: Site, roost: Roost) -> No
         assert started.code == 0, started
         with BrokerConnection.connect(instance.broker) as wire:
             wire.subscribe(ROUND_STATE.format(round_id="killed"))
-            wire.await_message(lambda m: RoundState.decode(m.payload).updates == 1, 60, "no update")
+            wire.await_message(
+                lambda m: RoundState.decode(m.payload).updates == 1, DEADLINE_S, "no update"
+            )
         kill_and_wait(site.pid("roost.coordinator"))
     finally:
         os.kill(held, signal.SIGCONT)

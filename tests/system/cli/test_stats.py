@@ -1,8 +1,5 @@
 """`roost stats` on the proplets of `roost up`: models, results per device and privacy budgets."""
 
-import threading
-import time
-
 import pytest
 from roost.cli.commands.datasets import stats_allow
 from roost.client import connect
@@ -15,6 +12,7 @@ from roost.site.state_dir import StateDir
 from tests.stats.fleet import clinics, pool, write_csv
 from tests.support.cli import RunningRoost, up
 from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.system
 
@@ -46,15 +44,15 @@ def prepare(run, fleet, tmp_path, mount, *terms):
         if terms:
             run("stats", "allow", "--data", mount, "--proplet", device, *terms)
     fields = ["mounts", *(["policies"] if terms else []), *(["budgets"] * ("--epsilon" in terms))]
-    deadline = time.monotonic() + 60
     with connect(state=fleet.state.root).wire() as wire:
-        while not all(
-            mount in (getattr(presence, field) or ())
-            for presence in list_retained(wire, PRESENCE, Presence)
-            for field in fields
-        ):
-            assert time.monotonic() < deadline
-            threading.Event().wait(0.1)
+        wait_until(
+            lambda: all(
+                mount in (getattr(presence, field) or ())
+                for presence in list_retained(wire, PRESENCE, Presence)
+                for field in fields
+            ),
+            f"every presence lists {mount} in {fields}",
+        )
 
 
 def test_roc_evaluates_a_published_model(run, fleet, tmp_path):

@@ -16,6 +16,7 @@ from safetensors.numpy import load_file
 from tests.support.cli import start, up
 from tests.support.parts import sample_for_ci
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 EXAMPLE = Path(__file__).parents[3] / "examples/strategies"
@@ -102,7 +103,7 @@ def train(roost, site, tmp_path):
 def run_in_new_process(*args):
     """Run a command that loads custom strategies, which would stay loaded in this process."""
     with start(*args) as process:
-        output = process.communicate(timeout=300)
+        output = process.communicate(timeout=2 * DEADLINE_S)
     assert process.returncode == 0, output
     return output
 

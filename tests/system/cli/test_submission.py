@@ -22,13 +22,13 @@ from tests.support.enrolled_devices import await_online, command, json_result, p
 from tests.support.package_index import write_files
 from tests.support.ports import free_port
 from tests.support.releases import install_release
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.system,
     pytest.mark.slow,
     pytest.mark.skipif(find_mosquitto() is None, reason="mosquitto is not installed"),
 ]
-DEADLINE_S = 60
 SITES = {"north": 1, "south": 2, "west": 3}
 SCRIPT = """
 import numpy as np

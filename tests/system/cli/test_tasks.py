@@ -26,6 +26,7 @@ from tests.support.cli import (
     wasm,
 )
 from tests.support.ports import free_port, wait_open
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 
@@ -43,7 +44,7 @@ def test_pushed_image_runs_and_publishes_its_output(
         on = ["--proplet", "proplet-2", "--out", "text=greetings/one", "--id", "t-hi"]
         done = roost("task", "launch", reference, *on, *running.at)
         assert done.code == 0, done
-        received = wire.next(60)
+        received = wire.next(DEADLINE_S)
     assert received is not None
     assert (received.topic, received.payload) == ("greetings/one", b"hi\n")
     shown = roost("task", "show", "t-hi", "--json", *running.at).json[0]
@@ -94,10 +95,14 @@ def test_streaming_task_processes_messages_as_they_arrive(
         wire.subscribe("alarms/heat", STATE.format(task_id="t-heat"))
         done = roost("task", "launch", *task, "--id", "t-heat", "--detach", *running.at)
         assert done.code == 0, done
-        wire.await_message(lambda found: b'"running"' in found.payload, 60, "it does not run")
+        wire.await_message(
+            lambda found: b'"running"' in found.payload, DEADLINE_S, "it does not run"
+        )
         for reading in ("12", "31.5"):
             wire.publish("sensors/attic/temperature", reading.encode())
-        alarm = wire.await_message(lambda found: found.topic == "alarms/heat", 60, "no alarm")
+        alarm = wire.await_message(
+            lambda found: found.topic == "alarms/heat", DEADLINE_S, "no alarm"
+        )
         assert alarm.payload == b"31.5"
     assert roost("task", "cancel", "t-heat", *running.at).code == 0
 
@@ -121,7 +126,7 @@ def test_follow_streams_output_with_a_prefix_for_multiple_devices(
 
         def end_once_followed() -> None:
             for _ in devices or (None,):
-                wire.await_message(lambda _: True, 60, "nobody follows")
+                wire.await_message(lambda _: True, DEADLINE_S, "nobody follows")
             wire.publish("talks/end", b"now")
 
         ended = other.submit(end_once_followed)
@@ -147,7 +152,7 @@ def test_killed_broker_restarts_and_retained_state_is_republished(
         kill_and_wait(ready["pids"]["broker"])
         instance = state.read_instance()
         assert instance is not None
-        assert wait_open("127.0.0.1", instance.port, 60)
+        assert wait_open("127.0.0.1", instance.port, DEADLINE_S)
         with BrokerConnection.connect(instance.broker) as wire:
             # The manifest comes last; proplets fetch it by this topic.
             sha256 = image.out.strip().rpartition("/")[2]
@@ -157,7 +162,9 @@ def test_killed_broker_restarts_and_retained_state_is_republished(
             boards = {PRESENCE.format(proplet_id=name) for name in PROPLETS}
             missing = {manifest, MODEL_INDEX.template, *boards}
             while missing:
-                told = wire.await_message(lambda _: True, 60, f"not published again: {missing}")
+                told = wire.await_message(
+                    lambda _: True, DEADLINE_S, f"not published again: {missing}"
+                )
                 is_there = told.topic not in boards or b'"online"' in told.payload
                 missing -= {told.topic} if is_there else set()
         done = roost("round", "start", "--hyperparams", '{"lr":0.05}', "--timeout", 60, *at)
@@ -225,13 +232,15 @@ def test_crashing_service_restarts_until_cancelled(
         stays_up = ("--on", "proplet-1", "--restart", "always", "--id", "svc", *running.at)
         started = roost("task", "run", crasher.out.strip(), *stays_up)
         assert (started.code, "roost task show svc" in started.err) == (0, True), started
-        wire.await_message(lambda r: b"restarted 2 s after" in r.payload, 60, "no restart")
+        wire.await_message(lambda r: b"restarted 2 s after" in r.payload, DEADLINE_S, "no restart")
         there = roost("task", "run", crasher.out.strip(), *stays_up)
         assert "(running); replace it with --update, or choose" in there.err
         assert roost("task", "cancel", "svc", *running.at).code == 0
         again = roost("task", "run", crasher.out.strip(), *stays_up)
         assert (again.code, "cancelled" in again.out) == (0, False), again
-        wire.await_message(lambda r: b"restarted 1 s after" in r.payload, 60, "no second life")
+        wire.await_message(
+            lambda r: b"restarted 1 s after" in r.payload, DEADLINE_S, "no second life"
+        )
     assert roost("task", "cancel", "svc", *running.at).code == 0
 
 
@@ -250,13 +259,13 @@ def test_restart_works_for_services_and_rejects_one_off_tasks(
         runs = f"tasks/{name}" + (f":{devices[0]}" if len(devices) > 1 else "") + "/state"
         wire.subscribe(runs)
         for attempt in (2, 3):
-            wire.await_message(lambda r: b'"service"' in r.payload, 60, "it does not run")
+            wire.await_message(lambda r: b'"service"' in r.payload, DEADLINE_S, "it does not run")
             if attempt == 3:  # an ended one comes back as well
                 assert roost("task", "cancel", name, *running.at).code == 0
             restarted = roost("task", "restart", name, *running.at)
             assert (restarted.code, "cancelled" in restarted.out) == (0, False), restarted
             again = f'"attempt":{attempt}'.encode()
-            wire.await_message(lambda r, said=again: said in r.payload, 60, "no restart")
+            wire.await_message(lambda r, said=again: said in r.payload, DEADLINE_S, "no restart")
     assert roost("task", "cancel", name, *running.at).code == 0
     assert roost(*run, "--id", f"once-{name}", "--detach").code == 0
     refused = roost("task", "restart", f"once-{name}", *running.at)

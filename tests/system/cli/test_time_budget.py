@@ -22,6 +22,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, start, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 PAGE = (Path(__file__).parents[3] / "docs/guides/training/stragglers.md").read_text()
 SECTION = PAGE.partition("## Adaptive local steps")[2]
@@ -87,7 +88,7 @@ def test_each_round_assigns_the_steps_estimated_by_the_previous_round(
         client = connect(state=state.root)
         list(client.rounds.watch(client.rounds.start("python", work_s=0.2)))
         api, order = f"{ready['dashboard']}/api/v1", {"round_id": "api", "work_s": 0.2}
-        assert httpx.post(f"{api}/rounds?wait=60", json=order, timeout=90).is_success
+        assert httpx.post(f"{api}/rounds?wait=60", json=order, timeout=DEADLINE_S).is_success
         ids = ("e:0001", "e:0002", "single", "sum", "python", "api")
         told = [(client.rounds.outcome(each) or pytest.fail(each)).work or {} for each in ids]
         verified = roost("round", "verify", "single", *at)

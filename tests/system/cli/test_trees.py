@@ -10,9 +10,9 @@ from roost.site.state_dir import StateDir
 from sklearn.metrics import roc_auc_score
 
 from tests.support.cli import up
-from tests.support.loopback_site import eventually
 from tests.support.ports import free_port
 from tests.support.tutorial import Page
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 GUIDE = Page("../guides/training/trees.md").commands
@@ -106,4 +106,4 @@ def test_refits_of_a_regression_gain_new_categories(clinics, tmp_path):
     give("proplet-2", ["a", "late"], "--replace")
     client = connect(state=tmp_path / "state")
     words = '["a","b","new","manual","late"]'
-    eventually(lambda: words in client.models.pull("latest", "cost").metadata["schema"])
+    wait_until(lambda: words in client.models.pull("latest", "cost").metadata["schema"])

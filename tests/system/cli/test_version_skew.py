@@ -14,6 +14,7 @@ from roost.protocol.task.topics import PRESENCE
 
 from tests.support.cli import SLEEPER, Roost, RunningRoost, wasm
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 #: A proplet as it will be one day: all that it does is real but for the number.
@@ -45,12 +46,14 @@ def test_newer_protocol_proplet_is_reported_by_list_doctor_and_task_state(
         process = Process(command, env=env, stderr=subprocess.DEVNULL)
         try:
             wire.await_message(
-                lambda r: Presence.decode(r.payload).status is PresenceStatus.ONLINE, 60.0, "absent"
+                lambda r: Presence.decode(r.payload).status is PresenceStatus.ONLINE,
+                DEADLINE_S,
+                "absent",
             )
             look(running, roost, tmp_path)
         finally:
             process.terminate()
-            process.wait(30)
+            process.wait(DEADLINE_S)
             wire.publish(topic, b"", retain=True, expiry_s=None)
 
 

@@ -30,10 +30,12 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost
 from tests.support.enrolled_devices import json_result
-from tests.support.platform_commands import DEADLINE_S, BackgroundCommand, run_on, running_on
+from tests.support.platform_commands import BackgroundCommand, run_on, running_on
 from tests.support.platform_emulation import LAPTOP
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
+ROUND_TIMEOUT_S = 180.0
 #: Prints in letters that no code page has all of, or a number that only a sum may tell.
 SCRIPT = """
 import json, os, pathlib, subprocess, sys, time
@@ -203,7 +205,7 @@ def test_device_suspended_mid_round_joins_the_next_round(house: House) -> None:
     house.laptop(slept_s=3600)
     for each in (*frozen, pc):
         os.kill(each.pid, signal.SIGCONT)
-    rounds.start("opened", participants=everyone, timeout_s=DEADLINE_S)
+    rounds.start("opened", participants=everyone, timeout_s=ROUND_TIMEOUT_S)
     assert list(rounds.watch("opened"))[-1].verdicts == dict.fromkeys(everyone, "accepted")
 
 

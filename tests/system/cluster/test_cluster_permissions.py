@@ -20,9 +20,9 @@ from roost.site.cluster.login_endpoint import LoginEndpoint
 
 from tests.support import cli, secured_broker
 from tests.support.cluster_site import declare, login_endpoint, nodes_of
-from tests.support.loopback_site import eventually
 from tests.support.rmqtt import NODES, node_host
-from tests.support.secured_broker import DEADLINE_S, NOT_AUTHORIZED, Client, SecuredBroker
+from tests.support.secured_broker import NOT_AUTHORIZED, Client, SecuredBroker
+from tests.support.waiting import DEADLINE_S, wait_until
 from tests.system.security.test_attacks import FORBIDDEN, PRIVATE, persistent_session
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
@@ -188,4 +188,4 @@ def test_rmqtt_publishes_a_last_will_that_the_acl_forbids(login: Login, witness:
     device = login("p1", will="forbidden/will")
     assert device.publish("forbidden/will") == NOT_AUTHORIZED
     device.drop_connection()
-    eventually(lambda: witness.subscribe("forbidden/will") and not witness.inbox.empty())
+    wait_until(lambda: witness.subscribe("forbidden/will") and not witness.inbox.empty())

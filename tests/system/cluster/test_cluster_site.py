@@ -26,10 +26,10 @@ from tests.support.cli import partition_digits
 from tests.support.cluster_site import declare, nodes_of
 from tests.support.enrolled_devices import command, proplet, up
 from tests.support.environment import minimal_environment
-from tests.support.loopback_site import DEADLINE_S, eventually
 from tests.support.releases import RELEASES, export_release
 from tests.support.rmqtt import NODES, Cluster
 from tests.support.secured_broker import WORKLOADS
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
@@ -78,7 +78,7 @@ class _Site:
                 return connection.session.client_id in api.sessions()
             return False
 
-        eventually(is_used)
+        wait_until(is_used)
 
     def enroll(self, name: str, *team: str) -> Path:
         line = self.run("proplet", "invite", "--name", name, *team)[-1]["line"]
@@ -121,7 +121,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_Site]:
             data = partitions.proplet(name) / "data"
             shutil.copytree(data, root / name / "data", dirs_exist_ok=True)
             stack.enter_context(proplet(settings))
-        eventually(lambda: site.online() == DEVICES)
+        wait_until(lambda: site.online() == DEVICES)
         yield site
 
 
@@ -170,10 +170,10 @@ def test_released_device_connects_until_it_is_revoked(
     with settings.open("a") as file:
         file.write(f"PYTHONPATH={export_release(tmp_path, release=release)}\n")
     with proplet(settings) as device:
-        eventually(lambda: name in site.online())
+        wait_until(lambda: name in site.online())
         assert site.run("proplet", "revoke", name)[-1]["outcome"] == "disconnected"
         device.wait(DEADLINE_S)
-    eventually(lambda: name not in str(site.run("proplet", "list")))
+    wait_until(lambda: name not in str(site.run("proplet", "list")))
 
 
 def test_team_is_added_and_removed(site: _Site) -> None:
@@ -181,12 +181,12 @@ def test_team_is_added_and_removed(site: _Site) -> None:
     site.run("team", "add", "blue")
     with proplet(site.enroll("shed", *team)) as device:
         with up(*team, "--dashboard-port", "off", "--state", site.state):
-            eventually(lambda: site.online(*team) == ["shed"])
+            wait_until(lambda: site.online(*team) == ["shed"])
             assert "shed" not in site.online()
         site.run("team", "remove", "blue")
         device.wait(DEADLINE_S)
     with connect_for_maintenance(site.folder, "teams/blue/") as connection:
-        eventually(lambda: not retained_sizes(connection, ["#"]))
+        wait_until(lambda: not retained_sizes(connection, ["#"]))
 
 
 def test_reloaded_bindings_reach_connected_clients(site: _Site) -> None:
@@ -194,8 +194,8 @@ def test_reloaded_bindings_reach_connected_clients(site: _Site) -> None:
     binding += '[[forward]]\nfrom = "letters/+/counts"\nto = "letters/all"\n'
     (site.root / "workloads/letter-count.toml").write_text(binding)
     site.run("workload", "reload")
-    eventually(lambda: "letters/count" in str(site.cluster.get(1, "routes")))
-    eventually(lambda: site.online() == DEVICES)
+    wait_until(lambda: "letters/count" in str(site.cluster.get(1, "routes")))
+    wait_until(lambda: site.online() == DEVICES)
     site.train_new_model("reloaded")
 
 
@@ -206,7 +206,7 @@ def test_doctor_names_outdated_nodes_until_a_renewal_is_applied(site: _Site) -> 
     for node in NODES:
         site.cluster.kill(node)
         site.restart_node(node)
-    eventually(lambda: site.online() == DEVICES)
+    wait_until(lambda: site.online() == DEVICES)
     site.train_new_model("renewed")
     assert "cluster node" not in str(site.run("doctor"))
 
@@ -215,14 +215,14 @@ def test_restored_site_starts_on_the_running_cluster(site: _Site) -> None:
     site.server.close()
     login = broker_settings_from_env(site.folder.read_environment("people", "operator"))
     # The balancer closes new connections once it has noticed that the join server is down.
-    eventually(lambda: not isinstance(publish_once(login, "probe"), LoginRejected))
+    wait_until(lambda: not isinstance(publish_once(login, "probe"), LoginRejected))
     for node in node_apis(site.folder.paths, site.folder.site()):
         node.close_session("attic")  # It must keep retrying while no login can be checked.
     site.run("backup", site.root / "backup.tar.gz")
     site.state = site.root / "restored"
     site.run("restore", site.root / "backup.tar.gz")
     site.start()
-    eventually(lambda: site.online() == DEVICES)
+    wait_until(lambda: site.online() == DEVICES)
     site.train_new_model("restored")
 
 

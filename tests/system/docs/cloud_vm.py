@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.deploy.units import read_file
 from tests.support.network_namespaces import Host
-from tests.support.uv import LIMIT_S
+from tests.support.waiting import DEADLINE_S
 from tests.system.failover.machines import Machine
 
 UNIT = "/etc/systemd/system/roost.service"
@@ -32,7 +32,7 @@ def run_with_downloads(script: str, opt: Path) -> None:
     script = f"mount --bind {shlex.quote(str(opt))} /opt\n{script}"
     env = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     argv = ["unshare", "--mount", "sh", "-ec", script]
-    subprocess.run(argv, env=env | {"PATH": _PATH}, cwd=opt, check=True, timeout=LIMIT_S)
+    subprocess.run(argv, env=env | {"PATH": _PATH}, cwd=opt, check=True, timeout=4 * DEADLINE_S)
 
 
 class CloudVm(Machine):

@@ -11,8 +11,8 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial
+from tests.support.waiting import DEADLINE_S, wait_until
 from tests.system.docs.test_statistics import Study
-from tests.system.faults.processes import ticks
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 RISK = "probability of died = yes"
@@ -20,7 +20,7 @@ INPUTS = ["age", "bmi", "sex", "smoker", "treatment"]
 
 
 def test_the_served_risks_equal_those_of_xgboost_after_a_crash(learner):
-    user, port, local_port = replace(learner, timeout_s=600), free_port(), free_port()
+    user, port, local_port = replace(learner, timeout_s=4 * DEADLINE_S), free_port(), free_port()
     typed = {
         "1884": str(local_port),  # First, since the other ports may contain these digits.
         "listen 127.0.0.1": f"listen 127.0.0.1:{free_port(others=2)} --port {port}",
@@ -36,7 +36,13 @@ def test_the_served_risks_equal_those_of_xgboost_after_a_crash(learner):
             Study(user.home).wait_for_presences(b'"sums"', 3)
             tutorial.run("import", "train")
             experiment = connect(f"mqtt://127.0.0.1:{port}").experiments("risk")
-            assert any((fit := experiment.state().fit) and fit.trees >= 3 for _ in ticks(300))
+            wait_until(
+                lambda: experiment.state().fit,
+                "three trees are grown",
+                accept=lambda fit: fit and fit.trees >= 3,
+                deadline_s=2 * DEADLINE_S,
+                max_pause_s=0.02,
+            )
             tutorial.run("progress", "kill")  # The progress shows that the fit is still running.
             with run_server():
                 tutorial.run("watch", "serve")

@@ -13,8 +13,8 @@ import pytest
 from tests.support.network_namespaces import Network, virtual_network
 from tests.support.programs import require_program
 from tests.support.uv import ROOT
+from tests.support.waiting import DEADLINE_S, describe, wait_until
 from tests.system.failover.machines import Machine
-from tests.system.faults.processes import ticks
 
 from .cloud_vm import UNIT, CloudVm, run_with_downloads
 
@@ -22,7 +22,6 @@ PAGE = (ROOT / "docs/guides/operations/cloud-vm.md").read_text("utf-8")
 BLOCKS = dict(re.findall(r"<!-- run: (.+?) -->\n```\w+\n(.*?)```", PAGE, re.DOTALL))
 NAME = "roost.example"
 AS_ROOST = "sudo --login --user roost"
-DEADLINE_S = 180.0
 
 
 def test_every_block_is_run_or_explains_why_not() -> None:
@@ -68,11 +67,13 @@ class Cloud:
 
     def until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition. A timeout, or a command that exits, shows every machine's log."""
+
+        def probe() -> bool:
+            assert not any(machine.has_crashed for machine in self._machines)
+            return condition()
+
         try:
-            for _ in ticks(DEADLINE_S, poll_s=0.5):
-                assert not any(machine.has_crashed for machine in self._machines)
-                if condition():
-                    return
+            wait_until(probe, describe(condition), max_pause_s=0.5)
         except AssertionError as error:
             logs = "\n".join(machine.tail() for machine in self._machines)
             raise AssertionError(f"{error}\n{logs}") from None

@@ -10,7 +10,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial
-from tests.system.faults.processes import ticks
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow]
 PROGRAM = """
@@ -33,7 +33,7 @@ def test_no_reading_is_lost_in_an_update_or_a_rollback(learner):
     with learner.running(up, "round start"), learner.running(watch, "awaiting_input") as log:
 
         def wait_for(text):
-            assert any(text in log.read_text() for _ in ticks(120))
+            wait_until(log.read_text, f"the log has {text!r}", accept=lambda seen: text in seen)
 
         def configure(content):
             (learner.home / "limits.json").write_text(content)

@@ -19,7 +19,7 @@ from tests.support.collected_series import cut_samples
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial
 from tests.support.uv import ROOT
-from tests.system.faults.processes import ticks
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 DEVICES, FORECAST = ("north", "bench", "south"), SeriesSpec(12, "temperature", 5)
@@ -46,7 +46,7 @@ def as_matrix(rows):
 def last_answers(log, rows, count):
     """Wait for the answer to the last row, and return those to the last `count` rows."""
     ids = [f"{row['date'].replace(' ', 'T')}Z" for row in rows[-count:]]
-    assert any(ids[-1] in log.read_text() for _ in ticks(120))
+    wait_until(lambda: ids[-1] in log.read_text())
     answers = [json.loads(line) for line in log.read_text().splitlines() if line[:1] == "{"]
     by_id = {answer.get("id"): answer for answer in answers}
     return [by_id[id_] for id_ in ids]

@@ -17,6 +17,7 @@ from roost.site.state_dir import StateDir
 from tests.support.checkpoints import language_model_tensors, write_checkpoint
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -42,7 +43,9 @@ def run_block(name: str) -> str:
     """Run a marked code block of the guide, and return its output."""
     (language, code), *_ = re.findall(rf"<!-- run: {name} -->\n```(\w+)\n(.*?)```", PAGE, re.DOTALL)
     command = ["bash", "-ec", code] if language == "sh" else [sys.executable, "-c", code]
-    result = subprocess.run(command, capture_output=True, text=True, timeout=280, check=False)
+    result = subprocess.run(
+        command, capture_output=True, text=True, timeout=2 * DEADLINE_S, check=False
+    )
     assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout
 
@@ -80,5 +83,5 @@ def test_pushed_checkpoint_is_trained_and_pulled() -> None:
 def test_secure_aggregation_keeps_bf16() -> None:
     """The masked inputs exceed 8 MB, so they are sent on demand (SUM-055)."""
     command = "roost try train.py smollm2 --devices 3 --rounds 1 --update-type sum -o tuned"
-    subprocess.run(command.split(), timeout=280, check=True)
+    subprocess.run(command.split(), timeout=2 * DEADLINE_S, check=True)
     assert_trained()

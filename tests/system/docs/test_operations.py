@@ -34,6 +34,7 @@ from tests.manager.world import make_world
 from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[3]
 GUIDES = ROOT / "docs" / "guides" / "operations"
@@ -42,7 +43,6 @@ BLOCK = re.compile(r"<!-- run: (?P<name>[a-z]+) -->\n```sh\n(?P<code>.*?)```", r
 FENCE = re.compile(r"(?P<before>[^\n]*)\n```(?:sh|ini)\n")
 #: Blocks that are about a broker which boards reach.
 OF_BOARDS = ("invite", "replace", "renew")
-DEADLINE_S = 600
 
 
 def guide(name: str) -> str:
@@ -222,7 +222,7 @@ def _run(site: Path, folder: Path, code: str) -> str:
         cwd=folder,
         env={**os.environ, "PATH": programs},
         capture_output=True,
-        timeout=DEADLINE_S,
+        timeout=4 * DEADLINE_S,
         check=False,
         text=True,
     )

@@ -6,8 +6,7 @@ import re
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from roost.train.weights.model_files import write_model
 
 from tests.support.cli import kill_and_wait, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S, wait_until
 from tests.train.test_dp_sgd import printed_script
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -28,7 +28,6 @@ PAGE = GUIDE.read_text("utf-8").partition("\n## Privacy budgets\n")[2]
 COUNT, LEFT = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 REFUSAL, SPENT = re.findall(r"\n\n```text\n(.*?)\n```", PAGE, re.DOTALL)
 SHELL = dict(re.findall(r"<!-- run: (.+?) -->\n```sh\n(.*?)```", PAGE, re.DOTALL))
-DEADLINE_S = 300
 
 
 @dataclass
@@ -49,7 +48,7 @@ class Owner:
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         ended = subprocess.run(
             [*shell, "-c", code], cwd=self.home, env={**os.environ, "PATH": path}, text=True,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=DEADLINE_S, check=False,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=2 * DEADLINE_S, check=False,
         )  # fmt: skip
         return ended.returncode, ended.stdout
 
@@ -64,14 +63,6 @@ class Owner:
         pid = lock_holder_pid(self.state)
         assert pid is not None
         kill_and_wait(pid)
-
-
-def until(is_so: Callable[[], object]) -> None:
-    """Wait for what other processes do."""
-    deadline, pause = time.monotonic() + DEADLINE_S, threading.Event()
-    while not is_so():
-        assert time.monotonic() < deadline
-        pause.wait(0.05)
 
 
 @pytest.fixture
@@ -134,7 +125,7 @@ def test_budget_is_enforced_for_the_documented_script(owner: Owner) -> None:
         "roost data allow --proplet proplet-1 --mount train --image program:own\n"
         "roost model push first --name own"
     )
-    until(lambda: "own" in owner.run("roost device list"))
+    wait_until(lambda: "own" in owner.run("roost device list"), deadline_s=2 * DEADLINE_S)
     start = "roost experiment start --program own --rounds 2"
     assert "requires differential privacy; add --epsilon" in owner.try_run(start)[1]
     assert "2 of 2 rounds, epsilon 2\n" in owner.run(f"{start} --epsilon 2")
@@ -156,7 +147,7 @@ def test_killed_runs_are_charged_until_the_budget_stops_retries(owner: Owner) ->
         return sum(each.stat().st_size for each in owner.state.glob("programs/homes/*/*/reads"))
 
     for runs in (1, 2):
-        until(lambda: read() == runs)  # noqa: B023 - used at once
+        wait_until(lambda runs=runs: read() == runs, deadline_s=2 * DEADLINE_S)
         owner.kill()
         assert len(PrivacyLedgerStore(owner.state).read_without_lock("patients").entries) == runs
     order.join()

@@ -10,8 +10,8 @@ import pytest
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
-from tests.support.loopback_site import eventually
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 GUIDE = (Path(__file__).parents[3] / "docs/guides/training/promotion.md").read_text()
@@ -53,7 +53,7 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
             f"{AUTOMATIC} --id bad {HYPERPARAMS}"
         )
         assert "pumps_v3" in run("roost model pull production --name pumps")
-        eventually(lambda: alerts.exists() and "pumps_v6 was not promoted" in alerts.read_text())
+        wait_until(lambda: alerts.exists() and "pumps_v6 was not promoted" in alerts.read_text())
 
         _, history, pulled = map(run, MANUAL.splitlines())
         assert re.search(
@@ -70,9 +70,9 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
             f"roost experiment start {held_out} {HYPERPARAMS}"
         )
 
-        with httpx.Client(base_url=f"{ready['dashboard']}/api/v1/", timeout=60) as api:
+        with httpx.Client(base_url=f"{ready['dashboard']}/api/v1/", timeout=DEADLINE_S) as api:
             assert api.post("models/pumps/promote", json={"version": 1}).json()["version"] == 1
-            eventually(lambda: api.get("models/pumps").json()["production"] == 1)
+            wait_until(lambda: api.get("models/pumps").json()["production"] == 1)
             assert api.get("models/pumps/versions/production/file").is_success
             assert api.get("experiments/bad").json()["promotion"]["outcome"] == "rejected"
             assert "Experiment bad did not promote" in api.get("now").text

@@ -12,8 +12,6 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from importlib.util import find_spec
@@ -26,6 +24,7 @@ from roost.protocol.round.formats.model import encode_safetensors
 
 from tests.support.processes import Process
 from tests.support.tutorial import Page, matches
+from tests.support.waiting import DEADLINE_S, wait_until
 
 ROOT = Path(__file__).parents[3]
 README = ROOT / "README.md"
@@ -45,8 +44,6 @@ INFERENCE = ROOT / "docs/guides/training/inference.md"
 BLOCK = re.compile(
     r"<!-- run: (?P<name>[^,>]+?)(?P<kind>, background)? -->\n```sh\n(?P<code>.*?)```", re.DOTALL
 )
-DEADLINE_S = 600
-AGAIN_S = 60
 HIGHEST_PORT = 65_000
 
 
@@ -103,7 +100,7 @@ class Reader:
             cwd=self.home,
             env=self.environment,
             capture_output=True,
-            timeout=DEADLINE_S,
+            timeout=4 * DEADLINE_S,
             check=False,
         )
         printed = run.stdout.decode(errors="replace")
@@ -127,26 +124,29 @@ class Reader:
 
     def run_until(self, name: str, pattern: str) -> str:
         """Type a block until it shows this: what was begun before it takes its time."""
-        deadline, pause = time.monotonic() + AGAIN_S, threading.Event()
-        while re.search(pattern, printed := self.run(name)) is None:
-            assert time.monotonic() < deadline, f"{name}: no '{pattern}' in {printed}"
-            pause.wait(0.2)
-        return printed
+        return wait_until(
+            lambda: self.run(name),
+            f"{name} prints {pattern!r}",
+            accept=lambda printed: re.search(pattern, printed),
+        )
 
     def await_text(self, log: Path, text: str) -> str:
         """Wait until a background block printed a line with this, and the line is whole."""
-        deadline = time.monotonic() + DEADLINE_S
-        while time.monotonic() < deadline:
-            printed = log.read_text(errors="replace")
+
+        def has_line(printed: str) -> bool:
             if "\n" in printed.partition(text)[2]:
-                return printed
-            for process in self.background:
-                try:
-                    process.wait(0.05)
-                except subprocess.TimeoutExpired:
-                    continue
-                raise AssertionError(f"it ended: {printed}")
-        raise AssertionError(f"no '{text}' in: {log.read_text(errors='replace')}")
+                return True
+            assert all(process.poll() is None for process in self.background), (
+                f"it ended: {printed}"
+            )
+            return False
+
+        return wait_until(
+            lambda: log.read_text(errors="replace"),
+            f"a line contains {text!r}",
+            accept=has_line,
+            deadline_s=4 * DEADLINE_S,
+        )
 
 
 @pytest.fixture(scope="module")
@@ -172,7 +172,7 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
     for process in reversed(reader.background):
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGINT)
-            process.wait(60)
+            process.wait(DEADLINE_S)
 
 
 @pytest.mark.slow

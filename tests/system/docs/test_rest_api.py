@@ -15,6 +15,7 @@ from safetensors.numpy import load_file
 from tests.dashboard.tables import fruit_table
 from tests.support.cli import Roost, up
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[3]
 BLOCK = re.compile(r"<!-- run: lines -->\n```sh\n(.*?)```", re.DOTALL)
@@ -46,10 +47,11 @@ def test_documented_curl_examples_work(roost: Roost, state: StateDir) -> None:
         api = f"{ready['dashboard']}/api/v1"
         printed = [run(line, api) for line in block.splitlines() if not line.startswith("#")]
         assert roost("model", "export", "--state", state.root).code == 0
-        assert httpx.get(f"{api}/schedules", timeout=60).json()["total"] == 0
+        assert httpx.get(f"{api}/schedules", timeout=DEADLINE_S).json()["total"] == 0
         models = [{"name": "own", "layers": [3, 2]}, {"name": "again", "data": "fruit"}]
         assert [
-            httpx.post(f"{api}/models", json=each, timeout=60).status_code for each in models
+            httpx.post(f"{api}/models", json=each, timeout=DEADLINE_S).status_code
+            for each in models
         ] == [201, 201]
     said = [json.loads(each) for each in printed if each]
     role, digits, look, given, learned, pear, _, _, counts, schedule, found, slip = said

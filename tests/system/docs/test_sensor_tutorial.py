@@ -8,7 +8,7 @@ import pytest
 from tests.support.database_link import TcpRelay
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial
-from tests.system.faults.processes import ticks
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow]
 
@@ -37,7 +37,11 @@ class _Hall:
         return [json.loads(payload) for topic, _, payload in lines if topic == f"totals/{device}"]
 
     def wait_for(self, device, **fields):
-        assert any(fields.items() <= r.items() for _ in ticks(120) for r in self.reports(device))
+        wait_until(
+            lambda: list(self.reports(device)),
+            f"{device} reports {fields}",
+            accept=lambda reports: any(fields.items() <= r.items() for r in reports),
+        )
 
     def saved_report(self):
         [file] = self.home.glob("press/state/programs/homes/*/*/state.json")
@@ -45,7 +49,7 @@ class _Hall:
 
     def wait_until_spooled(self, report):
         files = [path for path in self.home.glob("press/state/spool*/*") if path.is_file()]
-        assert any(b'"report": %d,' % report in f.read_bytes() for _ in ticks() for f in files)
+        wait_until(lambda: any(b'"report": %d,' % report in f.read_bytes() for f in files))
 
 
 def test_fleet_converges_with_its_totals_and_spooled_lines(learner):
@@ -90,7 +94,7 @@ def test_fleet_converges_with_its_totals_and_spooled_lines(learner):
         hall.wait_for("press", report=last + 1, wh=120)
         _check_changed_topics(hall, learner)
         learner.run("roost device remove lathe")
-        assert any((hall.home / "lathe/state/login-rejected").exists() for _ in ticks())
+        wait_until((hall.home / "lathe/state/login-rejected").exists)
 
 
 def _check_changed_topics(hall, learner):

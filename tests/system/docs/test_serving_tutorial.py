@@ -18,7 +18,7 @@ from sklearn.preprocessing import StandardScaler
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial
 from tests.support.uv import ROOT
-from tests.system.faults.processes import ticks
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 SCHEDULE = "--at 02:00 --rounds 365 --detach"
@@ -70,9 +70,9 @@ class _Plant:
         self.on(device).replacements["replay.py east"] = "replay.py south"
         self.tutorial.run(step)
         status = f"roost data collect --dataset office --dir {device} --json"
-        assert any(json.loads(self.user.run(status))["stored"] == total for _ in ticks(120))
+        wait_until(lambda: json.loads(self.user.run(status))["stored"] == total)
         presence = f"mosquitto_sub -p {self.port} -t proplets/{device}/presence -C 1"
-        assert any("office" in json.loads(self.user.run(presence))["mounts"] for _ in ticks())
+        wait_until(lambda: "office" in json.loads(self.user.run(presence))["mounts"])
 
     def night(self):
         """Run a night, or wait for the next scheduled one, and return its decision."""
@@ -84,8 +84,12 @@ class _Plant:
             self.tutorial.run("train", *["serve"] * (self.nights == 1))
         experiment = self.client.experiments(name)
         earlier = None if is_new else experiment.state().promotion
-        decisions = (experiment.state().promotion for _ in ticks(240))
-        return next(decision for decision in decisions if decision and decision != earlier)
+        return wait_until(
+            lambda: experiment.state().promotion,
+            "a new promotion decision is made",
+            accept=lambda decision: decision and decision != earlier,
+            deadline_s=2 * DEADLINE_S,
+        )
 
     def production(self):
         return self.client.models.promotions("office")[-1].version
@@ -95,12 +99,20 @@ class _Plant:
             devices = self.client.models.serving("office")
             return {item.device: item.version for item in devices}
 
-        assert any(served() == dict.fromkeys(self.ports, version) for _ in ticks(120))
+        wait_until(
+            served,
+            f"all devices serve version {version}",
+            accept=lambda versions: versions == dict.fromkeys(self.ports, version),
+        )
 
     def first_answer(self, device):
         """Repeat the tutorial's question until the service has started and answers."""
-        outputs = (self.user.run(self.on(device).command("ask"), code=None) for _ in ticks(120))
-        return json.loads(next(output for output in outputs if output.startswith("{")))
+        answer = wait_until(
+            lambda: self.user.run(self.on(device).command("ask"), code=None),
+            f"{device} answers",
+            accept=lambda output: output.startswith("{"),
+        )
+        return json.loads(answer)
 
     def ask(self, device):
         """Check the answer to the tutorial's question, and return the version that gave it."""
@@ -128,11 +140,11 @@ class _Plant:
 
         log = self.subscribe(port, "office/predictions")
         options = f"--port {port} --file {path}" if path else f"--port {port}"
-        replace(self.user, timeout_s=360).run(
+        replace(self.user, timeout_s=2 * DEADLINE_S).run(
             f"python examples/sensors/replay.py all {' '.join(days)} {options}"
         )
         ids = [f"{time.replace(' ', 'T')}Z" for time in times]
-        assert any(ids[-1].encode() in payloads(log) for _ in ticks(240))
+        wait_until(lambda: ids[-1].encode() in payloads(log), deadline_s=2 * DEADLINE_S)
         answers = [json.loads(line) for line in payloads(log).splitlines() if line[:1] == b"{"]
         occupied = {answer["id"]: answer["predicted state"] == "occupied" for answer in answers}
         hits = [occupied[id_] == label for id_, label in zip(ids, test_y, strict=True)]

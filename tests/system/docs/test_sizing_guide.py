@@ -14,7 +14,7 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 from tests.support.ports import free_port
-from tests.support.secured_broker import DEADLINE_S
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 

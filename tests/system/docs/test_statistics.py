@@ -7,8 +7,6 @@ import re
 import signal
 import subprocess
 import sys
-import threading
-import time
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -29,9 +27,10 @@ from roost.tables import import_table
 
 from scripts.stats_driver import run_query
 from tests.support.cli import kill_and_wait
-from tests.support.enrolled_devices import DEADLINE_S, up
+from tests.support.enrolled_devices import up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [
     pytest.mark.extra,
@@ -82,11 +81,12 @@ class Study:
 
     def wait_for_presences(self, text, devices=5):
         """Wait until the presences of all devices contain a text."""
-        deadline = time.monotonic() + DEADLINE_S
         with self.roost.wire() as wire:
-            while sum(text in m.payload for m in wire.collect("proplets/+/presence")) < devices:
-                assert time.monotonic() < deadline
-                threading.Event().wait(0.1)
+            wait_until(
+                lambda: sum(text in m.payload for m in wire.collect("proplets/+/presence")),
+                f"{devices} presences contain {text!r}",
+                accept=lambda found: found >= devices,
+            )
 
     @contextmanager
     def recording(self):

@@ -24,16 +24,16 @@ from tests.support.broker_failures import LOOKING
 from tests.support.cli import SLEEPER, Roost, kill_and_wait, start, wasm
 from tests.support.fault_injection import (
     BOTH,
-    DEADLINE_S,
     FaultSite,
     limit_files,
     run_round,
     running_fault_site,
-    wait_until,
 )
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
+COMMAND_TIMEOUT_S = 60.0
 PAGE = Path(__file__).parents[3] / "docs/guides/operations/troubleshooting.md"
 ROW = re.compile(r"^\| `([^`]+)`(?: \(log\))? \| ([^|]+) \|$", re.MULTILINE)
 TRAPS = '(module (memory (export "memory") 1) (func (export "_start") unreachable))'
@@ -141,7 +141,9 @@ def _(case: Case) -> str:
 def _(case: Case) -> str:
     with case.place.paused("roost.coordinator"):
         said = run_round(case.place, case.roost, "--id", "r-nobody", "--timeout", 2)
-    watched = case.roost("round", "watch", "r-nobody", "--timeout", DEADLINE_S, *case.place.at)
+    watched = case.roost(
+        "round", "watch", "r-nobody", "--timeout", COMMAND_TIMEOUT_S, *case.place.at
+    )
     assert "completed" in watched.out, watched
     return said
 
@@ -175,14 +177,11 @@ def _(case: Case) -> str:
 @says("the last refusal: malformed")
 def _(case: Case) -> str:
     published(case, b'{"rund_id": "r-typo"}')
-    answers = [""]
-
-    def look() -> bool:
-        answers[0] = case.roost("round", "list", *case.place.at).err
-        return "refusal" in answers[0]
-
-    wait_until(look, "nothing is told of it")
-    return answers[0]
+    return wait_until(
+        lambda: case.roost("round", "list", *case.place.at).err,
+        "the rejection is reported",
+        accept=lambda output: "refusal" in output,
+    )
 
 
 @says("produced by rounds unknown to this coordinator")
@@ -254,7 +253,7 @@ def _(case: Case) -> str:
 def _(case: Case) -> str:
     with board(case, "board-gone"):
         pass
-    wait_until(lambda: status(case, "board-gone") == "offline", "board-gone is not offline")
+    wait_until(lambda: status(case, "board-gone") == "offline", "board-gone is offline")
     who = ["--participants", "proplet-1,board-gone"]
     said = run_round(case.place, case.roost, *who, "--time", 3)
     assert "offline: board-gone" in said
@@ -370,7 +369,9 @@ def _(case: Case) -> str:
         pid = case.place.pid(program)
         # As full as it can be: not another byte for its journal.
         limit_files(pid, 0)
-        with start("round", "start", *BOTH, "--timeout", DEADLINE_S, *case.place.at) as command:
+        with start(
+            "round", "start", *BOTH, "--timeout", COMMAND_TIMEOUT_S, *case.place.at
+        ) as command:
             assert command.stderr is not None
             assert command.stdout is not None
             told = next((line for line in command.stderr if "free up disk space" in line), "")
@@ -513,14 +514,11 @@ def pushed(case: Case, text: str) -> str:
 
 def shown(case: Case, round_id: str, words: str) -> str:
     """What `roost round show` prints as soon as it has these words."""
-    answers = [""]
-
-    def look() -> bool:
-        answers[0] = case.roost("round", "show", round_id, *case.place.at).out
-        return words in answers[0]
-
-    wait_until(look, lambda: f"{words!r} is not shown, but: {answers[0]}")
-    return answers[0]
+    return wait_until(
+        lambda: case.roost("round", "show", round_id, *case.place.at).out,
+        f"{words!r} is shown",
+        accept=lambda output: words in output,
+    )
 
 
 def status(case: Case, proplet: str) -> str | None:
@@ -537,5 +535,5 @@ def board(
     data = data or case.place.state.proplet("proplet-1") / "data"
     settings = {"proplet_id": name, "state_dir": case.tmp / name, "data_dir": data, **more}
     with case.place.extra_service("proplet", case.tmp / f"{name}.log", **settings) as process:
-        wait_until(lambda: status(case, name) == "online", f"{name} is not online")
+        wait_until(lambda: status(case, name) == "online", f"{name} is online")
         yield process

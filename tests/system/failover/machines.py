@@ -9,8 +9,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from tests.support.environment import minimal_environment
-from tests.support.network_namespaces import DEADLINE_S, Host
+from tests.support.network_namespaces import Host
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 
 class Machine:

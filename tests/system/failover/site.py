@@ -2,8 +2,6 @@
 
 import json
 import re
-import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -17,6 +15,7 @@ from tests.support.haproxy import read_backends
 from tests.support.network_namespaces import Network, virtual_network
 from tests.support.programs import require_program
 from tests.support.seaweedfs import ENVIRONMENT
+from tests.support.waiting import wait_until
 from tests.system.faults.fleet import write_samples
 
 from .machines import Machine
@@ -25,7 +24,6 @@ from .storage import PLACEHOLDERS, Storage
 
 ROOT = Path(__file__).parents[3]
 GUIDE = ROOT / "docs" / "guides" / "operations" / "high-availability.md"
-DEADLINE_S = 180.0
 SERVICES = ("manager", "coordinator", "model-server", "sum-server")
 ADDRESS = "roost.example"
 _ADDRESSES = {
@@ -127,15 +125,17 @@ class Site:
 
     def until(self, find: Callable[[], _Found | None], what: str, poll_s: float = 0.05) -> _Found:
         """Wait for a result. A failure, or a command that exits, shows every machine's log."""
-        deadline, pause = time.monotonic() + DEADLINE_S, threading.Event()
-        while not (found := find()):
-            crashed = [machine.name for machine in self._machines if machine.has_crashed]
-            if crashed or time.monotonic() > deadline:
-                problem = f"a command exited on {crashed}" if crashed else "timed out"
-                logs = "\n".join(machine.tail() for machine in self._machines)
-                raise AssertionError(f"{problem} while waiting until {what}\n{logs}")
-            pause.wait(poll_s)
-        return found
+
+        def logs() -> str:
+            return "\n".join(machine.tail() for machine in self._machines)
+
+        def probe() -> _Found | None:
+            if not (found := find()):
+                crashed = [machine.name for machine in self._machines if machine.has_crashed]
+                assert not crashed, f"a command exited on {crashed} before {what}\n{logs()}"
+            return found
+
+        return wait_until(probe, what, details=logs, max_pause_s=poll_s)
 
     def leader(self, service: str = "coordinator") -> Machine:
         """Return the server that holds a service's lease, once one does."""

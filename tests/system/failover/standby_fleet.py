@@ -16,9 +16,10 @@ from roost.chassis.storage.postgres.url import parse_store_url
 
 from tests.support.network_namespaces import Host, Network
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 from tests.system.faults.fleet import Fleet
 from tests.system.faults.leftovers import entities
-from tests.system.faults.processes import DEADLINE_S, ManagedProcess, service, ticks
+from tests.system.faults.processes import POLL_S, ManagedProcess, service
 
 from .storage import Storage
 
@@ -85,10 +86,12 @@ class ReplacedService(ManagedProcess):
         return self.log.read_text().count(f'"{event}"') if self.log.exists() else 0
 
     def _await_more(self, event: str, count: int) -> None:
-        try:
-            next(None for _ in ticks() if self._count(event) > count)
-        except AssertionError:
-            raise AssertionError(f"no {event}\n{self.log_tail()}") from None
+        wait_until(
+            lambda: self._count(event) > count,
+            f"{event} is logged again",
+            details=self.log_tail,
+            max_pause_s=POLL_S,
+        )
 
     def _promote(self) -> Process:
         number = len(self.pids)

@@ -27,7 +27,8 @@ from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
 from tests.support.programs import require_program
 from tests.support.secured_broker import NOT_AUTHORIZED, NOW, Client, SecuredBroker, make_site
-from tests.system.faults.processes import DEADLINE_S, ManagedProcess, ticks
+from tests.support.waiting import DEADLINE_S, wait_until
+from tests.system.faults.processes import ManagedProcess
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -113,10 +114,7 @@ class Pair:
 
     def until(self, condition: Callable[[], object]) -> None:
         """Wait for a condition; a failure shows the proxy's log."""
-        try:
-            next(None for _ in ticks() if condition())
-        except AssertionError as error:
-            raise AssertionError(f"{error}\n{self.proxy.log_tail()}") from None
+        wait_until(condition, details=self.proxy.log_tail)
 
     def connections(self) -> dict[str, int]:
         """Return the number of connections of each broker that has any."""

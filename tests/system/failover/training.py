@@ -16,7 +16,9 @@ from roost.protocol.round.messages import (
 from tests.system.faults.fleet import SIZES
 
 from .machines import Machine
-from .site import DEADLINE_S, Site
+from .site import Site
+
+ROUND_TIMEOUT_S = 180.0
 
 
 class Training:
@@ -42,7 +44,7 @@ class Training:
         self._site.leader().run(
             f"roost experiment start --id {self._experiment} --model {self.name} --rounds {rounds} "
             f"--participants {participants} -k {len(self._devices)} --strategy fedavgm "
-            f"--hyperparams '{json.dumps(hyperparams)}' --time {DEADLINE_S} --detach"
+            f"--hyperparams '{json.dumps(hyperparams)}' --time {ROUND_TIMEOUT_S} --detach"
         )
 
     @property

@@ -26,8 +26,9 @@ from roost.site.state_dir import StateDir
 from benchmarks.__main__ import machine
 from tests.proplet.guests import prints
 from tests.support.cli import up
-from tests.support.enrolled_devices import DEADLINE_S, json_result
+from tests.support.enrolled_devices import json_result
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S
 
 from .resource_growth import Sample, find_problems, format_table, take_sample
 

@@ -29,17 +29,18 @@ from roost.protocol.task import topics as task_topics
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
+from tests.support.waiting import DEADLINE_S, wait_until
+
 from .failpoint import KillRequest
 from .processes import (
-    DEADLINE_S,
     LOOPBACK,
     POLL_S,
     PROPLETS,
     SERVICES,
     Broker,
     ManagedProcess,
+    check_running,
     service,
-    ticks,
 )
 
 OPERATOR = "operator"
@@ -188,14 +189,25 @@ class Fleet:
         poll_s: float = POLL_S,
     ) -> _FOUND:
         """Wait for a result, and fail if a process exits meanwhile."""
+        return self._until(look, what, self.processes, deadline_s, poll_s)
+
+    def _until(
+        self,
+        look: Callable[[], _FOUND | None],
+        what: str,
+        watched: list[ManagedProcess],
+        deadline_s: float = DEADLINE_S,
+        poll_s: float = POLL_S,
+    ) -> _FOUND:
+        def probe() -> _FOUND | None:
+            if not (found := look()):
+                check_running(watched)
+            return found
+
         try:
-            for _ in ticks(deadline_s, self.processes, poll_s):
-                found = look()
-                if found:
-                    return found
+            return wait_until(probe, what, deadline_s=deadline_s, max_pause_s=poll_s)
         except AssertionError as error:
-            raise AssertionError(f"waiting until {what}: {error}\n{self.log_tails()}") from None
-        raise AssertionError(what)
+            raise AssertionError(f"{what}: {error}\n{self.log_tails()}") from None
 
     def state(self, name: str) -> Path:
         """Return the state folder of a service."""
@@ -233,15 +245,8 @@ class Fleet:
         """Wait until the armed failpoints have fired; see ``await_kills``."""
         fired = [self.folder / f"{name}.fired" for name in victims]
         others = [life for life in self.processes if life.name not in victims.values()]
-        try:
-            for _ in ticks(DEADLINE_S, others):
-                if all(path.exists() for path in fired):
-                    break
-        except AssertionError as error:
-            who = ", ".join(victims)
-            raise AssertionError(
-                f"{who} did not come to kill: {error}\n{self.log_tails()}"
-            ) from None
+        what = f"the failpoints of {', '.join(victims)} fire"
+        self._until(lambda: all(path.exists() for path in fired), what, others)
         return [json.loads(path.read_text()) for path in fired]
 
     def process_named(self, name: str) -> ManagedProcess:

@@ -22,9 +22,10 @@ from roost.protocol.task.state import TaskState
 from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
 
 from tests.support.child_processes import children
+from tests.support.waiting import DEADLINE_S
 
 from .fleet import OPERATOR, Fleet
-from .processes import DEADLINE_S, PROPLETS
+from .processes import PROPLETS
 
 _END = "replies/looker/launch"
 _ORDERS = (

@@ -3,9 +3,7 @@
 import os
 import signal
 import sys
-import threading
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -15,8 +13,8 @@ from roost.site.broker_config.mosquitto import find_mosquitto, mosquitto_config
 
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-DEADLINE_S = 60.0
 POLL_S = 0.02
 LOOPBACK = "127.0.0.1"
 ROOT = Path(__file__).parents[3]
@@ -125,28 +123,18 @@ class Broker(ManagedProcess):
         store = self.folder / "store" / "mosquitto.db"
         store.unlink(missing_ok=True)
         os.kill(self.process.pid, signal.SIGUSR1)
-        for _ in ticks():
-            if store.exists():  # renamed there when it is whole
-                return
+        wait_until(store.exists, "the store is saved", max_pause_s=POLL_S)  # an atomic rename
 
 
-def ticks(
-    deadline_s: float = DEADLINE_S, watched: "Sequence[ManagedProcess]" = (), poll_s: float = POLL_S
-) -> Iterator[None]:
-    """Yield now and again until the deadline; a watched process that ends is an error.
+def check_running(watched: Iterable[ManagedProcess]) -> None:
+    """Check that no process has exited without being killed by the test.
 
     Raises:
-        DiedError: If a watched process exits; the message includes its log.
-        AssertionError: the deadline passed.
+        DiedError: If a watched process has exited; the message includes its log.
     """
-    end, pause = time.monotonic() + deadline_s, threading.Event()
-    while time.monotonic() < end:
-        yield
-        pause.wait(poll_s)
-        for life in watched:
-            if life.process is not None and life.process.poll() is not None:
-                raise DiedError(f"{life.name} ended, and nobody had killed it\n{life.log_tail()}")
-    raise AssertionError(f"it did not happen within {deadline_s:g} s")
+    for life in watched:
+        if life.process is not None and life.process.poll() is not None:
+            raise DiedError(f"{life.name} ended, and nobody had killed it\n{life.log_tail()}")
 
 
 def service(

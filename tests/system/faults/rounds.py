@@ -7,9 +7,11 @@ from roost.protocol.round import topics
 from roost.protocol.round.formats.model import digest
 from roost.protocol.round.messages import ModelVersion, RoundComplete, RoundStart, RoundStatus
 
+from tests.support.waiting import DEADLINE_S
+
 from .fleet import OPERATOR, Fleet, base_model
 from .leftovers import leftovers
-from .processes import DEADLINE_S, POLL_S, PROPLETS
+from .processes import POLL_S, PROPLETS
 
 TIMEOUTS_S: Final = {"small": 40.0, "large": 90.0}
 """By the size of the model. All blobs of a round may be lost with the broker: each is waited for,

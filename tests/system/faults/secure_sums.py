@@ -20,11 +20,12 @@ from roost.wire.blob import Manifest
 
 from tests.proplet.programs import allow, entry
 from tests.sum_server.observer import Observer
+from tests.support.waiting import DEADLINE_S
 
 from .cases import Case, kill
 from .fleet import Fleet, Operator
 from .leftovers import entities, rows
-from .processes import DEADLINE_S, Broker, service
+from .processes import Broker, service
 
 SUMMING: Final = {f"proplet-{number + 1}": 10**number for number in range(4)}
 """What the program of each device prints: a total tells who is in it."""

@@ -25,6 +25,7 @@ from roost.protocol.round import topics
 from roost.protocol.round.messages import RoundComplete
 
 from benchmarks.__main__ import machine
+from tests.support.waiting import DEADLINE_S
 
 from .fleet import Fleet
 from .processes import SERVICES
@@ -34,7 +35,7 @@ RESULTS: Final = Path(__file__).parents[3] / "benchmarks" / "soak.md"
 MODEL: Final = "soak"
 SIZE: Final = "large"
 EPOCHS: Final = 40
-TIMEOUT_S: Final = 120.0
+ROUND_TIMEOUT_S: Final = 120.0
 START_AGAIN_S: Final = 2.0
 LONGEST_PAUSE_S: Final = 0.8
 SAVES: Final = 0.3
@@ -105,7 +106,7 @@ class Soak:
     def send_start(self, number: int, round_id: str) -> None:
         """Request the round. Repeating the request has no effect."""
         model_uri = topics.MODEL.format(name=MODEL, version=number)
-        start(self.fleet, round_id, model_uri, SIZE, epochs=EPOCHS, timeout_s=TIMEOUT_S)
+        start(self.fleet, round_id, model_uri, SIZE, epochs=EPOCHS, timeout_s=ROUND_TIMEOUT_S)
 
     def kill_one(self, round_id: str) -> str:
         """Kill a random process, restart it, and return its name."""
@@ -136,7 +137,7 @@ class Soak:
             return False
 
         self.fleet.until(look, f"somebody has heard of {round_id}")
-        return await_outcome(self.fleet, round_id, TIMEOUT_S)
+        return await_outcome(self.fleet, round_id, ROUND_TIMEOUT_S)
 
 
 def pause(seconds: float) -> None:
@@ -212,7 +213,7 @@ def soak(
         Soak(fleet, rng, story).run(rounds, kills, wanted)
         if kills:
             print("waiting for the deadlines of the tasks", flush=True)
-            await_cleanup(fleet, TIMEOUT_S + 60.0, deadlines_passed=True)
+            await_cleanup(fleet, ROUND_TIMEOUT_S + DEADLINE_S, deadlines_passed=True)
         fleet.stop()
     except AssertionError as error:
         story.problems.append("; ".join(str(error).partition("\n---")[0].splitlines()))

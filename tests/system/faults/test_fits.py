@@ -12,9 +12,10 @@ from roost.protocol.round.messages import ExperimentState, RoundComplete
 from roost.site.broker_config.mosquitto import find_mosquitto
 from roost.site.state_dir import lock_holder_pid
 
-from tests.support.enrolled_devices import DEADLINE_S, await_online, command, supervised_proplet
-from tests.support.loopback_site import SERVICES, eventually, machine
+from tests.support.enrolled_devices import await_online, command, supervised_proplet
+from tests.support.loopback_site import SERVICES, machine
 from tests.support.ports import free_port
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [
     pytest.mark.system,
@@ -82,7 +83,7 @@ class Site:
                     return state if condition(state) else None
             return None
 
-        return eventually(read)
+        return wait_until(read)
 
     def finish(self, name):
         """Wait until an experiment has evaluated its model, and return the outcome of its fit."""

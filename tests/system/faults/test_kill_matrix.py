@@ -16,12 +16,13 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from roost.wire.blob import BLOB_MANIFEST
 
 from tests.support.parts import sample_for_ci
+from tests.support.waiting import DEADLINE_S
 
 from .cases import GUEST_RUNNING, OF_BROKER, OF_OTHERS, OF_SERVICES, UPDATE_ACCEPTED, Case
 from .failpoint import SELF, KillRequest
 from .fleet import SIZES, Fleet
 from .leftovers import retained, unfinished
-from .processes import DEADLINE_S, PROPLETS
+from .processes import PROPLETS
 from .rounds import TIMEOUTS_S, await_cleanup, await_outcome, check_round, publish_base, start
 
 pytestmark = [

@@ -23,12 +23,13 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from tests.support.ports import free_port
 from tests.support.seaweedfs import SECRET_KEY, s3_bucket, shared_server
 from tests.support.tcp_gate import TcpGate
+from tests.support.waiting import DEADLINE_S
 
 from .cases import UPDATES
 from .failpoint import KillRequest
 from .fleet import Fleet
 from .leftovers import entities
-from .processes import DEADLINE_S, service
+from .processes import service
 from .rounds import await_outcome, check_round, publish_base, start
 from .secure_sums import LARGE, SERVER, SUMMING, SummingFleet
 

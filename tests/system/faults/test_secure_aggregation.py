@@ -28,7 +28,6 @@ pytestmark = [
         reason="SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)",
     ),
 ]
-WITHIN_S = 150.0
 TOTAL = "fl/rounds/{round}/total"
 CASES = (
     kill("proplet-2", "masked", "publish", "publish", "tasks/sums/{round}/parts/{me}"),
@@ -102,7 +101,7 @@ def test_round_produces_an_identical_model_after_a_kill(
     start(fleet, case.name)
     fleet.await_kills({case.at: case.victim})
     fleet.process_named(case.victim).start()
-    done = await_outcome(fleet, case.name, WITHIN_S)
+    done = await_outcome(fleet, case.name)
     assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
     assert done.model_digest == undisturbed.model_digest
 
@@ -146,6 +145,6 @@ def test_total_lost_by_manager_and_broker_is_requested_again(
     fleet.await_kills({"manager": "manager"})
     fleet.broker.kill()
     fleet.restart_stopped()
-    done = await_outcome(fleet, "lost", WITHIN_S)
+    done = await_outcome(fleet, "lost")
     assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
     assert done.model_digest == undisturbed.model_digest

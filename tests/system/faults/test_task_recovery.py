@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.manager.client import DEADLINE_S, Client, Message
+from tests.manager.client import Client, Message
 from tests.proplet import guests
 from tests.support.child_processes import workers
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S
 
 from .processes import Broker
 

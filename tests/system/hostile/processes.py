@@ -7,7 +7,6 @@ import resource
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Self
@@ -21,8 +20,8 @@ from roost.chassis.transfer.fetcher import publish_all
 from roost.wire.topic import matches
 
 from tests.support.processes import Process
+from tests.support.waiting import DEADLINE_S, wait_until
 
-DEADLINE_S = 60.0
 _NO_ROOM = 1
 
 
@@ -137,12 +136,12 @@ class Client:
         self, order: tuple[str, bytes], answer: str, wanted: Callable[[ReceivedMessage], bool]
     ) -> None:
         """Repeat a request until it is answered, since a service connects before it subscribes."""
-        end = time.monotonic() + DEADLINE_S
-        while time.monotonic() < end:
+
+        def ask() -> object:
             self.send(*order)
-            if self.wait(answer, wanted, 1.0):
-                return
-        raise AssertionError(f"nothing wanted on {answer}")
+            return self.wait(answer, wanted, 1.0)
+
+        wait_until(ask, f"the expected answer arrives on {answer}")
 
     def close(self) -> None:
         """Disconnect."""

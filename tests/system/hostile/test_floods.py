@@ -14,8 +14,9 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.conftest import Mosquitto
 from tests.coordinator.system_harness import SystemHarness, running_harness, start, update
+from tests.support.waiting import DEADLINE_S
 
-from .processes import DEADLINE_S, Client, Service
+from .processes import Client, Service
 
 FLOOD = 4_000
 MAX_GROWTH_MB = 60

@@ -12,6 +12,7 @@ from roost.protocol.task.proplet_requests import StartTask
 from roost.protocol.task.request import TaskSpec
 
 from tests.conftest import Mosquitto
+from tests.support.waiting import DEADLINE_S
 
 from .processes import Client, Service
 from .shapes import BASE
@@ -122,4 +123,4 @@ def test_service_started_on_a_full_disk_exits_and_names_the_folder(
     service = Service("coordinator", broker.url, state)
     service.start_full()
     assert str(state) in service.log("service.failed")
-    assert service.process.wait(30) == 1
+    assert service.process.wait(DEADLINE_S) == 1

@@ -16,7 +16,8 @@ from roost.wire.message import MAX_SAFE_INT
 from roost.wire.refusal import RejectedError
 from roost.wire.topic import MAX_TOPIC_LEVELS, find_topic_error
 
-DEADLINE_S = 60.0
+from tests.support.waiting import DEADLINE_S
+
 UNSENDABLE = [
     *("a\x01b", "a\nb", "a\x7fb", "a\x85b", "a\0b"),
     *("\ufdd0", "\ufffe", "a/\uffff", "\U0001ffff", "\U0010fffe"),

@@ -15,7 +15,8 @@ from roost.chassis.version import VERSION
 
 from tests.support.ports import free_port
 from tests.support.releases import LAST_RELEASE, RELEASES
-from tests.support.uv import LIMIT_S, ROOT, uv
+from tests.support.uv import ROOT, uv
+from tests.support.waiting import DEADLINE_S
 
 from .test_install import READY, page
 from .test_pip_upgrade import run
@@ -74,7 +75,7 @@ def new_user(folder: Path, *packages: str) -> User:
     user = User.create(folder)
     uv(["pip", "install", "--python", user.venv / "bin/python", "pip", *packages])
     index = {name: value for name, value in os.environ.items() if INDEX_SETTINGS.fullmatch(name)}
-    return replace(user, settings={**index, "ROOST_SLOTS": "1"}, timeout_s=LIMIT_S)
+    return replace(user, settings={**index, "ROOST_SLOTS": "1"}, timeout_s=4 * DEADLINE_S)
 
 
 def rows(user: User, command: str) -> list[dict[str, Any]]:

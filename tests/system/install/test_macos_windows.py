@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.uv import LIMIT_S, ROOT, find_uv
+from tests.support.uv import ROOT, find_uv
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +29,7 @@ def test_all_dependencies_and_extras_have_wheels(system: str, python: str) -> No
     ended = subprocess.run(
         [find_uv(), "pip", "compile", "--quiet", "--python-platform", SYSTEMS[system],
          "--python-version", python, "--only-binary", ":all:", "--all-extras", "pyproject.toml"],
-        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+        cwd=ROOT, capture_output=True, text=True, check=False, timeout=4 * DEADLINE_S,
     )  # fmt: skip
     if ended.returncode and UNREACHABLE.search(ended.stderr):
         pytest.skip("SKIPPED LOUDLY: the package index cannot be reached")
@@ -50,7 +51,7 @@ def test_newest_allowed_releases_have_wheels(platform: str, python: str) -> None
             [find_uv(), "pip", "compile", "--quiet", "--no-header", "--no-annotate", "--no-sources",
              "--python-platform", platform, "--python-version", python, *options, "pyproject.toml",
              "--no-emit-package", "zeroconf"],  # builds as pure Python without a compiler
-            cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+            cwd=ROOT, capture_output=True, text=True, check=False, timeout=4 * DEADLINE_S,
         )  # fmt: skip
         if result.returncode and UNREACHABLE.search(result.stderr):
             pytest.skip("SKIPPED LOUDLY: the package index cannot be reached")
@@ -69,7 +70,7 @@ def test_table_and_script_tests_pass_on_emulated_windows(tmp_path: Path) -> None
          "-q", "-p", "no:cacheprovider",
          "--basetemp", tmp_path / "tests", "-k", "not survives_the_loss_of_power",
          *(f"tests/{name}" for name in files)],
-        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+        cwd=ROOT, capture_output=True, text=True, check=False, timeout=4 * DEADLINE_S,
     )  # fmt: skip
     assert ended.returncode == 0, ended.stdout + ended.stderr
 
@@ -84,6 +85,6 @@ def test_data_policy_tests_pass_on_emulated_platforms(system: str, tmp_path: Pat
          "--basetemp", tmp_path / "tests", "-m", "not system",
          "-k", " and ".join(f"not {name}" for name in NEED_LINUX),
          *(f"tests/proplet/adapters/{name}" for name in files)],
-        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+        cwd=ROOT, capture_output=True, text=True, check=False, timeout=4 * DEADLINE_S,
     )  # fmt: skip
     assert ended.returncode == 0, ended.stdout + ended.stderr

@@ -4,7 +4,6 @@ import os
 import shutil
 import signal
 import subprocess
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -14,11 +13,11 @@ from typing import Any
 
 from tests.support.processes import Process
 from tests.support.uv import uv
+from tests.support.waiting import DEADLINE_S, wait_until
 
 NOBODY = 65534
 SYSTEM_PYTHONS = ("/usr/bin/python3.14", "/usr/bin/python3.13", "/usr/bin/python3.12",
                   "/usr/bin/python3.11", "/usr/local/bin/python3")  # fmt: skip
-DEADLINE_S = 120
 
 
 @dataclass(frozen=True)
@@ -89,11 +88,11 @@ class User:
 
     def run_until(self, script: str, text: str) -> str:
         """Repeat shell commands until their output contains `text`."""
-        deadline = time.monotonic() + DEADLINE_S
-        while text not in (output := self.run(script, code=None)):
-            assert time.monotonic() < deadline, output
-            threading.Event().wait(0.2)
-        return output
+        return wait_until(
+            lambda: self.run(script, code=None),
+            f"`{script}` prints {text!r}",
+            accept=lambda output: text in output,
+        )
 
     @contextmanager
     def running(self, script: str, ready: str) -> Iterator[Path]:
@@ -106,12 +105,14 @@ class User:
                 start_new_session=True,
                 **self._options(),
             )
+
+        def read_log() -> str:
+            output = log.read_text(errors="replace")
+            assert ready in output or process.poll() is None, output
+            return output
+
         try:
-            deadline = time.monotonic() + DEADLINE_S
-            while ready not in (output := log.read_text(errors="replace")):
-                assert process.poll() is None, output
-                assert time.monotonic() < deadline, output
-                threading.Event().wait(0.1)
+            wait_until(read_log, f"the log has {ready!r}", accept=lambda output: ready in output)
             yield log
         finally:
             if process.poll() is None:

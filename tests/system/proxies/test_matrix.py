@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 from roost.site.fleet.release_builder import build_release
 
-from tests.support.proxied_network import DEADLINE_S, PROXY_URL, ProxiedNetwork, proxied_network
+from tests.support.proxied_network import PROXY_URL, ProxiedNetwork, proxied_network
 from tests.support.uv import find_uv
+from tests.support.waiting import DEADLINE_S
 from tests.system.failover.machines import Machine
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
@@ -103,7 +104,9 @@ def test_a_device_is_upgraded(
     monkeypatch.setenv("UV_OFFLINE", "1")
     command = ["proplet", "update", devices[1].name, "--state", site.server.home / ".roost"]
     argv = site.server.host.argv(sys.executable, "-m", "roost.cli", *command)
-    result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=DEADLINE_S)
+    result = subprocess.run(
+        argv, capture_output=True, text=True, check=False, timeout=2 * DEADLINE_S
+    )
     assert "updated: 1 of 1" in result.stdout, result.stdout + result.stderr + devices[1].tail()
     check_runs_tasks(site, devices[1])
 

@@ -25,13 +25,13 @@ from roost.site.broker_config.mosquitto import detect_release, find_mosquitto
 from roost.wire.mqtt_properties import pack_properties
 
 from tests.support.secured_broker import (
-    DEADLINE_S,
     NOT_AUTHORIZED,
     Client,
     SecuredBroker,
     make_site,
     running_broker,
 )
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 

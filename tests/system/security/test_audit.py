@@ -24,7 +24,6 @@ from tests.support.environment import minimal_environment
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
 from tests.support.secured_broker import (
-    DEADLINE_S,
     NOT_AUTHORIZED,
     NOW,
     WORKLOADS,
@@ -32,6 +31,7 @@ from tests.support.secured_broker import (
     SecuredBroker,
     await_connected,
 )
+from tests.support.waiting import DEADLINE_S
 
 __all__ = ["roost"]
 

@@ -18,7 +18,8 @@ from tests.ios_bridge.test_http_api import connect as connect_packet
 from tests.ios_bridge.websocket import WebSocketClient
 from tests.support.ports import free_port
 from tests.support.processes import Process
-from tests.support.secured_broker import DEADLINE_S, SecuredBroker, await_connected
+from tests.support.secured_broker import SecuredBroker, await_connected
+from tests.support.waiting import DEADLINE_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -6,10 +6,10 @@ import functools
 import queue
 import random
 import re
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +26,8 @@ from roost.chassis.settings import BrokerSettings
 from roost.cli import app
 from roost.site.mdns import build_advertisement
 
-from tests.support.secured_broker import DEADLINE_S, SecuredBroker, Serve, make_site, running_broker
+from tests.support.secured_broker import SecuredBroker, Serve, make_site, running_broker
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 
@@ -136,13 +137,14 @@ def test_broker_show_and_doctor_list_discovered_brokers(
         at = rf"[0-9., ]*\b127\.0\.0\.1\b[0-9., ]* port {shared_broker.site.port}\b"
         wanted = re.compile(rf"{shared_broker.site.name} \(broker\) at {at}")
         show = ["broker", "show", "--folder", str(shared_broker.folder.paths.root)]
+
+        def run(command: list[str]) -> str:
+            assert app.main(command) == 0 or command is not show
+            return capfd.readouterr().out
+
         for command in (show, ["doctor", "--broker", DEAD]):
             # It looks for a moment: where the machine is busy, the answer may come too late.
-            ends, said = time.monotonic() + DEADLINE_S, ""
-            while not wanted.search(said):
-                assert time.monotonic() < ends, said
-                assert app.main(command) == 0 or command is not show
-                said = capfd.readouterr().out
+            wait_until(partial(run, command), "the broker is listed", accept=wanted.search)
     finally:
         advertiser.stop()
 

@@ -18,6 +18,7 @@ from tests.support.enrolled_devices import (
 )
 from tests.support.ports import free_port
 from tests.support.uv import find_uv
+from tests.support.waiting import DEADLINE_S
 
 from .test_device_update import releases
 
@@ -61,7 +62,7 @@ class Site:
         file.write_text(source.replace(old, new, 1))
         env = {**os.environ, "PYTHONPATH": str(self.folder / "changed")}
         with command("proplet", "update", *self.at, env=env) as updating:
-            output, _ = updating.communicate(timeout=300)
+            output, _ = updating.communicate(timeout=2 * DEADLINE_S)
         return updating.returncode, output
 
 
@@ -106,4 +107,4 @@ def test_a_restore_does_not_change_the_release(site):
 
 def command_output(*args):
     with command(*args) as process:
-        return process.communicate(timeout=60)[0]
+        return process.communicate(timeout=DEADLINE_S)[0]

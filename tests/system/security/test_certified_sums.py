@@ -8,16 +8,10 @@ from pathlib import Path
 import pytest
 from roost.site.broker_config.mosquitto import find_mosquitto
 
-from tests.support.enrolled_devices import (
-    DEADLINE_S,
-    await_online,
-    command,
-    json_result,
-    proplet,
-    up,
-)
+from tests.support.enrolled_devices import await_online, command, json_result, proplet, up
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
+from tests.support.waiting import DEADLINE_S
 
 
 @pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")

@@ -27,16 +27,10 @@ from roost.site.invitations import InvitationUrl
 from roost.site.state_dir import StateDir
 from roost.supervisor.upstream_link import UpstreamLink
 
-from tests.support.enrolled_devices import (
-    DEADLINE_S,
-    await_online,
-    command,
-    json_result,
-    proplet,
-    up,
-)
+from tests.support.enrolled_devices import await_online, command, json_result, proplet, up
 from tests.support.ports import free_port, wait_open
 from tests.support.secured_broker import NOW, WORKLOADS, Serve, invitation_url, make_site
+from tests.support.waiting import DEADLINE_S
 
 Roost = Callable[..., tuple[int, str, str]]
 

@@ -19,6 +19,7 @@ from tests.support.enrolled_devices import (
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 from tests.support.uv import find_uv
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: no mosquitto here"),
@@ -30,7 +31,7 @@ pytestmark = [
 def releases(*at: object) -> dict[str, str]:
     """The version that each proplet runs."""
     with command("proplet", "list", *at) as listing:
-        table, _ = listing.communicate(timeout=60)
+        table, _ = listing.communicate(timeout=DEADLINE_S)
     rows = [line.split() for line in table.splitlines()[1:]]
     return {row[0]: row[-1] for row in rows}
 
@@ -51,7 +52,7 @@ def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
             before = releases(*at)["attic"]
             json_result("broker", "renew", "--authority", *at)
             with command("proplet", "update", "attic", *at) as updating:
-                said, _ = updating.communicate(timeout=300)
+                said, _ = updating.communicate(timeout=2 * DEADLINE_S)
             assert updating.returncode == 0, said + log.read_text()
             assert "updated: 1 of 1" in said
             new = releases(*at)["attic"]
@@ -64,7 +65,7 @@ def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
                 "proplet", "update", "attic", *at,
                 env={**os.environ, "PYTHONPATH": str(tmp_path / "broken")},
             ) as updating:  # fmt: skip
-                said, _ = updating.communicate(timeout=300)
+                said, _ = updating.communicate(timeout=2 * DEADLINE_S)
             assert updating.returncode == 1, said + log.read_text()
             assert "all devices were rolled back" in said
             assert "RuntimeError: this version is broken" in said

@@ -24,6 +24,7 @@ from tests.support.enrolled_devices import (
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 from tests.support.uv import find_uv
+from tests.support.waiting import DEADLINE_S
 
 from .test_device_update import releases
 
@@ -88,7 +89,7 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
         with command("proplet", "update", *at) as updating:
             assert updating.stdout is not None
             plugs["board-7"].close()  # in the middle: its plug is pulled
-            said, _ = updating.communicate(timeout=600)
+            said, _ = updating.communicate(timeout=4 * DEADLINE_S)
         assert updating.returncode == 0, said
         found = releases(*at)
         new = found["board-1"]
@@ -101,10 +102,10 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
         broken.write_text("raise RuntimeError('this version is broken')\n")
         path = {**os.environ, "PYTHONPATH": str(tmp_path / "broken")}
         with command("proplet", "update", "board-3", *at, env=path) as updating:
-            said, _ = updating.communicate(timeout=600)
+            said, _ = updating.communicate(timeout=4 * DEADLINE_S)
         assert (updating.returncode, "this version is broken" in said) == (1, True), said
         await_release("board-3", new, *at)  # the one before the broken one
-        out, _ = rounds.communicate(timeout=600)
+        out, _ = rounds.communicate(timeout=4 * DEADLINE_S)
         assert "completed" in out, out
 
 

@@ -22,8 +22,10 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 
 from tests.support.processes import Process
 from tests.support.secured_broker import WORKLOADS, await_connected
+from tests.support.waiting import DEADLINE_S
 
-DEADLINE_S = 120.0
+ROUND_TIMEOUT_S = 120.0
+COMMAND_TIMEOUT_S = 120.0
 HUB, BOARDS = "hub", ("attic", "cellar")
 ADDRESSES = {"hub": "10.77.0.1", "attic": "10.77.0.2", "cellar": "10.77.0.3"}
 ELSEWHERE, MOVED = "10.77.0.99", "10.77.0.50"
@@ -194,13 +196,13 @@ def test_round_survives_a_link_outage_and_an_address_change(
         assert next(presence)["status"] == "online"
         attic.set_link(hub, plugged=False)
         hub.roost("round", "start", "--id", "far", "--participants", ",".join(BOARDS), "-k", 2,
-                  "--time", DEADLINE_S, "--detach", *at)  # fmt: skip
+                  "--time", ROUND_TIMEOUT_S, "--detach", *at)  # fmt: skip
         assert any(told["updates"] == 1 for told in state)
         assert any(told["status"] == "offline" for told in presence)
         attic.move(ELSEWHERE)
         attic.set_link(hub, plugged=True)
         assert any(told["status"] == "online" for told in presence)
-        told = hub.roost("round", "watch", "far", "--timeout", DEADLINE_S, *at)
+        told = hub.roost("round", "watch", "far", "--timeout", COMMAND_TIMEOUT_S, *at)
         assert (told["outcome"], told["updates"]) == ("completed", 2), told
         site.close()
         hub.move(MOVED)

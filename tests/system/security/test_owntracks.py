@@ -14,7 +14,8 @@ from roost.site.accounts.users import Role
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
-from tests.support.secured_broker import DEADLINE_S, Client, SecuredBroker, await_connected
+from tests.support.secured_broker import Client, SecuredBroker, await_connected
+from tests.support.waiting import DEADLINE_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -17,13 +17,8 @@ from roost.wire.redaction import HIDDEN
 from wasmtime import wat2wasm
 
 from tests.support.ports import free_port, wait_open
-from tests.support.secured_broker import (
-    DEADLINE_S,
-    Client,
-    SecuredBroker,
-    make_site,
-    running_broker,
-)
+from tests.support.secured_broker import Client, SecuredBroker, make_site, running_broker
+from tests.support.waiting import DEADLINE_S
 
 from .test_audit import api_as, run_services
 

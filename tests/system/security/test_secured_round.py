@@ -6,7 +6,6 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -25,8 +24,10 @@ from tests.support.secured_broker import (
     make_site,
     running_broker,
 )
+from tests.support.waiting import DEADLINE_S, wait_until
 
-DEADLINE_S = 120.0
+COMMAND_TIMEOUT_S = 120.0
+ROUND_TIMEOUT_S = 120.0
 PROPLETS = ("p1", "p2")
 PHONE = "phone-1"
 PREFIX = "house-7/"
@@ -126,16 +127,17 @@ def test_round_completes_with_tls_passwords_and_acl(
     services: list[Path], roost: Callable[..., list[dict[str, Any]]]
 ) -> None:
     """WIRE-080, BROKER-012."""
-    roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--timeout", DEADLINE_S)
+    roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--timeout", COMMAND_TIMEOUT_S)
     names = ",".join((*PROPLETS, PHONE))
     # They are connected before they say so, and a round asks for none that was never seen.
-    ends, seen = time.monotonic() + DEADLINE_S, set[str]()
-    while not seen.issuperset((*PROPLETS, PHONE)):
-        assert time.monotonic() < ends, seen
-        seen = {row["proplet"] for row in roost("proplet", "list")}
+    wait_until(
+        lambda: {row["proplet"] for row in roost("proplet", "list")},
+        "all devices are listed",
+        accept=lambda listed: listed.issuperset((*PROPLETS, PHONE)),
+    )
     told = roost(
         "round", "start", "--participants", names, "--image", f"file:{guest_path()}",
-        "-k", 3, "--time", DEADLINE_S, "--timeout", DEADLINE_S,
+        "-k", 3, "--time", ROUND_TIMEOUT_S, "--timeout", COMMAND_TIMEOUT_S,
     )  # fmt: skip
     assert told[-1]["outcome"] == "completed", told
     assert {row["proplet"]: row["status"] for row in roost("proplet", "list")} == dict.fromkeys(

@@ -10,7 +10,8 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import roost
 from tests.support.ports import free_port, wait_open
-from tests.support.secured_broker import DEADLINE_S, SecuredBroker
+from tests.support.secured_broker import SecuredBroker
+from tests.support.waiting import DEADLINE_S
 
 from .test_audit import Connect, Roost, run_as, run_services
 
@@ -56,7 +57,7 @@ def test_an_analyst_describes_guarded_data_under_their_own_name(
             f"http://127.0.0.1:{port}/api/v1/statistics/describe",
             json={"data": "heart"},
             headers={"Authorization": f"Bearer {token}"},
-            timeout=60,
+            timeout=DEADLINE_S,
             trust_env=False,
         )
         run("ada", "stats", "histogram", "age", "--data", "heart")

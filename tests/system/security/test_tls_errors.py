@@ -19,7 +19,8 @@ from roost.client.errors import NoBroker, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.site.tls.certificates import create_ca, issue_certificate
 
-from tests.support.secured_broker import DEADLINE_S, NOW, SecuredBroker
+from tests.support.secured_broker import NOW, SecuredBroker
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 

@@ -28,15 +28,9 @@ from roost.site.tls.key_certificate_issuer import certify_local_proplets
 
 from tests.support.enrolled_devices import proplet
 from tests.support.releases import export_release
-from tests.support.secured_broker import (
-    DEADLINE_S,
-    NOW,
-    Client,
-    SecuredBroker,
-    make_site,
-    running_broker,
-)
+from tests.support.secured_broker import NOW, Client, SecuredBroker, make_site, running_broker
 from tests.support.uv import ROOT
+from tests.support.waiting import DEADLINE_S
 
 from .test_audit import run_services
 from .test_printed_text import read_messages

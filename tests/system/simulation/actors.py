@@ -39,9 +39,9 @@ from .scenario import (
     BASE,
     BEAT,
     PROPLETS,
+    REQUEST_TIMEOUT_S,
     SERVICE,
     STRANGER,
-    TIMEOUT_S,
     VERSION_0,
     VERSION_1,
     PlannedRound,
@@ -161,7 +161,7 @@ class Operator:
             order = json.dumps({"version": 0, "rollback_id": "back"}).encode()
             message = Publish(MODEL_ROLLBACK.template, order, expiry_s=REPEAT_S)
             self._until(lambda: "rollback:back" in self.published, message)
-        elif self._hub.now < EPOCH + TIMEOUT_S:
+        elif self._hub.now < EPOCH + REQUEST_TIMEOUT_S:
             self._hub.after(0.5, self._roll_back)
 
     def _set_schedule(self) -> None:
@@ -236,7 +236,7 @@ class Operator:
 
     def _launch(self, task: PlannedTask) -> None:
         if task.after is not None and task.after not in self.seen:
-            if self._hub.now < EPOCH + TIMEOUT_S:  # else that launch was lost
+            if self._hub.now < EPOCH + REQUEST_TIMEOUT_S:  # else that launch was lost
                 self._hub.after(0.3, lambda: self._launch(task))
             return
         self.session.publish(Publish(LAUNCH.template, task.request()))

@@ -22,7 +22,7 @@ FIRST, NEXT = "job-0", "job-next"
 """A task, and one that waits for it."""
 BASE: Final = b'{"w":[0.5,-0.25],"b":0.125}'
 IMAGE: Final = "file:/guest.wasm"  # The manager would inspect any other image for real.
-TIMEOUT_S: Final = 400.0
+REQUEST_TIMEOUT_S: Final = 400.0
 VERSION_0: Final = "fl/models/global_model_v0"
 VERSION_1: Final = "fl/models/global_model_v1"
 
@@ -66,7 +66,11 @@ class PlannedTask:
 
     def request(self) -> bytes:
         """Return the launch request."""
-        request: dict[str, Any] = {"task_id": self.task_id, "image": IMAGE, "deadline_s": TIMEOUT_S}
+        request: dict[str, Any] = {
+            "task_id": self.task_id,
+            "image": IMAGE,
+            "deadline_s": REQUEST_TIMEOUT_S,
+        }
         if self.everywhere:
             request |= {"proplets": "all", "retries": 1}
         if self.proplet is not None:
@@ -134,7 +138,7 @@ def _policy(k: int) -> dict[str, Any]:
         "task_wasm_image": IMAGE,
         "participants": list(PROPLETS),
         "k_of_n": k,
-        "timeout_s": TIMEOUT_S,
+        "timeout_s": REQUEST_TIMEOUT_S,
     }
 
 

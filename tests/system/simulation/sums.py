@@ -27,7 +27,7 @@ from roost.sums.fixed_point import encode_text_numbers
 
 from .oracle import InvariantViolation
 from .process import Process
-from .scenario import IMAGE, PROPLETS, TIMEOUT_S
+from .scenario import IMAGE, PROPLETS, REQUEST_TIMEOUT_S
 
 SUM: Final = "warm"
 TOTAL: Final = "totals/warm"
@@ -38,7 +38,7 @@ READINGS: Final = {name: b"%d.25\n" % (731_003 + 1_000 * n) for n, name in enume
 def launch_request() -> bytes:
     """Return the launch request."""
     output = {"file": "reading", "topic": TOTAL, "sum": {"at_least": len(PROPLETS)}}
-    task = {"task_id": SUM, "image": IMAGE, "proplets": PROPLETS, "deadline_s": TIMEOUT_S}
+    task = {"task_id": SUM, "image": IMAGE, "proplets": PROPLETS, "deadline_s": REQUEST_TIMEOUT_S}
     return json.dumps({**task, "outputs": [output]}).encode()
 
 

@@ -10,6 +10,7 @@ import pytest
 from roost.protocol.round.messages import RoundStatus
 
 from tests.support.parts import sample_for_ci
+from tests.support.waiting import DEADLINE_S
 
 from .bugs import BUGS, planted
 from .faults import KINDS
@@ -20,7 +21,6 @@ ROOT = Path(__file__).parents[3]
 QUICK = range(24)
 SEEDS = 200
 LEAST = 0.2
-DEADLINE_S = 600
 
 
 def simulate(*argv: str, hash_seed: str = "0") -> subprocess.CompletedProcess[str]:
@@ -31,7 +31,7 @@ def simulate(*argv: str, hash_seed: str = "0") -> subprocess.CompletedProcess[st
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True,
         text=True,
-        timeout=DEADLINE_S,
+        timeout=4 * DEADLINE_S,
         check=False,
     )
 

@@ -21,11 +21,11 @@ from .disk import rows
 from .faults import FaultInjector
 from .oracle import InvariantViolation, Oracle
 from .process import Machine, Process
-from .scenario import BEAT, PROPLETS, TIMEOUT_S
+from .scenario import BEAT, PROPLETS, REQUEST_TIMEOUT_S
 from .scheduler import EPOCH, Scheduler, SimQueue
 
 SETTLE_S = 240.0
-DRAIN_S = 3600.0 + 2 * TIMEOUT_S
+DRAIN_S = 3600.0 + 2 * REQUEST_TIMEOUT_S
 _LOOK_S = 2.0
 _LASTING = frozenset({"prune", f"until {sums.SUM}"})
 """Timers that never end, or after a week."""

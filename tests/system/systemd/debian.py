@@ -18,12 +18,11 @@ import psutil
 
 from tests.support.processes import Process
 from tests.support.uv import ROOT
-from tests.system.faults.processes import ticks
+from tests.support.waiting import DEADLINE_S, wait_until
 
 CACHE = Path.home() / ".cache/roost/systemd"
 CLONE = "/srv/roost"
 USER = "alice"
-DEADLINE_S = 600.0
 _PACKAGES = (
     "ca-certificates,systemd,systemd-sysv,dbus,libpam-systemd,python3,python3-venv,mosquitto,"
     "mosquitto-clients,bubblewrap,sudo,iproute2,procps"
@@ -124,23 +123,25 @@ class Debian:
                 ["systemd-nspawn", *options, "--directory", self.root, "--boot"],
                 stdin=subprocess.DEVNULL, stdout=console, stderr=console,
             )  # fmt: skip
-        for _ in ticks(DEADLINE_S, poll_s=0.5):
+
+        def is_up() -> bool:
             assert self._container.poll() is None, self._console.read_text(errors="replace")
-            if self._init() and self.succeeds("systemctl is-active multi-user.target"):
-                return
+            return bool(self._init()) and self.succeeds("systemctl is-active multi-user.target")
+
+        wait_until(is_up, "the machine has booted", deadline_s=4 * DEADLINE_S, max_pause_s=0.5)
 
     def reboot(self) -> None:
         """Run `systemctl reboot`, and wait until the machine is up again."""
         assert self._container is not None
         self.attempt("systemctl reboot")
-        assert self._container.wait(DEADLINE_S) == _REBOOTED
+        assert self._container.wait(4 * DEADLINE_S) == _REBOOTED
         self.boot()
 
     def power_off(self) -> None:
         """Stop the machine. The kernel kills all of its processes with their PID 1."""
         if self._container is not None and self._container.poll() is None:
             (self._init() or self._container).kill()
-            self._container.wait(DEADLINE_S)
+            self._container.wait(4 * DEADLINE_S)
 
     def delete(self) -> None:
         """Delete the stopped machine's files, which take about 2 GB."""
@@ -163,7 +164,7 @@ class Debian:
         return subprocess.run(
             [*enter, *shell], env={"PATH": _PATH, "LANG": "C.UTF-8", "HOME": "/root"},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            text=True, timeout=DEADLINE_S, check=False,
+            text=True, timeout=4 * DEADLINE_S, check=False,
         )  # fmt: skip
 
     def succeeds(self, script: str) -> bool:
@@ -178,15 +179,17 @@ class Debian:
 
     def await_output(self, script: str, pattern: str, user: str = "root") -> str:
         """Repeat a script until its output matches a regular expression, and return that output."""
-        output = ""
         try:
-            for _ in ticks(DEADLINE_S / 2, poll_s=2):
-                if re.search(pattern, output := self.attempt(script, user).stdout):
-                    break
+            return wait_until(
+                lambda: self.attempt(script, user).stdout,
+                f"`{script}` prints {pattern!r}",
+                accept=lambda output: re.search(pattern, output),
+                deadline_s=2 * DEADLINE_S,
+                max_pause_s=2,
+            )
         except (AssertionError, TimeoutError) as error:
-            error.add_note(f"{script} never printed {pattern}:\n{output}\n{self._journal()}")
+            error.add_note(self._journal())
             raise
-        return output
 
     def _journal(self) -> str:
         return self.attempt("journalctl --unit 'roost*' --lines 60 --no-pager").stdout

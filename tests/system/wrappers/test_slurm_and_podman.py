@@ -12,14 +12,15 @@ import psutil
 import pytest
 from roost.client import connect
 
-from tests.support.enrolled_devices import DEADLINE_S, await_online, command, json_result, up
+from tests.support.enrolled_devices import await_online, command, json_result, up
 from tests.support.environment import minimal_environment
 from tests.support.package_index import serve_index, write_files
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.restricted_user import as_ordinary_user
 from tests.support.secured_broker import WORKLOADS, await_connected
-from tests.support.slurm import PROGRAMS, slurm_cluster, wait_until
+from tests.support.slurm import PROGRAMS, slurm_cluster
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [
     pytest.mark.system,
