@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
 import signal
@@ -27,7 +26,7 @@ from tests.support.cli import PROPLETS, Roost, RunningRoost, kill_and_wait, star
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.success_messages import breaks
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 
@@ -400,8 +399,11 @@ def test_ctrl_c_during_watch_exits_with_code_130(running: RunningRoost) -> None:
 
 def wait_for_connection(pid: int) -> None:
     """Wait until a process has a TCP connection."""
-    while not any(_target(fd).startswith("socket:") for fd in Path(f"/proc/{pid}/fd").iterdir()):
-        os.sched_yield()
+    wait_until(
+        lambda: any(_target(fd).startswith("socket:") for fd in Path(f"/proc/{pid}/fd").iterdir()),
+        f"process {pid} has a socket",
+        max_pause_s=0.005,
+    )
 
 
 def _target(link: Path) -> str:

@@ -42,6 +42,7 @@ from tests.support.hypothesis_settings import examples
 from tests.support.model_versions import version
 from tests.support.ports import free_port
 from tests.support.tensor_files import widen_to_f32
+from tests.support.waiting import wait_until
 
 NUMBERS = st.lists(st.floats(-1e3, 1e3, width=32), min_size=3, max_size=3)
 
@@ -224,8 +225,10 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
 
         slow = {"epochs": 200, "lr": 0.001, "batch_size": 5}
         above.rounds.start("r-site-2", program="site", model="global_model", hyperparams=slow)
-        while not any(each.round_id == "above:r-site-2:1" for each in here.rounds()):
-            pass
+        wait_until(
+            lambda: any(each.round_id == "above:r-site-2:1" for each in here.rounds()),
+            max_pause_s=0.02,
+        )
         kill_and_wait(site.process.pid)
 
     with running_roost(state) as site:  # it knows where it takes part
@@ -289,8 +292,9 @@ def closed_without_the_site(above: Roost, here: Roost) -> str:
     slow = {"epochs": 20000, "lr": 0.001, "batch_size": 5}
     order = {"program": "site", "model_uri": "global_model", "hyperparams": slow}
     above.rounds.submit({**order, "round_id": "e:0001"})
-    while not any(each.round_id == "above:e:0001:1" for each in here.rounds()):
-        pass
+    wait_until(
+        lambda: any(each.round_id == "above:e:0001:1" for each in here.rounds()), max_pause_s=0.02
+    )
     above.tasks.cancel("e:0001:north")
     assert outcome(above, "e:0002", {"epochs": 1}).verdicts == {"north": "accepted"}
     *_, ended = here.rounds.watch("above:e:0001:1")
