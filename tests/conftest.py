@@ -4,8 +4,6 @@ import gc
 import os
 import shutil
 import signal
-import socket
-import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
@@ -16,9 +14,10 @@ from roost.chassis.import_gc import gc_paused_for_imports
 from roost.chassis.logs import set_level
 
 from tests.support.hypothesis_settings import choose_examples
-from tests.support.ports import free_port
+from tests.support.ports import free_port, is_open
 from tests.support.processes import Process
 from tests.support.registry import FakeRegistry
+from tests.support.waiting import DEADLINE_S, wait_until
 
 CONFIG = """\
 listener {port} 127.0.0.1
@@ -29,7 +28,6 @@ max_packet_size 4194304
 max_queued_messages 1000000
 set_tcp_nodelay true
 """
-DEADLINE_S = 60.0
 
 # Each `roost up` of the tests would start a dashboard; those that look at it ask for one.
 os.environ.setdefault("ROOST_DASHBOARD_PORT", "off")
@@ -132,18 +130,14 @@ class Mosquitto:
         self._await_listening()
 
     def _await_listening(self) -> None:
-        for _ in range(int(DEADLINE_S * 100)):
-            with socket.socket() as probe:
-                probe.settimeout(DEADLINE_S)
-                if probe.connect_ex(("127.0.0.1", self.port)) == 0:
-                    return
-            try:
-                assert self.process is not None
-                self.process.wait(0.01)
-            except subprocess.TimeoutExpired:
-                continue
-            raise AssertionError((self.folder / "mosquitto.log").read_text())
-        raise AssertionError("mosquitto does not listen")
+        log = self.folder / "mosquitto.log"
+
+        def is_listening() -> bool:
+            assert self.process is not None
+            assert self.process.poll() is None, log.read_text()
+            return is_open("127.0.0.1", self.port)
+
+        wait_until(is_listening, "Mosquitto listens", details=log.read_text, max_pause_s=0.02)
 
     def kill(self) -> None:
         """Kill the process with SIGKILL."""

@@ -14,13 +14,9 @@ from roost.model_server.core.handle import ModelServerCore
 from roost.model_server.core.states import served_manifest
 from roost.protocol.round.messages import ModelIndex
 
-from tests.coordinator.system_harness import (
-    DEADLINE_S,
-    SystemHarness,
-    running_harness,
-    safetensors_model,
-)
+from tests.coordinator.system_harness import SystemHarness, running_harness, safetensors_model
 from tests.support.releases import export_release
+from tests.support.waiting import DEADLINE_S
 
 RECORDED = sorted((Path(__file__).parent / "model_storage").glob("*.json"))
 MANIFESTS = "blobs/model-server/+/manifest"

@@ -7,7 +7,6 @@ import os
 import re
 import subprocess
 import sys
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -18,12 +17,12 @@ from roost.client_wasm import guest_digest, released_guests
 
 from tests.support.ports import free_port
 from tests.support.uv import uv
+from tests.support.waiting import DEADLINE_S, wait_until
 
 ROOT = Path(__file__).parents[2]
 RELEASED = {"f7e1246": "wasmtime==50.0.1", "aaa6c3a": "wasmtime==51.0.0"}
 """What counts as released, with the engine that it was locked to."""
 TODAY = "today"
-DEADLINE_S = 120.0
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -80,10 +79,11 @@ def running(environment: Mapping[str, str], log: Path, *args: object) -> Iterato
 
 def await_online(environment: Mapping[str, str], names: set[str], *at: object) -> None:
     """Wait until these proplets are online."""
-    ends, seen = time.monotonic() + DEADLINE_S, ""
-    while not all(f'"{name}"' in seen for name in names):
-        assert time.monotonic() < ends, seen
-        seen = roost(environment, "proplet", "list", "--json", *at).stdout
+    wait_until(
+        lambda: roost(environment, "proplet", "list", "--json", *at).stdout,
+        f"{sorted(names)} are listed",
+        accept=lambda listing: all(f'"{name}"' in listing for name in names),
+    )
 
 
 @pytest.mark.parametrize("services", [TODAY, *RELEASED])
