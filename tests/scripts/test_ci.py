@@ -11,9 +11,10 @@ import pytest
 
 from tests.support.parts import CI_PARTS, RELEASE_PARTS, TESTS, quick_files
 from tests.support.platforms import linux_only
-from tests.support.site_sharing import GROUPS
+from tests.support.site_sharing import GROUPS, group_of
 from tests.support.skips import COULD_NOT_RUN
-from tests.support.timings import recorded_seconds
+from tests.support.timings import RECORDED, Timings, record
+from tests.support.waiting import DEADLINE_S
 
 ROOT = TESTS.parent
 JOBS = """
@@ -32,7 +33,7 @@ def run(*command, cwd=ROOT):
     env = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     env.pop("PYTEST_ADDOPTS", None)
     return subprocess.run(
-        command, cwd=cwd, env=env, capture_output=True, text=True, check=False, timeout=120
+        command, cwd=cwd, env=env, capture_output=True, text=True, check=False, timeout=DEADLINE_S
     )
 
 
@@ -161,17 +162,46 @@ def test_the_bare_environment_hides_installed_programs_from_an_ordinary_user():
     assert result.stdout.split() == ["65534", "/usr/bin/make"], result.stderr
 
 
-def test_longest_files_run_first_and_the_slowest_are_printed(tmp_path):
-    seconds = recorded_seconds()
+def test_longest_files_run_first(tmp_path):
+    seconds = Timings.read([RECORDED]).wall
     assert [file for file in seconds if not (ROOT / file).is_file()] == []
-    files = ["test_unlisted.py", min(seconds, key=seconds.get), max(seconds, key=seconds.get)]
+    alone = [file for file in seconds if group_of(file) == (file,)]
+    files = ["test_unlisted.py", min(alone, key=seconds.get), max(alone, key=seconds.get)]
     for file in files:
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / file).write_text("def test_a(): pass")
-    options = ("-v", "-p", "tests.support.timings", "--slowest-files=3")
-    output = run_pytest(tmp_path, "", *options, *files).stdout
+    output = run_pytest(tmp_path, "", "-v", "-p", "tests.support.timings", *files).stdout
     assert re.findall(r"^(\S+)::test_a PASSED", output, re.MULTILINE) == files[::-1]
-    assert set(re.findall(r"^ +\d+ +\d+  (\S+)$", output, re.MULTILINE)) == set(files)
+
+
+ORPHAN = """
+import subprocess, sys
+
+def test_a():
+    busy = "import time\\nwhile time.process_time() < 0.9: pass"
+    subprocess.run(["sh", "-c", '"$0" -c "$1" &', sys.executable, busy], stdout=subprocess.PIPE)
+"""
+
+
+@linux_only
+def test_a_files_cpu_time_includes_its_orphans(tmp_path):
+    (tmp_path / "test_idle.py").write_text("def test_a(): pass")
+    options = ("-p", "tests.support.timings", "--slowest-files=2", "-p", "xdist", "-n1")
+    output = run_pytest(tmp_path, ORPHAN, *options).stdout
+    rows = re.findall(r"^ +(\d+) +\d+  (\S+)$", output, re.MULTILINE)
+    assert rows == [("1", "test_sample.py"), ("0", "test_idle.py")], output
+
+
+def test_the_table_of_slow_files_adds_up_all_parts(tmp_path):
+    saved = tmp_path / "build/timings"
+    saved.mkdir(parents=True)
+    (saved / "unit.txt").write_text("1.2 1 both.py\n0.1 0.1 fast.py\n")
+    with pytest.raises(SystemExit, match="each part once"):
+        record(tmp_path)
+    others = "-".join(part for part in CI_PARTS if part != "unit")
+    (saved / f"{others}.txt").write_text("1.9 3 both.py\n0 30 waits.py\n")
+    rows = [line.split() for line in record(tmp_path).splitlines()[1:]]
+    assert rows == [["3", "4", "both.py"], ["0", "30", "waits.py"]]
 
 
 SHARING = """
