@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ RELEASES = {
     "74215343": "0.2.0",
     "800f087e": "0.3.0",
     "30ccddfa": "0.4.0",
+    "f58996fd": "0.5.0",
 }
 """The version of each released commit, oldest first."""
 *_, LAST_RELEASE = RELEASES
@@ -33,6 +35,14 @@ def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str
     subprocess.run(["tar", "-xf", str(archive), "-C", str(folder)], check=True)
     paths = [folder / source for source in sources]
     return os.pathsep.join(map(str, paths or (path.parent for path in folder.glob("**/src/roost"))))
+
+
+def call_in_release(release: str, module: str, function: str) -> None:
+    """Call `function(release)` of a test module in a process that has a release's Roost."""
+    with tempfile.TemporaryDirectory() as code:
+        environment = os.environ | {"PYTHONPATH": export_release(Path(code), release=release)}
+        script = f"from {module} import {function}; {function}({release!r})"
+        subprocess.run([sys.executable, "-c", script], env=environment, check=True)
 
 
 def install_release(folder: Path, release: str, *packages: str) -> str:

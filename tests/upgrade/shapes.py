@@ -1,11 +1,13 @@
 """The schemas of the services' stored state, and checks of their compatibility.
 
-``python -m tests.upgrade.shapes 1`` writes down today's.
+``python -m tests.upgrade.shapes 1`` writes down today's, beside a recorded site.
+``python -m tests.upgrade.test_shapes COMMIT`` records those of a release.
 """
 
 import json
 import sys
 from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -45,6 +47,7 @@ def cores() -> dict[str, Any]:
     }
 
 
+@cache
 def shapes() -> dict[str, Any]:
     """Return version and form of what each service stores."""
     return {

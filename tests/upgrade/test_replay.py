@@ -43,10 +43,14 @@ STILL_REFUSED = {
     "line_of_17_mib": "oversized input is refused before it takes much time and memory",
     "misspelled_keep": "the tensor that was meant to stay on the device would be sent",
 }
-DIFFERENCES = {"800f087e": {*CHANGED, *RESTORED, *STILL_REFUSED}, "30ccddfa": {*RESTORED}}
-"""The cases whose results differ from those of the preceding release."""
 SECRET = "enrolled_device"
-"""The case whose random numbers were public in the last release, and must all differ now."""
+"""The case whose random numbers are secret since 0.5.0, so that they differ in every run."""
+DIFFERENCES = {
+    "800f087e": {*CHANGED, *RESTORED, *STILL_REFUSED},
+    "30ccddfa": {*RESTORED},
+    "f58996fd": {SECRET},
+}
+"""The cases whose results differ from those of the preceding release."""
 
 
 def run_cases(folder: Path, python: str = sys.executable) -> dict:
@@ -93,7 +97,8 @@ def test_programs_give_their_recorded_results(tmp_path):
     (tmp_path / "workloads" / ROUNDS).write_text(released(RECORDED[0])[ROUNDS])
     actual = run_cases(tmp_path)
     expected = recorded(LAST_RELEASE)
-    assert not any(map(matches, actual[SECRET], expected[SECRET]))
+    for release in ("30ccddfa", LAST_RELEASE):  # 0.4.0 drew the public numbers.
+        assert not any(map(matches, actual[SECRET], recorded(release)[SECRET]))
     assert len(actual[SECRET]) == len(expected[SECRET])
     wrong = [n for n in CASES if n != SECRET and not matches(actual[n], expected[n])]
     assert {name: actual[name] for name in wrong} == {name: expected[name] for name in wrong}

@@ -2,6 +2,7 @@
 
 import json
 import re
+import sys
 from dataclasses import dataclass, make_dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -16,18 +17,30 @@ from roost.chassis.core import migrations_of
 from roost.chassis.storage.store import Store
 from roost.site.store.migrations import MIGRATIONS
 
+from tests.support.releases import call_in_release
 from tests.system.faults.processes import PROPLETS, SERVICES
 
 from .shapes import FILE, STATES, WIDER, cores, incompatibilities, shapes
 from .snapshots import restore
 
 KEPT = sorted(STATES.iterdir())
+RELEASED = Path(__file__).with_name("released_shapes")
+SCHEMAS = {folder.name: folder / FILE for folder in KEPT} | {
+    file.stem: file for file in sorted(RELEASED.glob("*.json"))
+}
 
 
-@pytest.mark.parametrize("folder", KEPT, ids=lambda path: path.name)
-def test_recorded_schemas_are_compatible_or_migrated(folder: Path) -> None:
+def write_recording(release: str) -> None:
+    """Record a release's schemas, which have the fields added since the last recorded site."""
+    RELEASED.mkdir(exist_ok=True)
+    with (RELEASED / f"{release}.json").open("x", encoding="utf-8") as file:
+        print(json.dumps(shapes(), sort_keys=True, separators=(",", ":")), file=file)
+
+
+@pytest.mark.parametrize("file", SCHEMAS.values(), ids=SCHEMAS)
+def test_recorded_schemas_are_compatible_or_migrated(file: Path) -> None:
     """Fix: give new fields a default, or add a `Migration` and record the site anew (WIRE-045)."""
-    before, now = json.loads((folder / FILE).read_text(encoding="utf-8")), shapes()
+    before, now = json.loads(file.read_text(encoding="utf-8")), shapes()
     for service, old in before.items():
         new = now[service]
         if new["version"] != old["version"]:
@@ -163,3 +176,7 @@ def test_new_required_field_or_removed_field_is_incompatible() -> None:
         ".b: is new and has no default"
     ]
     assert list(incompatibilities(schema(a=int), schema(b=(int, 0)))) == [".a: would be lost"]
+
+
+if __name__ == "__main__":
+    call_in_release(sys.argv[1], __spec__.name, "write_recording")

@@ -12,11 +12,13 @@ from typing import Any
 
 import pytest
 from roost.chassis.version import VERSION
+from roost.client_wasm import guest_digest
 
 from tests.support.ports import free_port
 from tests.support.releases import LAST_RELEASE, RELEASES
 from tests.support.uv import ROOT, uv
 from tests.support.waiting import DEADLINE_S
+from tests.upgrade.test_swift_apps import BUILT_IN
 
 from .test_install import READY, page
 from .test_pip_upgrade import run
@@ -207,7 +209,7 @@ def assert_device_preserved(before: dict[str, Any], device: User) -> None:
 
 
 @pytest.mark.timeout(1800)  # Four pip installations and a rollout download their packages.
-@pytest.mark.parametrize("release", ["74215343", "800f087e", "30ccddfa"])
+@pytest.mark.parametrize("release", ["74215343", "800f087e", "30ccddfa", "f58996fd"])
 def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir, release):
     """Round 2 spans the site's upgrade, and round 3 the device's."""
     public_dir /= release
@@ -236,7 +238,8 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
         assert version in site.run("roost --version")
         with site.running(up, READY):
             finish_round(site, 2)
-            assert re.search("data of attic: .*--renew", site.run("roost doctor"), re.DOTALL)
+            advice = re.search("data of attic: .*--renew", site.run("roost doctor"), re.DOTALL)
+            assert bool(advice) == (BUILT_IN[release] != guest_digest())
             site.run("roost round verify pilot:0002")
             assert_services_answer(site, "new server")
             device_before = device_records(device)
