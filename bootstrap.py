@@ -49,6 +49,7 @@ import sys
 import sysconfig
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent
@@ -101,7 +102,7 @@ ENGINE_TESTS = ("test_worker.py", "test_module_cache.py", "test_guest.py", "test
 PYTEST = ("-m", "pytest", "-q", "--no-header", "-p", "tests.support.progress")
 # Keep each file's tests in one worker, because they may share a running site.
 SIDE_BY_SIDE = ("--maxprocesses=8", "--dist=loadfile", "--no-loadscope-reorder")
-# Fast tests are CPU-bound; tests with real processes spend up to half of their time waiting.
+# Tests with real processes also wait for timers, so two workers are needed to keep a core busy.
 ON_ALL_CORES = ("-n", "auto", *SIDE_BY_SIDE)
 BESIDE_WAITING_ONES = ("-n", str((os.cpu_count() or 1) * 2), *SIDE_BY_SIDE)
 
@@ -118,21 +119,22 @@ def run(*argv: object, folder: Path = ROOT) -> None:
         sys.exit(code if code > 0 else 128 - code)
 
 
-def run_together(*commands: "tuple[object, ...]") -> None:
-    """Run commands concurrently, print their output in order, and exit if one has failed."""
-    started = []
-    for command in commands:
-        output = tempfile.TemporaryFile() if started else None  # noqa: SIM115 - closed below
-        argv = [str(word) for word in command]
-        started.append((subprocess.Popen(argv, cwd=str(ROOT), stdout=output), output))
-    for process, output in started:
-        process.wait()
-        if output is not None:
-            with output:
-                output.seek(0)
-                print(output.read().decode(errors="replace"), end="", flush=True)
-    if any(process.returncode for process, _ in started):
-        sys.exit(1)
+def run_together(**commands: "tuple[object, ...]") -> None:
+    """Run commands concurrently, and exit if one has failed.
+
+    Each line of their output is printed at once, after the name of its command.
+    """
+
+    def relay(name: str) -> int:
+        argv = [str(word) for word in commands[name]]
+        with subprocess.Popen(argv, cwd=str(ROOT), stdout=subprocess.PIPE) as process:
+            for line in process.stdout or ():
+                print(name + ": " + line.decode(errors="replace"), end="", flush=True)
+        return process.returncode
+
+    with ThreadPoolExecutor(len(commands)) as threads:
+        if any(list(threads.map(relay, commands))):
+            sys.exit(1)
 
 
 def make_venv() -> None:
@@ -265,7 +267,7 @@ def test(args: "list[str]") -> None:
     """Run the quick tests and an end-to-end run."""
     os.environ.setdefault("TESTS_BEGAN", str(time.time()))
     sync(*TESTER)
-    run_tests("--part", "quick", *ON_ALL_CORES, *args)
+    run_tests("--part", "quick", "--new-interpreters", *ON_ALL_CORES, *args)
 
 
 def changed(args: "list[str]") -> None:
@@ -295,7 +297,7 @@ def test_unlocked(args: "list[str]") -> None:
         run(*install, "--quiet", "--no-deps", "--reinstall", ".")
         run(*install, "--quiet", "hypothesis", "psutil", "pytest", "pytest-timeout")
         run(python, "--version")
-        run(python, *PYTEST, "--no-skips", "tests/system/cli/test_smoke.py")
+        run(python, *PYTEST, "--no-skips", "--new-interpreters", "tests/system/cli/test_smoke.py")
 
 
 def release_check(args: "list[str]") -> None:
@@ -350,25 +352,41 @@ def lint(args: "list[str]") -> None:
         run(BIN / "deptry", "src", folder=member)
     mypy = (BIN / "mypy", *[member / "src" for member in members()])
     run_together(
-        (*mypy, "specs/generate"),
-        (*mypy, "--platform", "darwin", "--cache-dir", ".mypy_cache/darwin"),
-        (*mypy, "--platform", "win32", "--cache-dir", ".mypy_cache/win32"),
-        (BIN / "python", ROOT / "scripts" / "docs_site.py", "build"),
+        linux=(*mypy, "specs/generate"),
+        macos=(*mypy, "--platform", "darwin", "--cache-dir", ".mypy_cache/darwin"),
+        windows=(*mypy, "--platform", "win32", "--cache-dir", ".mypy_cache/win32"),
+        docs=(BIN / "python", ROOT / "scripts" / "docs_site.py", "build"),
     )
+
+
+def coverage_environment() -> Path:
+    """Return the `bin` folder of the environment that measures coverage.
+
+    Before Python 3.14, measuring branches doubles the time of the tests. If COVERAGE_PYTHON names
+    another interpreter, it gets the environment `.venv/coverage`.
+    """
+    python = os.environ.pop("COVERAGE_PYTHON", None)
+    if not python:
+        return BIN
+    venv, groups = VENV / "coverage", (*DEVELOPER, *COMPILER, *PARQUET)
+    install = (find_uv(), "sync", "--frozen", "--quiet", "--python", python, *groups)
+    run("env", "UV_PROJECT_ENVIRONMENT=" + str(venv), *install)
+    return venv / BIN.name
 
 
 def coverage(args: "list[str]") -> None:
     """Run the fast tests, and fail unless they cover the cores and protocols completely."""
     developer_tools()
-    pytest = (BIN / "python", *PYTEST, "--cov", "--cov-report=", "--cov-fail-under=0", *args)
+    tools = coverage_environment()
+    pytest = (tools / "python", *PYTEST, "--cov", "--cov-report=", "--cov-fail-under=0", *args)
     # Property tests draw the same examples in every run only if they share one process.
     run_together(
-        ("env", "COVERAGE_FILE=.coverage.unit", *pytest, "--part", "unit", *ON_ALL_CORES),
-        ("env", "COVERAGE_FILE=.coverage.properties", *pytest, "--part", "properties"),
-        (BIN / "python", *PYTEST, *args, "--part", "libraries", *ON_ALL_CORES),
+        unit=("env", "COVERAGE_FILE=.coverage.unit", *pytest, "--part", "unit", *ON_ALL_CORES),
+        properties=("env", "COVERAGE_FILE=.coverage.properties", *pytest, "--part", "properties"),
+        libraries=(BIN / "python", *PYTEST, *args, "--part", "libraries", *ON_ALL_CORES),
     )
-    run(BIN / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
-    run(BIN / "coverage", "report")
+    run(tools / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
+    run(tools / "coverage", "report")
 
 
 def check(args: "list[str]") -> None:

@@ -18,6 +18,8 @@ import pytest
 
 TESTS = Path(__file__).parents[1]
 _PARAMETER_SET = type(pytest.param())
+_PROCESS_MARKER = re.compile(r"\bmark\.(system|slow)\b")
+_MODULE_MARKERS = re.compile(r"^pytestmark = .*(?:\n .*)*", re.MULTILINE)
 
 #: `unit` runs in parallel and `properties` in one process; together they decide the coverage.
 CI_PARTS = ("unit", "properties", "libraries", "integration", "system", "docs")
@@ -28,6 +30,13 @@ _LIBRARY_PATHS = (
     "architecture/", "benchmarks/", "client_wasm/", "datasets/", "deploy/", "doctor/", "examples/",
     "hierarchy/", "images/", "planted/", "scripts/", "simulation/", "site/", "specs/", "stats/",
     "streaming/", "supervisor/", "swift/", "system/docs/", "tables/", "train/", "updater/", "web/",
+)  # fmt: skip
+
+#: Files whose fast tests, property tests included, form `libraries` because they need PyTorch or
+#: another framework. The environment that measures coverage has none of them.
+_FRAMEWORK_FILES = (
+    "cli/commands/test_init.py", "client/test_curve_export.py", "train/test_kept_objects.py",
+    "upgrade/test_checkpoints.py", "upgrade/test_datasets.py",
 )  # fmt: skip
 
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.
@@ -86,6 +95,8 @@ def part_of(path: str, marks: AbstractSet[str]) -> str:
         parts = (part for part, paths in _RELEASE_PATHS.items() if path.startswith(paths))
         return next(parts, "extended")
     if not marks & {"slow", "system"}:
+        if path in _FRAMEWORK_FILES:
+            return "libraries"
         if "hypothesis" in marks:
             return "properties"
         return "libraries" if path.startswith(_LIBRARY_PATHS) else "unit"
@@ -112,9 +123,25 @@ def quick_files() -> frozenset[Path]:
     return frozenset(TESTS / line for line in lines if line and not line.startswith("#"))
 
 
+@cache
+def _possible_parts(file: Path) -> set[str]:
+    """Return the parts that a file's tests may belong to, without importing the file."""
+    source, kinds = file.read_text("utf-8"), ["thorough"]
+    if _PROCESS_MARKER.search(source):
+        kinds.append("system")
+    if not _PROCESS_MARKER.search("".join(_MODULE_MARKERS.findall(source))):
+        kinds += ["fast", "hypothesis"] if "hypothesis" in source else ["fast"]
+    return {part_of(file.relative_to(TESTS).as_posix(), {kind}) for kind in kinds}
+
+
 def _is_in_part(item: pytest.Item, part: str) -> bool:
     marks = {mark.name for mark in item.iter_markers()}
     own_part = part_of(item.path.relative_to(TESTS).as_posix(), marks)
+    if item.path.match("test_*.py") and own_part not in _possible_parts(item.path):
+        raise pytest.UsageError(
+            f"{item.nodeid} belongs to the part `{own_part}`, which would not collect its file: "
+            "write `pytest.mark.system` or `pytest.mark.slow`, or import hypothesis, in that file"
+        )
     if part != "quick":
         return own_part == part
     needs_more = "extra" in marks or "make_broker" in getattr(item, "fixturenames", ())
@@ -140,9 +167,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return not any(file.is_relative_to(collection_path) for file in quick_files()) or None
     if not parts or "quick" in parts or not collection_path.match("test_*.py"):
         return None
-    path = collection_path.relative_to(TESTS).as_posix()
-    kinds = (set(), {"hypothesis"}, {"system"}, {"thorough"})
-    return all(part_of(path, marks) not in parts for marks in kinds) or None
+    return _possible_parts(collection_path).isdisjoint(parts) or None
 
 
 @pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
