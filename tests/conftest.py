@@ -13,6 +13,7 @@ import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 from roost.chassis.logs import set_level
 
+from tests.support.environment import CPU_SETTINGS
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port, is_open
 from tests.support.processes import Process
@@ -62,13 +63,7 @@ os.environ["PYTHONPATH"] = os.pathsep.join(
     [str(Path(__file__).with_name("as_installed")), os.environ.get("PYTHONPATH", "")]
 ).rstrip(os.pathsep)
 
-# Idle threads of NumPy and PyTorch sleep at once. They would spin, on cores that other tests want:
-# for a tenth of a second in each process that only imports NumPy.
-os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
-os.environ.setdefault("OMP_WAIT_POLICY", "passive")
-
-# pydantic would search all installed packages for plugins in every process; there are none.
-os.environ["PYDANTIC_DISABLE_PLUGINS"] = "__all__"
+os.environ.update(CPU_SETTINGS)
 
 # Property tests make many objects that go by themselves, without a search for garbage.
 gc.set_threshold(10_000)

@@ -3,9 +3,18 @@
 import os
 from typing import Final
 
+#: Settings that save CPU time in every process, and change no result.
+CPU_SETTINGS: Final = {
+    # Idle threads of NumPy and PyTorch sleep at once. They would spin, on cores that other tests
+    # want: for a tenth of a second in each process that only imports NumPy.
+    "OPENBLAS_THREAD_TIMEOUT": "4",
+    "OMP_WAIT_POLICY": "passive",
+    # pydantic would search all installed packages for plugins; there are none.
+    "PYDANTIC_DISABLE_PLUGINS": "__all__",
+}
 _INHERITED: Final = (
-    "PATH", "PYTHONPATH", "OPENBLAS_THREAD_TIMEOUT", "OMP_WAIT_POLICY", "PYDANTIC_DISABLE_PLUGINS",
-    "ROOST_COMPILED_DIR", "ROOST_RETRY_PAUSE_S", "TESTS_FORK_SERVER",
+    "PATH", "PYTHONPATH", "ROOST_COMPILED_DIR", "ROOST_RETRY_PAUSE_S", "TESTS_FORK_SERVER",
+    *CPU_SETTINGS,
 )  # fmt: skip
 
 

@@ -96,6 +96,16 @@ def fork_server(
         assert not has_failed, f"the fork server exited with {server.returncode}"
 
 
+@contextmanager
+def forks_of(python: Path, env: Mapping[str, str]) -> Iterator[dict[str, str]]:
+    """Yield the variables that let another environment's commands be forks, if this test's are."""
+    if FORK_SERVER not in os.environ:
+        yield {}
+        return
+    with fork_server(python, env) as address:
+        yield {FORK_SERVER: address}
+
+
 def start_service(module: str, env: Mapping[str, str], log: Path | str) -> Process:
     """Run `python -m MODULE`, and append its output to `log`."""
     with Path(log).open("ab") as file:

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.shared_builds import build_once
+
 from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[2]
@@ -39,3 +41,10 @@ def uv(arguments: Sequence[object], settings: Mapping[str, str] | None = None) -
             return
         told += ended.stderr
     raise AssertionError(told)
+
+
+def built_wheel() -> Path:
+    """Return Roost's wheel, which is built from the repository's root once per run."""
+    folder = build_once("wheel", lambda out: uv(["build", "--wheel", "--out-dir", out, ROOT]))
+    [wheel] = folder.glob("roost-*.whl")
+    return wheel

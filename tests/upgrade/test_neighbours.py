@@ -16,6 +16,7 @@ import pytest
 from roost.client_wasm import guest_digest, released_guests
 
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.uv import uv
 from tests.support.waiting import DEADLINE_S, wait_until
 
@@ -66,7 +67,7 @@ def roost(environment: Mapping[str, str], *args: object) -> subprocess.Completed
 def running(environment: Mapping[str, str], log: Path, *args: object) -> Iterator[None]:
     """A process of a release."""
     with log.open("wb") as out:
-        process = subprocess.Popen(
+        process = Process(
             [sys.executable, "-m", *map(str, args)], env=environment, cwd=environment["PWD"],
             stdout=out, stderr=out,
         )  # fmt: skip

@@ -5,7 +5,6 @@
 
 import json
 import os
-import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -22,6 +21,7 @@ from roost.sum_server.core.handle import SumServerCore
 
 from tests.sum_server.core_harness import SUM, CoreHarness
 from tests.sum_server.test_large_sums import complete
+from tests.support.processes import Process
 from tests.support.releases import export_release
 from tests.system.faults.fleet import Fleet
 from tests.system.faults.processes import PROPLETS, service
@@ -79,10 +79,10 @@ def test_previous_release_proplet_joins_an_on_demand_sum(tmp_path: Path) -> None
         "ROOST_DATA_DIR": str(tmp_path / name / "data"),
     }
 
-    def launch_release() -> subprocess.Popen[bytes]:
+    def launch_release() -> Process[bytes]:
         with current.log.open("ab") as log:
             command = [sys.executable, "-m", "roost.proplet"]
-            return subprocess.Popen(command, env=env, stdout=log, stderr=log)
+            return Process(command, env=env, stdout=log, stderr=log)
 
     def supports_on_demand() -> bool:
         presence = fleet.operator.presence(name)

@@ -33,6 +33,7 @@ from roost.site.state_dir import StateDir
 
 from tests.coordinator.system_harness import running_harness
 from tests.support.package_index import serve_index
+from tests.support.processes import Process
 from tests.support.releases import activated, install_release
 
 FOLDER = Path(__file__).with_name("study")
@@ -82,7 +83,7 @@ def write_state() -> None:
             answers = "--recode died:1=no --recode died:2=yes --unit weight=lb --dates day"
             subprocess.check_call(roost(f"{IMPORT} {answers} --yes"))
             request = roost("task run ./report --on proplet-1")
-            with subprocess.Popen(request, stderr=subprocess.PIPE, text=True) as task:
+            with Process(request, stderr=subprocess.PIPE, text=True) as task:
                 next(line for line in task.stderr if "approval" in line)
                 subprocess.check_call(roost("program review"))
                 subprocess.check_call(roost("program approve"))

@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from importlib.util import find_spec
 from pathlib import Path
@@ -22,7 +23,7 @@ from roost.client.modeling.architectures import init_mlp
 from roost.ios_bridge.simulator.client import pair
 from roost.protocol.round.formats.model import encode_safetensors
 
-from tests.support.processes import Process
+from tests.support.processes import Process, forks_of
 from tests.support.tutorial import Page, matches
 from tests.support.waiting import DEADLINE_S, wait_until
 
@@ -74,6 +75,8 @@ class Reader:
     background: list[Process[bytes]]
     settings: dict[str, str] = field(default_factory=dict)
     instead: dict[str, str] = field(default_factory=dict)
+    forks: dict[str, str] = field(default_factory=dict)
+    cleanup: ExitStack = field(default_factory=ExitStack)
 
     def code(self, name: str) -> str:
         """Return a block as printed, with this test's port."""
@@ -91,7 +94,10 @@ class Reader:
         kept = {k: v for k, v in os.environ.items() if not k.startswith(("ROOST_", "VIRTUAL_ENV"))}
         places = [p for p in kept["PATH"].split(":") if not (Path(p) / "roost").exists()]
         path = ":".join([str(self.home / ".venv/bin"), *places])
-        return {**kept, **self.settings, "PATH": path, "ROOST_MDNS": "127.0.0.1"}
+        python = self.home / ".venv/bin/python"
+        if not self.forks and python.exists():  # The first block has installed Roost.
+            self.forks = self.cleanup.enter_context(forks_of(python, kept))
+        return {**kept, **self.forks, **self.settings, "PATH": path, "ROOST_MDNS": "127.0.0.1"}
 
     def run(self, name: str) -> str:
         """Run a block and return what it printed; it must end with exit code 0."""
@@ -168,11 +174,12 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
             (home / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, home / name)
     reader = Reader(home, free_port(), [])
-    yield reader
-    for process in reversed(reader.background):
-        if process.poll() is None:
-            os.killpg(process.pid, signal.SIGINT)
-            process.wait(DEADLINE_S)
+    with reader.cleanup:
+        yield reader
+        for process in reversed(reader.background):
+            if process.poll() is None:
+                os.killpg(process.pid, signal.SIGINT)
+                process.wait(DEADLINE_S)
 
 
 @pytest.mark.slow

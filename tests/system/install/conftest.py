@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.uv import ROOT, uv
+from tests.support.uv import built_wheel
 
 
 @pytest.fixture(scope="module")
@@ -20,8 +20,6 @@ def public_dir() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def wheel(public_dir: Path) -> Path:
+def wheel() -> Path:
     """The wheel, built from the repository's root."""
-    uv(["build", "--wheel", "--out-dir", public_dir, ROOT])
-    [built] = public_dir.glob("roost-*.whl")
-    return built
+    return built_wheel()

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from tests.support.environment import CPU_SETTINGS
 from tests.support.processes import Process
 from tests.support.uv import uv
 from tests.support.waiting import DEADLINE_S, wait_until
@@ -65,6 +66,7 @@ class User:
             "PATH": os.pathsep.join([str(self.venv / "bin"), *path]),
             "ROOST_MDNS": "off",
             "ROOST_DASHBOARD_PORT": "off",
+            **CPU_SETTINGS,
             **self.settings,
         }
         ids = {"user": self.uid, "group": self.uid, "extra_groups": []} if self.uid else {}
