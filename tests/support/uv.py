@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from tests.support.shared_builds import build_once
-
 from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[2]
