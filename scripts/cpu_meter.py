@@ -4,7 +4,9 @@
 
 When the command exits, this writes `CPU_SECONDS INTERPRETERS` to the file REPORT, and exits with
 the command's code. The meter adopts the command's orphans, so detached and killed servers count
-too. It needs Linux and only the standard library, because CI runs it before any installation.
+too. If REPORT is /dev/null, it only adopts them, for a caller of `tree_cpu_seconds`.
+
+The meter needs Linux, and only the standard library, because CI runs it before any installation.
 """
 
 import ctypes
@@ -17,9 +19,9 @@ from typing import Final, NamedTuple
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _FORKED_WITHOUT_EXEC: Final = 0x40
-_SAMPLE_S: Final = 0.05
+_SAMPLE_S: Final = 0.1
 """The interval between two counts. An interpreter that exits sooner can be missed."""
-_SAMPLES_PER_PROCESS: Final = 10
+_SAMPLES_PER_PROCESS: Final = 5
 """How often a new process is inspected, because it may start as a shell or a fork."""
 
 
@@ -114,8 +116,10 @@ def main(report: str, *argv: str) -> int:
     signal.signal(signal.SIGTERM, lambda number, _frame: os.kill(command, number))
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
     while (code := _reap(command)) is None:
-        interpreters.sample()
-        signal.sigtimedwait([signal.SIGCHLD], _SAMPLE_S)  # Tests notice zombies, so reap at once.
+        if report == os.devnull:
+            signal.sigwait([signal.SIGCHLD])
+        elif signal.sigtimedwait([signal.SIGCHLD], _SAMPLE_S) is None:  # Tests notice zombies.
+            interpreters.sample()
     Path(report).write_text(f"{tree_cpu_seconds(os.getpid()):.0f} {interpreters.count}\n", "ascii")
     return code if code >= 0 else 128 - code
 

@@ -1,6 +1,7 @@
 """Orders over HTTP: what is sent, and what comes back."""
 
 from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
 from pathlib import Path
 
 import pytest
@@ -141,7 +142,7 @@ def test_request_without_a_broker_returns_503(harness: DashboardHarness) -> None
 
 def test_large_bodies_are_refused(harness: DashboardHarness) -> None:
     answer = harness.call("POST", "/api/v1/tasks", json={"image": "x" * 2_000_000})
-    assert (answer.status_code, answer.json()["title"]) == (413, "Request Entity Too Large")
+    assert (answer.status_code, answer.json()["title"]) == (413, HTTPStatus(413).phrase)
 
 
 def test_task_output_is_resent_by_the_device_ignoring_retained_messages(

@@ -127,21 +127,31 @@ def quick_files() -> frozenset[Path]:
 def _possible_parts(file: Path) -> set[str]:
     """Return the parts that a file's tests may belong to, without importing the file."""
     source, kinds = file.read_text("utf-8"), ["thorough"]
-    if _PROCESS_MARKER.search(source):
+    if _PROCESS_MARKER.search(source) or ".pytestmark" in source:
         kinds.append("system")
     if not _PROCESS_MARKER.search("".join(_MODULE_MARKERS.findall(source))):
         kinds += ["fast", "hypothesis"] if "hypothesis" in source else ["fast"]
     return {part_of(file.relative_to(TESTS).as_posix(), {kind}) for kind in kinds}
 
 
+def _marks(item: pytest.Item) -> set[str]:
+    return {mark.name for mark in item.iter_markers()}
+
+
+def _own_part(item: pytest.Item) -> str:
+    return part_of(item.path.relative_to(TESTS).as_posix(), _marks(item))
+
+
+def _is_misplaced(item: pytest.Item) -> bool:
+    """Return whether a test's own part would not collect its file, and so would never run it."""
+    is_in_suite = item.path.is_relative_to(TESTS) and item.path.match("test_*.py")
+    return is_in_suite and _own_part(item) not in _possible_parts(item.path)
+
+
 def _is_in_part(item: pytest.Item, part: str) -> bool:
-    marks = {mark.name for mark in item.iter_markers()}
-    own_part = part_of(item.path.relative_to(TESTS).as_posix(), marks)
-    if item.path.match("test_*.py") and own_part not in _possible_parts(item.path):
-        raise pytest.UsageError(
-            f"{item.nodeid} belongs to the part `{own_part}`, which would not collect its file: "
-            "write `pytest.mark.system` or `pytest.mark.slow`, or import hypothesis, in that file"
-        )
+    if _is_misplaced(item):
+        return True  # It fails in any part that finds it.
+    marks, own_part = _marks(item), _own_part(item)
     if part != "quick":
         return own_part == part
     needs_more = "extra" in marks or "make_broker" in getattr(item, "fixturenames", ())
@@ -178,3 +188,13 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         _keep_only(in_parts, config, items)
     if share := config.getoption("--slice"):
         _keep_only(select_slice([item.nodeid for item in items], share), config, items)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if _is_misplaced(item):
+        pytest.fail(
+            f"the part `{_own_part(item)}` would not collect this file: write `pytest.mark.system` "
+            "or `pytest.mark.slow` in the file itself, or import hypothesis there",
+            pytrace=False,
+        )

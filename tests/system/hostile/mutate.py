@@ -89,10 +89,9 @@ class Mutator:
 
     def _json(self, payload: bytes) -> bytes:
         try:
-            value = json.loads(payload)
-        except (ValueError, RecursionError):
+            return write(self._changed(json.loads(payload))).encode()
+        except (ValueError, RecursionError):  # Python 3.14 parses more levels than `write` can.
             return self._flip(payload)
-        return write(self._changed(value)).encode()
 
     def _scalar(self) -> Raw:
         kind = self._rng.random()
