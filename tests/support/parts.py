@@ -36,7 +36,8 @@ _LIBRARY_PATHS = (
 #: another framework. The environment that measures coverage has none of them.
 _FRAMEWORK_FILES = (
     "cli/commands/test_init.py", "client/test_curve_export.py", "train/test_kept_objects.py",
-    "upgrade/test_checkpoints.py", "upgrade/test_datasets.py",
+    "upgrade/test_checkpoints.py", "upgrade/test_datasets.py", "upgrade/test_kept_objects.py",
+    "upgrade/test_public_api.py",
 )  # fmt: skip
 
 #: Prefixes of the paths, below tests/, whose `thorough` tests form a separate part.

@@ -43,7 +43,7 @@ def members(cls: type) -> set[str]:
 
 def signature(value: object) -> inspect.Signature | None:
     """Return the signature of a callable that Roost defines, or None for any other value."""
-    if not (inspect.isroutine(value) or inspect.isclass(value)):
+    if not (callable(value) and (inspect.isroutine(value) or inspect.isclass(value))):
         return None
     if not (getattr(value, "__module__", None) or "").startswith("roost."):
         return None

@@ -25,6 +25,7 @@ ROOT = Path(__file__).parents[2]
 BUILT_IN, HISTORY = ROOT / "workloads", ROOT / "libs/site/src/roost/site/binding_history"
 ROUNDS = "federated-learning.toml"
 CURRENT = (BUILT_IN / ROUNDS).read_text()
+LONG_KEY = ".".join("a" * 900)  # Python 3.14 rejects a key of more than 1,000 parts.
 EXTENDS = f'extends = "{ROUNDS}"\n'
 START = '[[launch]]\ntopic = "fl/rounds/start"\n'
 REQUEST = {"round_id": "r", "model_uri": "m", "task_wasm_image": "i", "participants": ["a"]}
@@ -211,7 +212,9 @@ def test_extension_adds_and_removes_entries_of_an_edited_copy(loaded):
         (EXTENDS + START + 'task.env.remove = ["STEP"]', "4: cannot remove 'STEP'.* STEPS"),
         (EXTENDS + START.replace("start", "evaluate") + "task.imag = ''", "4: unknown key 'imag'"),
         (EXTENDS + "launch = 1", r"2: write it as \[\[launch"),
-        pytest.param(EXTENDS + "a." * 2500 + "a = 1", "1: nested too deeply", id="deep"),
+        pytest.param(
+            EXTENDS + "[K]\nK = {K = 1}".replace("K", LONG_KEY), "1: nested too deeply", id="deep"
+        ),
     ],
 )
 def test_invalid_extension_is_reported_with_its_line(text, error, loaded):

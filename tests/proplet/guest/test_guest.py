@@ -1,7 +1,6 @@
 """Every way in which a guest ends has its own name, and the next guest runs."""
 
 import os
-import select
 import signal
 import subprocess
 import sys
@@ -17,9 +16,9 @@ from wasmtime import wat2wasm
 
 from tests.proplet import guests
 from tests.proplet.conftest import RunGuest
-from tests.support.child_processes import children, workers
+from tests.support.child_processes import children, has_exited, workers
 from tests.support.processes import Process
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, wait_until
 
 
 def test_successful_guest_has_stdout_and_usage_recorded(run: RunGuest, tmp_path: Path) -> None:
@@ -253,19 +252,10 @@ def test_the_guest_dies_with_its_parent(tmp_path: Path) -> None:
     assert parent.stdout.readline() == "begun\n"
     (starter,) = children(parent.pid)
     (worker,) = children(starter)
-    guest = os.pidfd_open(worker)
     parent.send_signal(signal.SIGKILL)
     parent.wait(DEADLINE_S)
     parent.stdout.close()
-    os.set_blocking(guest, False)
-    _await_end(guest)
-
-
-def _await_end(pidfd: int) -> None:
-    poller = select.poll()
-    poller.register(pidfd, select.POLLIN)
-    assert poller.poll(60_000), "the guest outlived its parent"
-    os.close(pidfd)
+    wait_until(lambda: has_exited(worker), "the guest has exited")
 
 
 def test_externally_killed_worker_is_reported_as_an_internal_error(run: RunGuest) -> None:

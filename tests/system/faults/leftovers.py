@@ -94,7 +94,7 @@ def rows(state: Path, query: str) -> list[tuple[Any, ...]]:
     """Ask a service's store, while the service uses it."""
     file = f"file:{state}/state.sqlite?mode=ro"
     # One that starts holds its store alone for a moment, which a busy machine makes long.
-    with closing(sqlite3.connect(file, DEADLINE_S, uri=True)) as store:
+    with closing(sqlite3.connect(file, timeout=DEADLINE_S, uri=True)) as store:
         return store.execute(query).fetchall()
 
 
