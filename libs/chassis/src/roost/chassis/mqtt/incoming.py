@@ -16,6 +16,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
 from typing import Final, TypeAlias
 
 from paho.mqtt.subscribeoptions import SubscribeOptions
@@ -317,13 +318,15 @@ class _WildcardMatcher:
 
     def __init__(self, names: Iterable[str]) -> None:
         self.names = tuple(names)
-        self._one_of_them = re.compile(
-            "|".join(f"({_expression(name)})" for name in self.names), re.DOTALL
-        )
+
+    @cached_property
+    def _pattern(self) -> re.Pattern[str]:
+        """The regex, compiled on first use because a service adds dozens of filters in a row."""
+        return re.compile("|".join(f"({_expression(name)})" for name in self.names), re.DOTALL)
 
     def find(self, topic: str) -> str | None:
         """Return the first filter that matches a topic, or None."""
-        match = self._one_of_them.fullmatch(topic)
+        match = self._pattern.fullmatch(topic)
         return None if match is None or not match.lastindex else self.names[match.lastindex - 1]
 
 
