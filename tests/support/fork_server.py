@@ -15,6 +15,7 @@ This file runs as a script, also in an environment with the installed wheel.
 # ruff: noqa: SIM115 - the standard streams stay open
 import atexit
 import ctypes
+import dataclasses
 import gc
 import marshal
 import os
@@ -39,10 +40,24 @@ from typing import NamedTuple, NoReturn
 
 import pydantic
 import roost
+from roost.chassis.objects.index import KINDS
+from roost.chassis.storage import changed_fields
+from roost.chassis.storage.serialization import Serializer
+from roost.manager.binding_history import read_binding_history
 from roost.supervisor.processes.process_identity import set_process_identity
 
 #: Modules that import one of these are not preloaded: the libraries are slow or not fork-safe.
 _NOT_PRELOADED = {"jax", "mlflow", "ray", "torch", "transformers", "wasmtime"}
+#: Packages that many commands and services import only when they need them.
+_LAZY_IMPORTS = (
+    "cryptography.hazmat.primitives.asymmetric.ec", "encodings.idna", "uvicorn.lifespan.on",
+    "uvicorn.protocols.http.auto", "uvicorn.protocols.websockets.auto",
+)  # fmt: skip
+_CORES = (
+    "roost.coordinator.core.handle:CoordinatorCore", "roost.ios_bridge.core.handle:BridgeCore",
+    "roost.manager.core.handle:ManagerCore", "roost.model_server.core.handle:ModelServerCore",
+    "roost.proplet.core.handle:PropletCore", "roost.sum_server.core.handle:SumServerCore",
+)  # fmt: skip
 #: Prefixes of the variables that Python, the C library or a preloaded module reads at startup.
 _STARTUP_VARIABLES = (
     "PYTHON", "LD_", "GLIBC_", "MALLOC_", "OMP_NUM_", "OPENBLAS_NUM_", "COVERAGE_", "NO_COLOR",
@@ -101,14 +116,29 @@ def _subclasses(parent: type) -> Iterator[type]:
         yield from _subclasses(child)
 
 
-def preload() -> None:
-    """Import Roost and build its deferred validators, so that no fork repeats the work."""
-    sys.meta_path.insert(0, guard := _ImportGuard())
-    _import_tree("roost", roost.__path__)
-    sys.meta_path.remove(guard)
+def _build_validators() -> None:
+    """Build the validators of messages and of stored states, which Roost builds on first use."""
     for model in _subclasses(pydantic.BaseModel):
         if model.__module__.startswith("roost."):
             model.model_rebuild(raise_errors=False)
+    for core in map(pkgutil.resolve_name, _CORES):
+        kinds = getattr(core, "kinds", None) or core.__dataclass_fields__["kinds"].default_factory()
+        Serializer({**kinds, **KINDS}, core.effects)
+        for state in filter(changed_fields._find_fields, kinds.values()):
+            for index in range(len(dataclasses.fields(state))):
+                changed_fields._field_adapter(state, index)
+
+
+def preload() -> None:
+    """Import Roost and fill its caches, so that no fork repeats the work."""
+    sys.meta_path.insert(0, guard := _ImportGuard())
+    _import_tree("roost", roost.__path__)
+    for name in _LAZY_IMPORTS:
+        with suppress(ImportError):
+            import_module(name)
+    sys.meta_path.remove(guard)
+    _build_validators()
+    read_binding_history()
     for name in [name for name in sys.modules if name.endswith(".__main__")]:
         del sys.modules[name]  # It runs again, as the main program.
     gc.freeze()
