@@ -117,7 +117,7 @@ def main(report: str, *argv: str) -> int:
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
     while (code := _reap(command)) is None:
         if report == os.devnull:
-            signal.sigwait([signal.SIGCHLD])
+            signal.sigwaitinfo([signal.SIGCHLD])
         elif signal.sigtimedwait([signal.SIGCHLD], _SAMPLE_S) is None:  # Tests notice zombies.
             interpreters.sample()
     Path(report).write_text(f"{tree_cpu_seconds(os.getpid()):.0f} {interpreters.count}\n", "ascii")

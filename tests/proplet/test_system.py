@@ -212,6 +212,7 @@ def running(broker: Broker, operator: Operator, tmp_path: Path) -> Iterator[Prop
         made.log.close()
 
 
+@pytest.mark.new_interpreters
 def test_task_runs_from_start_request_to_output(
     running: PropletProcess, operator: Operator
 ) -> None:
@@ -235,6 +236,7 @@ def test_task_runs_from_start_request_to_output(
     assert _resident_kb(running) < MAX_IDLE_KB
 
 
+@pytest.mark.new_interpreters
 def test_threads_share_one_malloc_arena(running: PropletProcess, operator: Operator) -> None:
     """Regression: free memory accumulated in up to 16 arenas, so a busy proplet kept growing."""
     operator.start("t:1", image=running.image("a.wasm", guests.prints("hello")))

@@ -17,6 +17,7 @@ from roost.train.weights.model_files import read_model
 
 from tests.support.cli import CommandResult, up
 from tests.support.ports import free_port
+from tests.support.processes import Process
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
@@ -157,7 +158,8 @@ def test_killing_the_command_terminates_all_descendants(tmp_path: Path) -> None:
     """PROG-074."""
     (tmp_path / "train.py").write_text(HANGING)
     command = [sys.executable, "-m", "roost.cli", "try", "train.py", "--devices", "1"]
-    with psutil.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as process:
+    with Process(command, cwd=tmp_path, stdout=subprocess.DEVNULL) as started:
+        process = psutil.Process(started.pid)
         try:
             wait_until(lambda: is_sleeping(process), "the script starts `sleep`")
             descendants = process.children(recursive=True)

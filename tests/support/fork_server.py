@@ -180,6 +180,7 @@ def _can_imitate(request: Request, client: int, fds: list[int]) -> bool:
         Path(request.argv[0]).parent == Path(sys.executable).parent
         and _startup_settings(request.env) == _startup_settings(os.environ)
         and _locale(request.env).endswith(".UTF-8")
+        and (request.role == "stand-in" or client == os.getppid())
         and _context(client) == _context("self")
         and not any(map(os.isatty, fds))
     )

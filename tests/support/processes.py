@@ -33,9 +33,17 @@ class Process(subprocess.Popen):
     """
 
     def _execute_child(self, *args: Any) -> None:
-        options = _EXECUTE_CHILD.bind(self, *args).arguments
-        if (pid := _request_fork(options)) is None:
+        call = _EXECUTE_CHILD.bind(self, *args)
+        options = call.arguments
+        argv = _python_arguments(options["args"]) if FORK_SERVER in os.environ else None
+        if argv is None:
             super()._execute_child(*args)
+            return
+        env = dict(os.environ if options["env"] is None else options["env"])
+        if (pid := _request_fork(argv, env, options)) is None:
+            env.pop(FORK_SERVER, None)  # The caller expects the command itself, not a stand-in.
+            call.arguments["env"] = env
+            super()._execute_child(*call.args[1:])
             return
         self.pid, self._child_created = pid, True
         pipes = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
@@ -44,6 +52,8 @@ class Process(subprocess.Popen):
 
 def _python_arguments(command: Sequence[object]) -> list[str] | None:
     """Return the interpreter and the arguments of a program to fork, or None for any other."""
+    if isinstance(command, str | bytes | os.PathLike):
+        return None
     argv = list(map(os.fsdecode, command))
     if argv[0] == str(Path(sys.executable).with_name("roost")):
         return [sys.executable, *argv]
@@ -51,25 +61,23 @@ def _python_arguments(command: Sequence[object]) -> list[str] | None:
     return argv if module.startswith(_FORKED_MODULES) and module != "roost.train" else None
 
 
-def _request_fork(options: Mapping[str, Any]) -> int | None:
+def _request_fork(
+    argv: list[str], env: Mapping[str, Any], options: Mapping[str, Any]
+) -> int | None:
     """Start a fork with the options of `Popen`. Return its ID, or None if it cannot be a fork."""
-    if FORK_SERVER not in os.environ or isinstance(options["args"], str | bytes | os.PathLike):
-        return None
-    argv, cwd = _python_arguments(options["args"]), Path(options["cwd"] or ".").absolute()
-    if not argv or any(options[name] != default for name, default in _NOT_IMITATED.items()):
+    cwd = Path(options["cwd"] or ".").absolute()
+    if not cwd.is_dir() or any(options[name] != usual for name, usual in _NOT_IMITATED.items()):
         return None
     streams = enumerate(options[name] for name in ("p2cread", "c2pwrite", "errwrite"))
     fds = {target: target if fd == -1 else fd for target, fd in streams}
     fds |= {fd: fd for fd in options["pass_fds"]}
-    given = os.environ if options["env"] is None else options["env"]
-    env = {name: os.fsdecode(value) for name, value in given.items()}
+    env = {name: os.fsdecode(value) for name, value in env.items()}
     role = "session leader" if options["start_new_session"] else "child"
     request = marshal.dumps((argv, env, str(cwd), list(fds), role))
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link, suppress(OSError):
-        if cwd.is_dir():
-            link.connect(os.environ[FORK_SERVER])
-            socket.send_fds(link, [request], list(fds.values()))
-            return int(link.recv(32) or 0) or None
+        link.connect(os.environ[FORK_SERVER])
+        socket.send_fds(link, [request], list(fds.values()))
+        return int(link.recv(32) or 0) or None
     return None
 
 

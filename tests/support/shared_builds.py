@@ -20,18 +20,17 @@ def pytest_configure(config: pytest.Config) -> None:
         config.add_cleanup(lambda: shutil.rmtree(folder, ignore_errors=True))
 
 
-def build_once(name: str, build: Callable[[Path], object] = lambda _folder: None) -> Path:
+def build_once(name: str, build: Callable[[Path], object]) -> Path:
     """Return a folder that other users can read, which the first caller has filled with `build`."""
     folder = Path(os.environ[_FOLDER], name)
+    is_built = folder.with_name(f"{name}.done")
     with folder.with_name(f"{name}.lock").open("a") as lock:
         if sys.platform != "win32":
             os.lockf(lock.fileno(), os.F_LOCK, 0)
-        if not folder.exists():
+        if not is_built.exists():
+            shutil.rmtree(folder, ignore_errors=True)  # An earlier build may have failed.
             folder.mkdir()
             folder.chmod(0o755)
-            try:
-                build(folder)
-            except BaseException:
-                shutil.rmtree(folder)
-                raise
+            build(folder)
+            is_built.touch()
     return folder

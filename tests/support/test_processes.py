@@ -6,12 +6,14 @@ import shlex
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import psutil
 import pytest
 
 from tests.support.platforms import linux_only
 from tests.support.processes import FORK_SERVER, Process
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, linux_only]
 #: Reports what it has inherited, then exits with the number that it reads.
@@ -89,6 +91,14 @@ def test_a_signal_to_a_stand_in_ends_its_fork(probe, number):
 @pytest.mark.parametrize("setting", [{"PYTHONHASHSEED": "1"}, {"PYTHONPATH": "."}, {"LC_ALL": "C"}])
 def test_a_setting_that_python_reads_at_startup_gets_a_new_interpreter(probe, setting):
     assert not report([sys.executable, "-m", "roost.probe"], env=os.environ | setting)[0]
+
+
+def test_a_command_that_cannot_be_a_fork_does_not_become_a_stand_in():
+    argv = [sys.executable, "-m", "roost.cli", "--version"]
+    with start(argv, process_group=0) as process:
+        environ = Path(f"/proc/{process.pid}/environ").read_bytes
+        assert FORK_SERVER.encode() not in wait_until(environ, "it has been executed")
+        assert "roost" in process.communicate()[0]
 
 
 @pytest.mark.new_interpreters

@@ -206,6 +206,7 @@ def test_revoke_removes_an_offline_proplet_on_an_anonymous_broker(
 
 
 @pytest.mark.system
+@pytest.mark.new_interpreters  # It kills a site that Roost itself starts.
 def test_site_counts_once_after_a_crash_and_retains_local_progress(
     running: RunningRoost, state: StateDir, roost: Run
 ) -> None:

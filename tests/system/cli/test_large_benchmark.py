@@ -19,6 +19,7 @@ RESULTS = ROOT / "benchmarks/results.md"
 
 
 @pytest.mark.thorough
+@pytest.mark.new_interpreters
 def test_memory_benchmark_measures_every_process_and_records_no_trial_run() -> None:
     recorded = RESULTS.read_bytes()
     options = ["--only", "fedavg", "--millions", "3", "--rounds", "1"]

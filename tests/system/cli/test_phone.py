@@ -230,6 +230,7 @@ def test_simulated_phones_trust_only_the_site_ca_or_the_ca_option(
         assert found.code == 0, found.err
 
 
+@pytest.mark.new_interpreters  # It looks for the children of a site that Roost itself starts.
 def test_up_phones_starts_the_bridge_and_invites_only_the_first_phone(
     roost: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -40,14 +40,15 @@ def read_accuracies(folder: Path) -> dict[int, float]:
 
 
 def memory_bytes(process: psutil.Process) -> int:
-    """Return the proportional memory of a process's descendants."""
+    """Return the proportional memory of a process and its descendants."""
     total = 0
-    for child in process.children(recursive=True):
+    for child in [process, *process.children(recursive=True)]:
         with suppress(psutil.Error):
             total += child.memory_full_info().pss
     return total
 
 
+@pytest.mark.new_interpreters
 def test_thousand_pytorch_devices_with_live_curves(tmp_path: Path) -> None:
     """PROG-070, PROG-072: memory stays below 2 GB, and the curve grows during the run."""
     (tmp_path / "examples/pytorch").mkdir(parents=True)
@@ -67,7 +68,7 @@ def test_thousand_pytorch_devices_with_live_curves(tmp_path: Path) -> None:
         for line in process.stdout:
             lines.append(line)
             if line.startswith("round") and not line.startswith("round 15"):
-                peak = max(peak, memory_bytes(psutil.Process()))
+                peak = max(peak, memory_bytes(psutil.Process(process.pid)))
                 live = live or read_accuracies(tmp_path / "runs")
     assert process.returncode == 0, lines
     assert sum("10 of 10 updates" in line for line in lines) == 15

@@ -13,6 +13,8 @@ from .fleet import OPERATOR, Fleet, base_model
 from .leftovers import leftovers
 from .processes import POLL_S, PROPLETS
 
+_CLEANUP_S: Final = 60.0
+"""Less than a large round's timeout, which would otherwise clear a leaked timer or task."""
 TIMEOUTS_S: Final = {"small": 40.0, "large": 90.0}
 """By the size of the model. All blobs of a round may be lost with the broker: each is waited for,
 one after the other, and asked for again at growing intervals (ROUND-018)."""
@@ -61,7 +63,7 @@ def await_outcome(fleet: Fleet, round_id: str, deadline_s: float = DEADLINE_S) -
 
 
 def await_cleanup(
-    fleet: Fleet, deadline_s: float = DEADLINE_S, *, deadlines_passed: bool = False
+    fleet: Fleet, deadline_s: float = _CLEANUP_S, *, deadlines_passed: bool = False
 ) -> None:
     """Wait until nothing is left behind."""
     left = ["never looked"]

@@ -8,6 +8,7 @@ later messages. Leftover state is checked after all task deadlines have passed.
 
 import argparse
 import datetime as dt
+import os
 import random
 import statistics
 import sys
@@ -25,6 +26,7 @@ from roost.protocol.round import topics
 from roost.protocol.round.messages import RoundComplete
 
 from benchmarks.__main__ import machine
+from tests.support.processes import FORK_SERVER, fork_server
 from tests.support.waiting import DEADLINE_S
 
 from .fleet import Fleet
@@ -173,7 +175,9 @@ def main() -> int:
     structlog.configure(processors=[drop])  # the services' logs are in their files
     print(f"seed {args.seed}: {args.kills} kills across {args.rounds} rounds", flush=True)
     rng = random.Random(args.seed)
-    with tempfile.TemporaryDirectory(prefix="roost-soak-") as folder:
+    # Forks restart at once, so the kills hit services that work, and not ones that import.
+    with tempfile.TemporaryDirectory(prefix="roost-soak-") as folder, fork_server() as address:
+        os.environ[FORK_SERVER] = address
         calm = soak(Path(folder) / "calm", rng, SoakRecord(), args.rounds, 0)
         story = SoakRecord(problems=list(calm.problems))
         if not story.problems:

@@ -65,6 +65,7 @@ def flood(broker: Mosquitto) -> Iterator[Flood]:
 
 
 @pytest.mark.system
+@pytest.mark.new_interpreters
 def test_round_completes_with_bounded_memory_in_a_flood_of_invalid_messages(
     broker: Mosquitto, flood: Flood, tmp_path: Path
 ) -> None:
@@ -100,6 +101,7 @@ def _answer(stage: SystemHarness, order: bytes) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.new_interpreters
 def test_task_launches_with_bounded_memory_in_a_flood_of_invalid_messages(
     broker: Mosquitto, flood: Flood, tmp_path: Path
 ) -> None:
