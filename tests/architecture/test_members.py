@@ -8,6 +8,7 @@ import ast
 import re
 import tomllib
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -47,6 +48,7 @@ def imports(source: str) -> Iterator[str]:
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
+@cache
 def distribution(name: str) -> str | None:
     """Return the member whose package a name is in."""
     for member, packages in PACKAGES.items():
@@ -55,6 +57,7 @@ def distribution(name: str) -> str | None:
     return None
 
 
+@cache
 def used(member: Path) -> set[str]:
     """Return the members that a member's sources import, itself left out."""
     own = tomllib.loads((member / "pyproject.toml").read_text())["project"]["name"]

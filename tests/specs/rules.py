@@ -3,6 +3,7 @@
 ``python tests/specs/rules.py`` brings ``rules_without_test.txt`` up to date.
 """
 
+import os
 import re
 from collections.abc import Iterable
 from pathlib import Path
@@ -50,13 +51,11 @@ def proving_files() -> list[Path]:
 def source_files() -> list[Path]:
     """Return all Python sources and pages of the repository."""
     skipped = {".venv", ".git", ".roost", "__pycache__", "build"}
-    return [
-        path
-        for suffix in ("*.py", "*.md")
-        for path in sorted(ROOT.rglob(suffix))
-        if not skipped.intersection(path.relative_to(ROOT).parts)
-        and str(path.relative_to(ROOT)) not in _OWN
-    ]
+    files = []
+    for folder, children, names in os.walk(ROOT):
+        children[:] = set(children) - skipped
+        files += [Path(folder, name) for name in names if name.endswith((".py", ".md"))]
+    return sorted(path for path in files if str(path.relative_to(ROOT)) not in _OWN)
 
 
 def untested() -> list[str]:

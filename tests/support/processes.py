@@ -77,7 +77,9 @@ def _request_fork(
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link, suppress(OSError):
         link.connect(os.environ[FORK_SERVER])
         socket.send_fds(link, [request], list(fds.values()))
-        return int(link.recv(32) or 0) or None
+        pid = int(link.recv(32) or 0)
+        link.recv(1)  # The fork closes the connection when it has only the requested files.
+        return pid or None
     return None
 
 
