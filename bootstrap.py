@@ -352,7 +352,7 @@ def lint(args: "list[str]") -> None:
         run(BIN / "deptry", "src", folder=member)
     mypy = (BIN / "mypy", *[member / "src" for member in members()])
     run_together(
-        linux=(*mypy, "specs/generate"),
+        linux=(*mypy, "specs/generate", "scripts/changed"),
         macos=(*mypy, "--platform", "darwin", "--cache-dir", ".mypy_cache/darwin"),
         windows=(*mypy, "--platform", "win32", "--cache-dir", ".mypy_cache/win32"),
         docs=(BIN / "python", ROOT / "scripts" / "docs_site.py", "build"),

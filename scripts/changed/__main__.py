@@ -29,7 +29,7 @@ def _static_checks() -> dict[str, list[str]]:
         "format": [f"{tools}/ruff", "format", "--quiet", "--check", "."],
         "lint": [f"{tools}/ruff", "check", "--quiet", "."],
         "import contracts": [f"{tools}/lint-imports", "--no-logo"],
-        "types": [f"{tools}/mypy", *members, "specs/generate"],
+        "types": [f"{tools}/mypy", *members, "specs/generate", "scripts/changed"],
     }
 
 

@@ -2,7 +2,7 @@
 
 Python imports this module in every process that a test starts, such as a shell block's commands.
 The process then stands in for the fork: it forwards signals, and exits as the fork does. If the
-server declines, the command runs as usual. See tests/support/fork_server.py.
+server declines, the command runs as usual. See tests/support/fork_server.
 """
 
 # ruff: noqa: PLC0415, PTH109, PTH208 - every import slows down every process

@@ -88,7 +88,7 @@ def fork_server(
     python: Path | str = sys.executable, env: Mapping[str, str] | None = None
 ) -> Iterator[str]:
     """Run a fork server, and yield its address. Requests wait until it has imported Roost."""
-    script = Path(__file__).with_name("fork_server.py")
+    script = Path(__file__).with_name("fork_server")
     with TemporaryDirectory(prefix="forks-") as folder:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
             listener.bind(f"{folder}/socket")

@@ -1,69 +1,33 @@
-"""The fork server, which imports Roost once and then runs each requested command in a fork.
-
-A new interpreter spends one to three seconds on Roost's imports, and the tests start thousands.
-A fork gets the arguments, environment, working directory, files, limits and ignored signals of
-its request, and `ps` shows it as the command. The server declines a request that a fork cannot
-imitate, such as one from another namespace, and the client then starts a new interpreter.
-
-There are two clients. `tests.support.processes.Process` gets a fork that is its own child.
-tests/as_installed/sitecustomize.py stands in for a `roost` command that another program started,
-and the server reports the fork's exit to it.
-
-This file runs as a script, also in an environment with the installed wheel.
-"""
+"""Makes a fork behave like the new interpreter that its client would otherwise have started."""
 
 # ruff: noqa: SIM115 - the standard streams stay open
 import atexit
 import ctypes
-import dataclasses
 import gc
-import marshal
 import os
-import pkgutil
 import platform
 import resource
 import runpy
-import select
 import signal
 import socket
-import struct
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from fcntl import F_DUPFD, fcntl
-from importlib import import_module
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
-import pydantic
-import roost
-from roost.chassis.objects.index import KINDS
-from roost.chassis.storage import changed_fields
-from roost.chassis.storage.serialization import Serializer
-from roost.manager.binding_history import read_binding_history
 from roost.supervisor.processes.process_identity import set_process_identity
 
-#: Modules that import one of these are not preloaded: the libraries are slow or not fork-safe.
-_NOT_PRELOADED = {"jax", "mlflow", "ray", "torch", "transformers", "wasmtime"}
-#: Packages that many commands and services import only when they need them.
-_LAZY_IMPORTS = (
-    "cryptography.hazmat.primitives.asymmetric.ec", "encodings.idna", "uvicorn.lifespan.on",
-    "uvicorn.protocols.http.auto", "uvicorn.protocols.websockets.auto",
-)  # fmt: skip
-_CORES = (
-    "roost.coordinator.core.handle:CoordinatorCore", "roost.ios_bridge.core.handle:BridgeCore",
-    "roost.manager.core.handle:ManagerCore", "roost.model_server.core.handle:ModelServerCore",
-    "roost.proplet.core.handle:PropletCore", "roost.sum_server.core.handle:SumServerCore",
-)  # fmt: skip
 #: Prefixes of the variables that Python, the C library or a preloaded module reads at startup.
 _STARTUP_VARIABLES = (
     "PYTHON", "LD_", "GLIBC_", "MALLOC_", "OMP_NUM_", "OPENBLAS_NUM_", "COVERAGE_", "NO_COLOR",
     "FORCE_COLOR", "ROOST_TASK=", "ROOST_CONTROL=", "TORCHELASTIC_",
 )  # fmt: skip
-_AS_INSTALLED = str(Path(__file__).parents[1] / "as_installed")
+_AS_INSTALLED = str(Path(__file__).parents[2] / "as_installed")
 _CREDENTIALS = ("Uid", "Gid", "Groups", "CapEff", "NoNewPrivs", "Seccomp", "Cpus_allowed")
 _LIMITS = {getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}
 _SYS_CLONE = {"x86_64": 56, "aarch64": 220}
@@ -90,61 +54,9 @@ class Request(NamedTuple):
     role: str
 
 
-class _Skipped(BaseException):
-    """The end of an import that is not preloaded. No `except ImportError` can mistake it."""
-
-
-class _ImportGuard:
-    """An import hook that keeps the libraries of `_NOT_PRELOADED` out of the server."""
-
-    def find_spec(self, name: str, *_location: object) -> None:
-        if name in _NOT_PRELOADED:
-            raise _Skipped
-
-
-def _import_tree(package: str, path: list[str]) -> None:
-    for module in pkgutil.iter_modules(path, f"{package}."):
-        # Training scripts change the process on import, and examples are programs.
-        if module.name not in ("roost.train", "roost.cli.examples"):
-            with suppress(_Skipped, ImportError):  # An optional dependency may be missing.
-                _import_tree(module.name, getattr(import_module(module.name), "__path__", []))
-
-
-def _subclasses(parent: type) -> Iterator[type]:
-    for child in parent.__subclasses__():
-        yield child
-        yield from _subclasses(child)
-
-
-def _build_validators() -> None:
-    """Build the validators of messages and of stored states, which Roost builds on first use."""
-    for model in _subclasses(pydantic.BaseModel):
-        if model.__module__.startswith("roost."):
-            model.model_rebuild(raise_errors=False)
-    for core in map(pkgutil.resolve_name, _CORES):
-        kinds = getattr(core, "kinds", None) or core.__dataclass_fields__["kinds"].default_factory()
-        Serializer({**kinds, **KINDS}, core.effects)
-        for state in filter(changed_fields._find_fields, kinds.values()):
-            for index in range(len(dataclasses.fields(state))):
-                changed_fields._field_adapter(state, index)
-
-
-def preload() -> None:
-    """Import Roost and fill its caches, so that no fork repeats the work."""
-    sys.meta_path.insert(0, guard := _ImportGuard())
-    _import_tree("roost", roost.__path__)
-    for name in _LAZY_IMPORTS:
-        with suppress(ImportError):
-            import_module(name)
-    sys.meta_path.remove(guard)
-    _build_validators()
-    read_binding_history()
-    for name in [name for name in sys.modules if name.endswith(".__main__")]:
-        del sys.modules[name]  # It runs again, as the main program.
-    gc.freeze()
-    if os.fork() == 0:  # This runs the handler that ends OpenBLAS's threads; `clone` would not.
-        os._exit(0)
-    os.wait()
+def exit_with_parent() -> None:
+    """Have the kernel kill this process when its parent exits, so that it cannot outlive pytest."""
+    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def _status(pid: int | str) -> dict[str, str]:
@@ -174,7 +86,7 @@ def _locale(env: Mapping[str, str]) -> str:
     return env.get("LC_ALL") or env.get("LC_CTYPE") or env.get("LANG") or "C.UTF-8"
 
 
-def _can_imitate(request: Request, client: int, fds: list[int]) -> bool:
+def can_imitate(request: Request, client: int, fds: list[int]) -> bool:
     """Return whether a fork would behave like a new interpreter that the client starts."""
     return (
         Path(request.argv[0]).parent == Path(sys.executable).parent
@@ -186,7 +98,7 @@ def _can_imitate(request: Request, client: int, fds: list[int]) -> bool:
     )
 
 
-def _fork_sibling() -> int:
+def fork_sibling() -> int:
     """Fork as `os.fork` does, but as a child of this process's parent. Return -1 on failure.
 
     The parent can then wait for the fork, and is charged with its CPU time, as with any child.
@@ -238,7 +150,7 @@ def _open_streams(env: Mapping[str, str]) -> None:
 
 def _become(request: Request, client: int, fds: list[int], link: socket.socket) -> None:
     """Turn this fork into the requested process, and send its ID to the client."""
-    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # It must not outlive the tests.
+    exit_with_parent()
     if request.role != "child":  # A stand-in forwards the signals that its group receives.
         os.setsid()
     _inherit_from(client)
@@ -278,7 +190,7 @@ def _run_main(argv: list[str]) -> int:
     return 0
 
 
-def _run_fork(request: Request, client: int, fds: list[int], link: socket.socket) -> NoReturn:
+def run_fork(request: Request, client: int, fds: list[int], link: socket.socket) -> NoReturn:
     """Run a request in this fork, and exit as an interpreter does, without freeing each object."""
     code = 1
     try:
@@ -297,56 +209,3 @@ def _run_fork(request: Request, client: int, fds: list[int], link: socket.socket
             signal.signal(signal.SIGINT, signal.SIG_DFL)
             signal.raise_signal(signal.SIGINT)
         os._exit(code)
-
-
-def _handle(link: socket.socket, stand_ins: dict[int, socket.socket]) -> None:
-    """Start the fork that a new connection requests, or decline by closing the connection."""
-    credentials = link.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
-    client, pid, fds = struct.unpack("3i", credentials)[0], -1, []
-    with suppress(OSError, EOFError):  # The client may have been killed.
-        message, fds, *_ = socket.recv_fds(link, 1 << 18, 64)
-        request = Request(*marshal.loads(message))
-        if _can_imitate(request, client, fds):
-            pid = os.fork() if request.role == "stand-in" else _fork_sibling()
-    if pid == 0:
-        _run_fork(request, client, fds, link)
-    for fd in fds:
-        os.close(fd)
-    if pid > 0 and request.role == "stand-in":
-        stand_ins[pid] = link
-    else:
-        link.close()
-
-
-def _report_exits(stand_ins: dict[int, socket.socket]) -> None:
-    with suppress(ChildProcessError):
-        while (exited := os.waitpid(-1, os.WNOHANG))[0]:
-            if link := stand_ins.pop(exited[0], None):
-                with link, suppress(OSError):
-                    link.send(b"exit %d" % os.waitstatus_to_exitcode(exited[1]))
-
-
-def serve(listener: socket.socket) -> NoReturn:
-    """Answer requests until this process is killed."""
-    stand_ins: dict[int, socket.socket] = {}
-    wakeup, notifier = os.pipe2(os.O_NONBLOCK)
-    signal.signal(signal.SIGCHLD, lambda *_: None)
-    signal.set_wakeup_fd(notifier, warn_on_full_buffer=False)
-    while True:
-        readable = select.select([listener, wakeup, *stand_ins.values()], [], [])[0]
-        for pid in [pid for pid, link in stand_ins.items() if link in readable]:
-            os.kill(pid, signal.SIGKILL)  # Its stand-in was killed.
-            stand_ins.pop(pid).close()
-        if wakeup in readable:
-            os.read(wakeup, 4096)
-            _report_exits(stand_ins)
-        if listener in readable:
-            _handle(listener.accept()[0], stand_ins)
-
-
-if __name__ == "__main__":
-    gc.disable()
-    _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then cleans up.
-    preload()
-    serve(socket.socket(fileno=int(sys.argv[1])))
