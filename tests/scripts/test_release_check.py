@@ -104,7 +104,9 @@ def test_the_jobs_of_a_part_together_run_all_of_it_once(commands):
     for job, command in commands.items():
         parts[job.partition("-")[0]].append(command.strip())
     explore = parts.pop("explore")
-    assert sum(int(re.match(r"EXAMPLES=(\d+) explore", each)[1]) for each in explore) == 100
+    assert (
+        sum(int(re.match(r"EXAMPLES=(\d+) explore", call_line)[1]) for call_line in explore) == 100
+    )
     assert parts.pop("soak") == ["soak --dry --kills 100", "soak endurance --dry"]
     assert {*parts["arm"].pop(0).split()[1:], "tests"} == set(ARM_STEPS)
     assert parts["arm"][0].endswith(" ".join(ARM_TESTS))

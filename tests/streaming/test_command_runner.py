@@ -89,5 +89,5 @@ def test_missing_command_is_named_in_the_error(tmp_path: Path) -> None:
 
 def test_failure_with_empty_stderr_is_reported(tmp_path: Path) -> None:
     with CommandRunner(("sh", "-c", "echo no cake; exit 3")) as program:
-        said = program.run_task(places(tmp_path), TASK_TIMEOUT_S)
-    assert said == "exit code 3: it wrote nothing to standard error"
+        task_result = program.run_task(places(tmp_path), TASK_TIMEOUT_S)
+    assert task_result == "exit code 3: it wrote nothing to standard error"

@@ -46,7 +46,7 @@ class Device:
         """Wait for the test to say what comes of it."""
         answer: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.wanted.put((effect, answer))
-        return answer.get(timeout=DEADLINE_S)  # a test that failed must not wait for ever
+        return answer.get(timeout=DEADLINE_S)  # a test that failed must not wait forever
 
     def take(self) -> tuple[Any, queue.SimpleQueue[tuple[Any, ...]]]:
         """Return the next effect and where its result goes."""

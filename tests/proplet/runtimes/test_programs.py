@@ -178,7 +178,7 @@ time.sleep(3600)
     for process in find_processes(mark):  # it was killed, and may still be ending
         with suppress(ProcessLookupError):
             handle = os.pidfd_open(int(process))
-            assert select.select([handle], [], [], DEADLINE_S)[0], "it goes on"
+            assert select.select([handle], [], [], DEADLINE_S)[0], "it still runs"
             os.close(handle)
 
 

@@ -362,9 +362,9 @@ def _driver(argv: list[str], log: Path, environment: dict[str, str]) -> Iterator
 
         def find_address() -> str | None:
             if run.poll() is not None:
-                said = log.read_text()
-                kind = PortTakenError if "Address already in use" in said else BrowserError
-                raise kind(f"{argv[0]} does not answer: {said}")
+                log_text = log.read_text()
+                kind = PortTakenError if "Address already in use" in log_text else BrowserError
+                raise kind(f"{argv[0]} does not answer: {log_text}")
             port = argv[1].partition("=")[2]
             if port == "0":
                 _, found, rest = log.read_text().partition("started successfully on port ")

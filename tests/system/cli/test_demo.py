@@ -82,9 +82,9 @@ def demo(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
         pytest.skip("mosquitto is not installed: the demo is tested with the embedded broker only")
     state = StateDir.at(tmp_path_factory.mktemp(f"demo-{request.param}") / "state")
     process = start("demo", "--json", "--state", state.root, "--broker", request.param)
-    out, said = process.communicate(timeout=2 * DEADLINE_S)
+    out, stderr = process.communicate(timeout=2 * DEADLINE_S)
     events = [json.loads(line) for line in out.splitlines()]
-    return Demo(request.param, state, process.returncode, events, said)
+    return Demo(request.param, state, process.returncode, events, stderr)
 
 
 def test_demo_reaches_95_percent_accuracy(demo: Demo) -> None:
@@ -158,8 +158,8 @@ def test_second_demo_continues_training_and_stay_keeps_the_dashboard_up(
         with urllib.request.urlopen(f"{page}/api/v1/now", timeout=DEADLINE_S) as answer:
             assert json.load(answer)["counts"]["proplets_online"] == 5
         process.send_signal(signal.SIGINT)
-        out, said = process.communicate(timeout=DEADLINE_S)
-        assert process.returncode == 0, (out, said)
+        out, stderr = process.communicate(timeout=DEADLINE_S)
+        assert process.returncode == 0, (out, stderr)
         assert "The state is saved." in out
     finally:  # a red test would leave it running for ever
         process.terminate()
@@ -268,8 +268,8 @@ def test_ctrl_c_stops_all_demo_processes_and_next_demo_resumes(state: StateDir) 
     with pytest.raises(ProcessLookupError):
         os.kill(instance.pid, 0)
     process = start("demo", "--state", state.root)
-    out, said = process.communicate(timeout=2 * DEADLINE_S)
-    assert process.returncode == 0, (out, said)
+    out, stderr = process.communicate(timeout=2 * DEADLINE_S)
+    assert process.returncode == 0, (out, stderr)
     assert "Continuing the demo that was interrupted." in out
     assert "round  3 of 15" not in out
     assert "round 15 of 15" in out

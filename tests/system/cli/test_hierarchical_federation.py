@@ -227,7 +227,7 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
         slow = {"epochs": 200, "lr": 0.001, "batch_size": 5}
         above.rounds.start("r-site-2", program="site", model="global_model", hyperparams=slow)
         wait_until(
-            lambda: any(each.round_id == "above:r-site-2:1" for each in here.rounds()),
+            lambda: any(entry.round_id == "above:r-site-2:1" for entry in here.rounds()),
             max_pause_s=0.02,
         )
         kill_and_wait(site.process.pid)
@@ -294,7 +294,7 @@ def closed_without_the_site(above: Roost, here: Roost) -> str:
     order = {"program": "site", "model_uri": "global_model", "hyperparams": slow}
     above.rounds.submit({**order, "round_id": "e:0001"})
     wait_until(
-        lambda: any(each.round_id == "above:e:0001:1" for each in here.rounds()), max_pause_s=0.02
+        lambda: any(entry.round_id == "above:e:0001:1" for entry in here.rounds()), max_pause_s=0.02
     )
     above.tasks.cancel("e:0001:north")
     assert outcome(above, "e:0002", {"epochs": 1}).verdicts == {"north": "accepted"}

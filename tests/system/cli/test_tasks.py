@@ -162,11 +162,11 @@ def test_killed_broker_restarts_and_retained_state_is_republished(
             boards = {PRESENCE.format(proplet_id=name) for name in PROPLETS}
             missing = {manifest, MODEL_INDEX.template, *boards}
             while missing:
-                told = wire.await_message(
+                awaited = wire.await_message(
                     lambda _: True, DEADLINE_S, f"not published again: {missing}"
                 )
-                is_there = told.topic not in boards or b'"online"' in told.payload
-                missing -= {told.topic} if is_there else set()
+                is_there = awaited.topic not in boards or b'"online"' in awaited.payload
+                missing -= {awaited.topic} if is_there else set()
         done = roost("round", "start", "--hyperparams", '{"lr":0.05}', "--timeout", 60, *at)
         assert done.code == 0, done
         task = ["task", "launch", image.out.strip(), "--proplet", "proplet-1", "--timeout", 60]

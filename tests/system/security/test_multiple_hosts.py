@@ -197,13 +197,13 @@ def test_round_survives_a_link_outage_and_an_address_change(
         attic.set_link(hub, plugged=False)
         hub.roost("round", "start", "--id", "far", "--participants", ",".join(BOARDS), "-k", 2,
                   "--time", ROUND_TIMEOUT_S, "--detach", *at)  # fmt: skip
-        assert any(told["updates"] == 1 for told in state)
-        assert any(told["status"] == "offline" for told in presence)
+        assert any(watched["updates"] == 1 for watched in state)
+        assert any(watched["status"] == "offline" for watched in presence)
         attic.move(ELSEWHERE)
         attic.set_link(hub, plugged=True)
-        assert any(told["status"] == "online" for told in presence)
-        told = hub.roost("round", "watch", "far", "--timeout", COMMAND_TIMEOUT_S, *at)
-        assert (told["outcome"], told["updates"]) == ("completed", 2), told
+        assert any(watched["status"] == "online" for watched in presence)
+        watched = hub.roost("round", "watch", "far", "--timeout", COMMAND_TIMEOUT_S, *at)
+        assert (watched["outcome"], watched["updates"]) == ("completed", 2), watched
         site.close()
         hub.move(MOVED)
         site.enter_context(up(hub, tmp_path / "state"))
