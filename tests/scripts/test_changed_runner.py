@@ -12,6 +12,7 @@ from scripts.changed.__main__ import report_not_run
 from scripts.changed.plugin import FAILURE
 from scripts.changed.runner import STARTUP_S, Runner
 from tests.support.parts import TESTS
+from tests.support.platforms import linux_only
 
 
 class FakeMachine:
@@ -119,7 +120,7 @@ print("not run:", runner.run_tests(sys.argv[1:], {}), "failed:", runner.failed)
 
 
 @pytest.mark.system
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a process adopt orphans")
+@linux_only
 def test_an_interrupted_run_keeps_its_order_and_its_failures_and_leaves_no_server(tmp_path):
     for name, text in PROJECT.items():
         (tmp_path / name).write_text(text)

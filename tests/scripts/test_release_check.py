@@ -13,10 +13,10 @@ import pytest
 from tests.support.emulated_arm import _TESTS as ARM_TESTS
 from tests.support.emulated_arm import STEPS as ARM_STEPS
 from tests.support.parts import TESTS, Slice, select_slice
+from tests.support.platforms import linux_only
 from tests.support.skips import COULD_NOT_RUN
 
 ROOT = TESTS.parent
-LINUX_ONLY = pytest.mark.skipif(sys.platform != "linux", reason="the release check needs Linux")
 FAKE_CHECK = """
 set -euo pipefail
 . .ci/jobs.sh
@@ -98,7 +98,7 @@ def test_pytest_slices_the_tests_that_other_options_have_selected(tmp_path):
     assert "expected K/N" in run(*collect, "--slice", "3/2", cwd=tmp_path).stderr
 
 
-@LINUX_ONLY
+@linux_only
 def test_the_jobs_of_a_part_together_run_all_of_it_once(commands):
     parts = defaultdict(list)
     for job, command in commands.items():
@@ -116,12 +116,12 @@ def test_the_jobs_of_a_part_together_run_all_of_it_once(commands):
         assert others == [first.replace(" 1/", f" {number}/") for number in range(2, total + 1)]
 
 
-@LINUX_ONLY
+@linux_only
 def test_the_committed_table_has_one_row_for_each_job(commands):
     assert list(read_table(TESTS / "release-check.txt")) == list(commands)
 
 
-@LINUX_ONLY
+@linux_only
 def test_a_part_runs_all_its_slices_and_each_run_updates_only_its_own_rows(project):
     commit = run("git", "rev-parse", "--short=9", "HEAD", cwd=project).stdout.strip()
     result = check(project, "sliced", "unfit")
@@ -140,14 +140,14 @@ def test_a_part_runs_all_its_slices_and_each_run_updates_only_its_own_rows(proje
     }
 
 
-@LINUX_ONLY
+@linux_only
 def test_the_table_has_cpu_seconds_before_wall_seconds(project):
     record = "JOBS=(good) COMMIT=abc SCRATCH=.; job_finished good passed 30 50 7"
     run("bash", "-c", FAKE_CHECK + record, cwd=project)
     assert read_table(project / "results.txt")["good"][1:] == ["abc", "50", "30", "passed"]
 
 
-@LINUX_ONLY
+@linux_only
 @pytest.mark.parametrize("name", ["sliced-3", "good-1", "typo"])
 def test_an_unknown_part_or_slice_is_rejected_before_anything_runs(project, name):
     assert check(project, "good", name).returncode == 2
@@ -163,7 +163,7 @@ good 2027-01-04T00:00:00Z abc 1 20 passed
 """
 
 
-@LINUX_ONLY
+@linux_only
 @pytest.mark.parametrize(
     ("seconds_left", "finished", "expected"),
     [
@@ -181,7 +181,7 @@ def test_the_next_job_is_the_stalest_that_fits(project, seconds_left, finished, 
     assert run("bash", "-c", FAKE_CHECK + choose, cwd=project).stdout.strip() == expected
 
 
-@LINUX_ONLY
+@linux_only
 def test_the_rotation_continues_after_a_failure_and_begins_with_what_it_left_out(project):
     (project / "results.txt").write_text(HISTORY)
     first, second = check(project, "stale"), check(project, "stale")
