@@ -50,26 +50,21 @@ def test_documented_curl_examples_work(roost: Roost, state: StateDir) -> None:
         assert httpx.get(f"{api}/schedules", timeout=DEADLINE_S).json()["total"] == 0
         models = [{"name": "own", "layers": [3, 2]}, {"name": "again", "data": "fruit"}]
         assert [
-            httpx.post(f"{api}/models", json=listed_model, timeout=DEADLINE_S).status_code
-            for listed_model in models
+            httpx.post(f"{api}/models", json=model_request, timeout=DEADLINE_S).status_code
+            for model_request in models
         ] == [201, 201]
-    said = [json.loads(listed_model) for listed_model in printed if listed_model]
+    said = [json.loads(each) for each in printed if each]
     role, digits, look, given, learned, pear, _, _, counts, schedule, found, slip = said
-    assert [listed_model["ignored"] for listed_model in said if "ignored" in listed_model] == []
+    assert [each["ignored"] for each in said if "ignored" in each] == []
     assert role["role"] == "operator"
     assert digits["state"] == "completed"
     assert digits["accuracy"] > 0.85  # The experiment's ID determines the seeds.
     assert load_file("best.safetensors")["layers.0.weight"].shape == (32, 64)
     assert Path("digits.onnx").read_bytes() == Path("global_model_v5.onnx").read_bytes()
-    assert (look["label"], [listed_model["rows"] for listed_model in given["proplets"]]) == (
-        "kind",
-        [200, 200],
-    )
+    assert (look["label"], [each["rows"] for each in given["proplets"]]) == ("kind", [200, 200])
     assert learned["notes"] == ["fruit predicts kind from colour, weight"]
     assert (learned["state"], pear["value"], pear["version"]) == ("completed", "pear", 5)
     assert (counts["words"], counts["counts"]["be"]) == (6, 2)
     assert "T06:00:00+0" in schedule["next_run"]
-    assert [(listed_model["kind"], listed_model["id"]) for listed_model in found["items"]] == [
-        ("task", "count")
-    ]
+    assert [(each["kind"], each["id"]) for each in found["items"]] == [("task", "count")]
     assert (slip["status"], "epochs" in slip["detail"]) == (422, True)

@@ -197,11 +197,11 @@ def test_round_survives_a_link_outage_and_an_address_change(
         attic.set_link(hub, plugged=False)
         hub.roost("round", "start", "--id", "far", "--participants", ",".join(BOARDS), "-k", 2,
                   "--time", ROUND_TIMEOUT_S, "--detach", *at)  # fmt: skip
-        assert any(watched["updates"] == 1 for watched in state)
-        assert any(watched["status"] == "offline" for watched in presence)
+        assert any(message["updates"] == 1 for message in state)
+        assert any(message["status"] == "offline" for message in presence)
         attic.move(ELSEWHERE)
         attic.set_link(hub, plugged=True)
-        assert any(watched["status"] == "online" for watched in presence)
+        assert any(message["status"] == "online" for message in presence)
         watched = hub.roost("round", "watch", "far", "--timeout", COMMAND_TIMEOUT_S, *at)
         assert (watched["outcome"], watched["updates"]) == ("completed", 2), watched
         site.close()
