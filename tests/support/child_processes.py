@@ -23,11 +23,3 @@ def children(pid: int) -> set[int]:
 def workers(pid: int) -> set[int]:
     """Return the worker processes that run a proplet's guests, which a fork server started."""
     return {worker for starter in children(pid) for worker in children(starter)}
-
-
-def has_exited(pid: int) -> bool:
-    """Return whether a process is gone or a zombie. conda's Python has no `os.pidfd_open`."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2][1] == "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return True

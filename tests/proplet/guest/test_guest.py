@@ -12,11 +12,12 @@ import pytest
 from roost.proplet.guest import Stopper
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.stderr_summary import find_error_line
+from roost.site.process_info import has_exited
 from wasmtime import wat2wasm
 
 from tests.proplet import guests
 from tests.proplet.conftest import RunGuest
-from tests.support.child_processes import children, has_exited, workers
+from tests.support.child_processes import children, workers
 from tests.support.processes import Process
 from tests.support.waiting import DEADLINE_S, wait_until
 
