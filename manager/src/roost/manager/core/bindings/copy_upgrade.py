@@ -31,9 +31,9 @@ def upgrade_copy(own: Table, versions: Sequence[Table]) -> Table:
         own: The user's document.
         versions: Every version of the built-in file, oldest first.
     """
-    if not any(_is_copy(own, version) for version in versions):
-        return own
     current = versions[-1]
+    if own == current or not any(_is_copy(own, version) for version in versions):
+        return own
     base = min(versions, key=lambda version: _distance("", version, own, current))
     return own if base is current else dict(_merge("", base, own, current))
 
