@@ -99,12 +99,15 @@ WRITTEN_ANYWHERE = {
 #: The tests that run Wasmtime, or check the proplet's declarations of its API.
 ENGINE_TESTS = ("test_worker.py", "test_module_cache.py", "test_guest.py", "test_memory.py")
 
+CORES = os.cpu_count() or 1
 PYTEST = ("-m", "pytest", "-q", "--no-header", "-p", "tests.support.progress")
 # Keep each file's tests in one worker, because they may share a running site.
 SIDE_BY_SIDE = ("--maxprocesses=8", "--dist=loadfile", "--no-loadscope-reorder")
-# Tests with real processes also wait for timers, so two workers are needed to keep a core busy.
 ON_ALL_CORES = ("-n", "auto", *SIDE_BY_SIDE)
-BESIDE_WAITING_ONES = ("-n", str((os.cpu_count() or 1) * 2), *SIDE_BY_SIDE)
+# Tests with real processes also wait for timers, so two workers are needed to keep a core busy.
+BESIDE_WAITING_ONES = ("-n", str(CORES * 2), *SIDE_BY_SIDE)
+# For each of two parts that run at once. A single worker would only add the cost of its reports.
+ON_HALF_THE_CORES = ("-n", str(CORES // 2), *SIDE_BY_SIDE) if CORES // 2 > 1 else ()
 
 
 def fail(message: str) -> None:
@@ -379,11 +382,12 @@ def coverage(args: "list[str]") -> None:
     developer_tools()
     tools = coverage_environment()
     pytest = (tools / "python", *PYTEST, "--cov", "--cov-report=", "--cov-fail-under=0", *args)
+    unit = (*pytest, "--part", "unit", *ON_HALF_THE_CORES)
     # Property tests draw the same examples in every run only if they share one process.
     run_together(
-        unit=("env", "COVERAGE_FILE=.coverage.unit", *pytest, "--part", "unit", *ON_ALL_CORES),
+        unit=("env", "COVERAGE_FILE=.coverage.unit", *unit),
         properties=("env", "COVERAGE_FILE=.coverage.properties", *pytest, "--part", "properties"),
-        libraries=(BIN / "python", *PYTEST, *args, "--part", "libraries", *ON_ALL_CORES),
+        libraries=(BIN / "python", *PYTEST, *args, "--part", "libraries", *ON_HALF_THE_CORES),
     )
     run(tools / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
     run(tools / "coverage", "report")

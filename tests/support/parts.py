@@ -8,13 +8,14 @@ divides any selection further, so that a long part can run in several short jobs
 import argparse
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Generator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 TESTS = Path(__file__).parents[1]
 _PARAMETER_SET = type(pytest.param())
@@ -136,7 +137,8 @@ def _possible_parts(file: Path) -> set[str]:
 
 
 def _marks(item: pytest.Item) -> set[str]:
-    return {mark.name for mark in item.iter_markers()}
+    marks = {mark.name for mark in item.iter_markers()}
+    return marks | {"hypothesis"} if is_hypothesis_test(getattr(item, "obj", None)) else marks
 
 
 def _own_part(item: pytest.Item) -> str:
@@ -181,12 +183,18 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return _possible_parts(collection_path).isdisjoint(parts) or None
 
 
-@pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select the tests of `--part`, and among them the tests of `--slice`."""
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(
+    config: pytest.Config, items: list[pytest.Item]
+) -> Generator[None]:
+    """Select the tests of `--part` before all other plugins, and those of `--slice` after them.
+
+    If any property test remains, Hypothesis spends seconds on parsing all loaded modules.
+    """
     if parts := config.getoption("--part"):
         in_parts = {item.nodeid for item in items if any(_is_in_part(item, p) for p in parts)}
         _keep_only(in_parts, config, items)
+    yield
     if share := config.getoption("--slice"):
         _keep_only(select_slice([item.nodeid for item in items], share), config, items)
 
