@@ -210,7 +210,8 @@ def test_server_never_sees_per_device_values(study):
     for file in (study.home / ".roost").rglob("*"):
         with suppress(OSError):  # The services are running, and some entries are folders.
             held.append(file.read_bytes())
-    everything = b"\n".join(held)
+    # Configuration files repeat the temporary folder, whose number could match a device's counts.
+    everything = b"\n".join(held).replace(bytes(study.home.parent), b"")
     assert len(find(totals, everything)) > 100
     assert find(single, everything) == set()
     assert find(single, b"x" + encode_text_numbers(b"%d" % max(single))) == {max(single)}
