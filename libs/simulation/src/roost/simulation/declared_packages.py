@@ -112,9 +112,10 @@ class InstalledPackages:
         """The top-level files and folders of each package."""
         entries = {}
         for name, package in self._packages.items():
-            rows = csv.reader((package.read_text("RECORD") or "").splitlines())
+            files = package.distribution
+            rows = csv.reader((files.read_text("RECORD") or "").splitlines())
             names = {row[0].partition("/")[0] for row in rows if row} - {"", "..", "__pycache__"}
-            entries[name] = {Path(str(package.locate_file(entry))) for entry in names}
+            entries[name] = {Path(str(files.locate_file(entry))) for entry in names}
         return entries
 
     def _select(self, texts: Iterable[str], extra: str) -> list[Requirement]:

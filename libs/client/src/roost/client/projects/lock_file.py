@@ -7,7 +7,6 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from importlib.metadata import distributions
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +22,7 @@ from roost.client.projects.setup_files import find_setup_file, read_install_requ
 from roost.client.state.service_faults import Notify
 from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
+from roost.projects.installed_packages import read_installed_packages
 from roost.projects.manifest import Pin
 from roost.projects.resolution import (
     PYTHON_MINORS,
@@ -207,7 +207,7 @@ def _used_versions(folder: Path) -> list[tuple[str, str]]:
     if (lock := folder / "uv.lock").exists():
         versions = _UV_LOCK_ENTRY.findall("\n".join(read_lines(lock)))
     else:
-        versions = [(str(package.name), str(package.version)) for package in distributions()]
+        versions = [(package.name, package.version) for package in read_installed_packages()]
     pairs = ((canonicalize_name(name), version.partition("+")[0]) for name, version in versions)
     return [pair for pair in pairs if _PLAIN_PIN.fullmatch("==".join(pair))]
 

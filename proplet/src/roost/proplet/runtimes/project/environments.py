@@ -10,7 +10,6 @@ import os
 import sys
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
-from importlib.metadata import Distribution
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +17,7 @@ from packaging.specifiers import SpecifierSet
 from roost.chassis.files import write_atomic
 from roost.projects.dependencies import Dependencies, package_name
 from roost.projects.errors import ProjectError
+from roost.projects.installed_packages import InstalledPackage
 from roost.projects.manifest import Pin, ProjectManifest
 from roost.projects.uv import run_uv_pip, split_indexes
 from roost.proplet.guest.untrusted_dirs import remove_tree
@@ -111,7 +111,7 @@ class EnvironmentCache:
         )
 
     def _adopt(
-        self, folder: str, pins: Mapping[str, Pin], existing: Mapping[str, Distribution]
+        self, folder: str, pins: Mapping[str, Pin], existing: Mapping[str, InstalledPackage]
     ) -> list[Pin] | None:
         """Return the packages of an environment from 0.3.0, unless it hides an owner's build."""
         if not (self.root / folder / _COMPLETE).exists():
@@ -126,7 +126,7 @@ class EnvironmentCache:
         manifest: ProjectManifest,
         approval: Approval,
         python: Interpreter,
-        existing: Mapping[str, Distribution],
+        existing: Mapping[str, InstalledPackage],
     ) -> list[Pin]:
         declared = Dependencies.decode(manifest.requirements)
         unmet = ", ".join(sorted(find_unmet(declared, existing, python.markers).values()))
@@ -229,7 +229,7 @@ def _site_packages(environment: Path) -> Path:
 
 
 def _compare(
-    wheel: Pin, pin: Pin | None, hidden: Distribution | None, folder: WheelFolder
+    wheel: Pin, pin: Pin | None, hidden: InstalledPackage | None, folder: WheelFolder
 ) -> PlannedPackage:
     """Describe how a chosen package differs from the author's and the owner's."""
     remarks = [f"instead of your {hidden.version}"] if hidden else []

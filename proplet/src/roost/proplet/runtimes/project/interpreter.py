@@ -4,7 +4,6 @@ import json
 import subprocess
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from importlib.metadata import Distribution, distributions
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +13,7 @@ from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from roost.projects.dependencies import Dependencies
 from roost.projects.errors import ProjectError
+from roost.projects.installed_packages import InstalledPackage, read_installed_packages
 from roost.projects.manifest import is_roost_package
 
 _TIMEOUT_S: Final = 120
@@ -79,12 +79,11 @@ def run_python(path: str, *arguments: str | Path) -> str:
     return result.stdout.decode(errors="replace")
 
 
-def list_packages(folders: Iterable[str]) -> dict[str, Distribution]:
+def list_packages(folders: Iterable[str]) -> dict[str, InstalledPackage]:
     """Return the packages in some folders by name, without importing any. The first one wins."""
-    packages: dict[str, Distribution] = {}
-    for package in distributions(path=list(folders)):
-        for name in package.metadata.get_all("Name") or ():
-            packages.setdefault(canonicalize_name(name), package)
+    packages: dict[str, InstalledPackage] = {}
+    for package in read_installed_packages(folders):
+        packages.setdefault(canonicalize_name(package.name), package)
     return packages
 
 
@@ -105,7 +104,7 @@ def find_linked_packages(folders: Iterable[str]) -> list[str]:
 
 
 def find_unmet(
-    dependencies: Dependencies, existing: Mapping[str, Distribution], markers: Mapping[str, str]
+    dependencies: Dependencies, existing: Mapping[str, InstalledPackage], markers: Mapping[str, str]
 ) -> dict[str, str]:
     """Describe each direct or indirect requirement that is not met, by package name.
 
@@ -135,7 +134,7 @@ def find_unmet(
         elif not versions or versions.contains(package.version, prereleases=True):
             for wanted in {(name, extra) for extra in ("", *requirement.extras)} - seen:
                 seen.add(wanted)
-                pending += [(*wanted, needed) for needed in package.requires or ()]
+                pending += [(*wanted, needed) for needed in package.requires]
         else:
             unmet[name] = f"{name}{versions} (it has {package.version})"
     return unmet

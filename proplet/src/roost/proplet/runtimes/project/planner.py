@@ -5,7 +5,6 @@ import tempfile
 import zipfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from importlib.metadata import Distribution
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +15,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 from roost.projects.dependencies import Dependencies
 from roost.projects.errors import MissingWheelsError, ProjectError
+from roost.projects.installed_packages import InstalledPackage
 from roost.projects.manifest import Pin, ProjectManifest, is_roost_package
 from roost.projects.resolution import (
     PYTHON_MINORS,
@@ -32,7 +32,7 @@ _STUB: Final = re.compile(r"^[\w.-]+ @ file:.*(\n +--hash.*)*", re.MULTILINE)
 _WORD: Final = re.compile(r"[a-z0-9][a-z0-9-]*")
 
 
-def is_owners_build(name: str, package: Distribution) -> bool:
+def is_owners_build(name: str, package: InstalledPackage) -> bool:
     """Return whether an existing package may be built for this hardware, so must never be hidden.
 
     The builds of conda and of some vendors have no local version such as `+cu126`.
@@ -53,7 +53,7 @@ class Planner:
         self,
         manifest: ProjectManifest,
         python: Interpreter,
-        existing: Mapping[str, Distribution],
+        existing: Mapping[str, InstalledPackage],
         indexes: Sequence[str],
         folder: WheelFolder,
     ) -> None:
@@ -187,7 +187,7 @@ class Planner:
         return False
 
 
-def _write_stubs(packages: Mapping[str, Distribution], scratch: Path) -> Iterator[str]:
+def _write_stubs(packages: Mapping[str, InstalledPackage], scratch: Path) -> Iterator[str]:
     """Present installed packages to uv as wheels without code, and yield a constraint for each."""
     folder = Path(tempfile.mkdtemp(dir=scratch))
     for name, package in packages.items():
@@ -197,7 +197,7 @@ def _write_stubs(packages: Mapping[str, Distribution], scratch: Path) -> Iterato
             stem = f"{name.replace('-', '_')}-{Version(package.version)}"
             metadata = [
                 f"Metadata-Version: 2.1\nName: {name}\nVersion: {package.version}",
-                *(f"Provides-Extra: {e}" for e in package.metadata.get_all("Provides-Extra") or ()),
+                *(f"Provides-Extra: {extra}" for extra in package.extras),
                 *(f"Requires-Dist: {text}" for text in _list_requirements(package, packages)),
             ]
             file = folder / f"{stem}-py3-none-any.whl"
@@ -207,9 +207,9 @@ def _write_stubs(packages: Mapping[str, Distribution], scratch: Path) -> Iterato
             yield f"{name} @ {file.as_uri()}"
 
 
-def _list_requirements(package: Distribution, retained: Collection[str]) -> Iterator[str]:
+def _list_requirements(package: InstalledPackage, retained: Collection[str]) -> Iterator[str]:
     """Yield a package's requirements, accepting version conflicts among the owner's packages."""
-    for text in package.requires or ():
+    for text in package.requires:
         with suppress(InvalidRequirement):
             requirement = Requirement(text)
             requirement.url = None
