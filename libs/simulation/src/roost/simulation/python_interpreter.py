@@ -13,8 +13,10 @@ from types import MappingProxyType
 import roost.train
 from roost.client.errors import UsageError
 
+_DEPENDENCIES = ("msgpack", "numpy", "safetensors")
+_MISSING_DEPENDENCY = {f"ModuleNotFoundError: No module named {name!r}" for name in _DEPENDENCIES}
 # Run in the script's interpreter to check that `roost.train` and its dependencies import.
-_PROBE = "import msgpack, numpy, safetensors, roost.train"
+_PROBE = f"import {', '.join(_DEPENDENCIES)}, roost.train"
 # Earlier releases lack this module, and cannot run on the pool of workers.
 _CURRENT_PROBE = f"{_PROBE}.simulated.layer_mounts"
 _PROBE_S = 60.0
@@ -50,13 +52,18 @@ def find_python(requested: str | None) -> ScriptInterpreter:
     candidates = [path, None if requested else sys.executable]
     problems = []
     for python in dict.fromkeys(option for option in candidates if option):
+        if not requested and python == sys.executable and not sys.flags.ignore_environment:
+            return ScriptInterpreter(python)  # This process has already imported `roost.train`.
         for env in _environments():
             problem = _import_error(python, env, _CURRENT_PROBE)
             if problem is None:
                 return ScriptInterpreter(python, env)
             problems.append((python, problem))
-        if _import_error(python, {}, _PROBE) is None:
-            return ScriptInterpreter(python, _prepend_to_path(_link_train_package()))
+            if problem in _MISSING_DEPENDENCY:
+                break  # The remaining probes would fail in the same way.
+        else:
+            if _import_error(python, {}, _PROBE) is None:
+                return ScriptInterpreter(python, _prepend_to_path(_link_train_package()))
     python, problem = problems[0]
     raise UsageError(
         f"{python} cannot import roost.train: {problem}. Install its dependencies with `{python} "
