@@ -10,7 +10,8 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from importlib.metadata import PathDistribution, distributions
 from pathlib import Path
 from typing import Final
@@ -134,10 +135,28 @@ def _distribution(target: Path, dist_info: Path) -> tuple[str, Iterable[tuple[st
 
 
 def _pack(folder: Path, name: str, files: Iterable[tuple[str, bytes]]) -> Package:
-    partial = folder / f".{name}.partial"
-    with zipfile.ZipFile(partial, "w", zipfile.ZIP_DEFLATED) as archive:
-        for path, content in sorted(files):
-            archive.writestr(zipfile.ZipInfo(path, _ZIP_EPOCH), content, zipfile.ZIP_DEFLATED)
-    sha256 = hashlib.sha256(partial.read_bytes()).hexdigest()
-    partial.replace(folder / sha256)
+    entries = sorted(files)
+    if (file := _find_package(folder, entries)) is None:
+        file = folder / f".{name}.partial"
+        with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+            for path, content in entries:
+                archive.writestr(zipfile.ZipInfo(path, _ZIP_EPOCH), content, zipfile.ZIP_DEFLATED)
+    sha256 = hashlib.sha256(file.read_bytes()).hexdigest()
+    file.replace(folder / sha256)
     return Package(name=name, sha256=sha256, size=(folder / sha256).stat().st_size)
+
+
+def _find_package(folder: Path, entries: Sequence[tuple[str, bytes]]) -> Path | None:
+    """Return an intact package of an earlier build with exactly these files, or None.
+
+    Comparing a package takes a fraction of the time that compressing it again would take.
+    """
+    for file in folder.iterdir():
+        with suppress(OSError, zipfile.BadZipFile), zipfile.ZipFile(file) as archive:
+            if (
+                archive.namelist() == [path for path, _ in entries]
+                and hashlib.sha256(file.read_bytes()).hexdigest() == file.name
+                and all(archive.read(path) == content for path, content in entries)
+            ):
+                return file
+    return None
