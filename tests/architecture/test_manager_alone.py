@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.bytecode import reuse_bytecode
 from tests.support.uv import uv
 from tests.support.waiting import DEADLINE_S
 
@@ -31,6 +32,7 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> str:
        {"UV_PROJECT_ENVIRONMENT": str(environment)})  # fmt: skip
     inside = str(environment / "bin" / "python")
     uv(["pip", "install", "--python", inside, *(f"{each}=={version(each)}" for each in TOOLS)])
+    reuse_bytecode(next(environment.glob("lib/*/site-packages")))
     return inside
 
 

@@ -4,6 +4,7 @@ import functools
 from pathlib import Path
 
 import pytest
+import wasmtime
 from roost.client_wasm import guest_path, released_guests
 from roost.protocol.round.formats.model import parse_model
 from roost.tables import PublicColumns, schema_from_json
@@ -19,14 +20,20 @@ GUESTS = [
 ]
 
 
+@functools.cache
+def compile_guest(guest: Path) -> tuple[wasmtime.Engine, wasmtime.Module]:
+    """Compile a release of the guest, once for all tests."""
+    engine = wasmtime.Engine()
+    return engine, wasmtime.Module.from_file(engine, str(guest))
+
+
 @pytest.mark.parametrize("folder", KEPT, ids=lambda path: path.name)
 @pytest.mark.parametrize("guest", GUESTS, ids=lambda path: path.stem)
 def test_every_guest_release_trains_on_recorded_tables(
     folder: Path, guest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Record each new format in a new folder, and keep the old folders."""
-    monkeypatch.setattr(runner, "guest_path", lambda: guest)
-    monkeypatch.setattr(runner, "_compiled", runner._compiled.__wrapped__)
+    monkeypatch.setattr(runner, "_compiled", lambda: compile_guest(guest))
     files = {f"train/{file.name}": file.read_bytes() for file in (folder / "fruit").iterdir()}
     model = (folder / "model.safetensors").read_bytes()
     done = run(Job(model, files, {"epochs": 40, "batch_size": 2}))
@@ -40,8 +47,7 @@ def test_only_guests_with_person_grouping_train_on_a_table_with_ids(
     guest: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """TABLE-009, DP-017: an earlier guest would protect rows instead of people."""
-    monkeypatch.setattr(runner, "guest_path", lambda: guest)
-    monkeypatch.setattr(runner, "_compiled", functools.cache(runner._compiled.__wrapped__))
+    monkeypatch.setattr(runner, "_compiled", lambda: compile_guest(guest))
     folder = Path(__file__).parent / "tables_with_ids/1/fruit"
     files = {f"train/{file.name}": file.read_bytes() for file in folder.iterdir()}
     model = (Path(__file__).parent / "tables/4/model.safetensors").read_bytes()

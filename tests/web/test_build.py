@@ -41,7 +41,7 @@ def test_checked_in_bundles_match_a_fresh_build(tmp_path: Path) -> None:
             timeout=2 * DEADLINE_S,
         )
 
-    fetched = run("ci", "--ignore-scripts", "--prefer-offline")
+    fetched = run("ci", "--ignore-scripts", "--prefer-offline", "--no-audit")
     if fetched.returncode:
         assert "EUSAGE" not in fetched.stderr, fetched.stderr
         pytest.skip(f"SKIPPED LOUDLY: npm fetches nothing here: {fetched.stderr[-300:]}")

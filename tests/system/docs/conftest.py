@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from roost.site.broker_config.mosquitto import find_mosquitto
 
+from tests.support.bytecode import reuse_bytecode
 from tests.support.cli import roost, state
 from tests.support.environment import CPU_SETTINGS
 from tests.support.processes import forks_of
@@ -24,6 +25,7 @@ def _install_wheel(folder: Path) -> None:
     uv(["venv", "--python", sys.executable, venv])
     uv(["pip", "install", "--python", venv, built_wheel()])
     [packages] = venv.glob("lib/*/site-packages")
+    reuse_bytecode(packages)
     borrowed = (path for path in sys.path if path.endswith("site-packages"))
     (packages / "borrowed.pth").write_text("\n".join(borrowed))
     shutil.copy(ROOT / "tests/as_installed/sitecustomize.py", packages / "fork_client.py")

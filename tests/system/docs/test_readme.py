@@ -23,6 +23,7 @@ from roost.client.modeling.architectures import init_mlp
 from roost.ios_bridge.simulator.client import pair
 from roost.protocol.round.formats.model import encode_safetensors
 
+from tests.support.bytecode import reuse_bytecode
 from tests.support.processes import Process, forks_of
 from tests.support.tutorial import Page, matches
 from tests.support.waiting import DEADLINE_S, wait_until
@@ -173,6 +174,7 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
         if name and (ROOT / name).is_file():
             (home / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, home / name)
+    reuse_bytecode(home, [ROOT])
     reader = Reader(home, free_port(), [])
     with reader.cleanup:
         yield reader

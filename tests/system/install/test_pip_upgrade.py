@@ -31,8 +31,20 @@ def test_pip_upgrade_installs_this_version_with_its_commit(package, tmp_path):
     uv(["venv", "--python", sys.executable, tmp_path])
     uv(["pip", "install", "--python", python, "pip", "hatchling"])
     previous, head = run("git", "rev-parse", LAST_RELEASE, "HEAD").split()
+    # Like a hosting service, this origin lets pip fetch the files of one commit, not of all.
+    origin = tmp_path / "roost.git"
+    run(
+        "git",
+        "clone",
+        "--bare",
+        "--shared",
+        "--config",
+        "uploadpack.allowFilter=true",
+        ROOT,
+        origin,
+    )
     for commit, version in ((previous, RELEASES[LAST_RELEASE]), (head, VERSION)):
-        words = shlex.split(command.replace("URL", f"{ROOT.as_uri()}@{commit}"))
+        words = shlex.split(command.replace("URL", f"{origin.as_uri()}@{commit}"))
         run(python, "-m", *words, "--no-deps", "--no-index", "--no-build-isolation",
             "--no-compile", "--no-cache-dir")  # fmt: skip
         assert run(python, "-I", "-c", PRINT_VERSION) == f"{version}+g{commit[:8]}"

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from tests.support.bytecode import reuse_bytecode
 from tests.support.environment import CPU_SETTINGS
 from tests.support.processes import Process
 from tests.support.uv import uv
@@ -45,7 +46,13 @@ class User:
     def install(cls, wheel: Path, place: Path) -> "User":
         """Install a wheel below `place`."""
         user = cls.create(place)
-        uv(["pip", "install", "--compile-bytecode", "--python", user.venv / "bin/python", wheel])
+        uv(["pip", "install", "--python", user.venv / "bin/python", wheel])
+        [packages] = user.venv.glob("lib/*/site-packages")
+        reuse_bytecode(packages)
+        if user.uid is not None:  # Let the user's Python store the bytecode that is still missing.
+            for cache in {module.with_name("__pycache__") for module in packages.rglob("*.py")}:
+                cache.mkdir(exist_ok=True)
+                shutil.chown(cache, user.uid, user.uid)
         return user
 
     @classmethod
