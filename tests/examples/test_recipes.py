@@ -2,14 +2,13 @@
 
 import importlib.util
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
-from tests.train.device import ScriptTask, environment
+from tests.train.device import ScriptTask, run
 
 RECIPES = Path(__file__).parents[2] / "examples/recipes"
 #: Not in the lock: with what they need, each is larger than all of Roost.
@@ -30,13 +29,12 @@ CASES = [
 
 def start(name: str, given: ScriptTask, *args: str) -> subprocess.CompletedProcess[str]:
     """Run a recipe as a device does."""
-    # What `tests/conftest.py` puts on the path hides packages that these libraries need.
+    library = "torch" if "torch" in NEEDS[name] else None
     name, _, backend = name.partition(" on ")
-    env = environment(given, PYTHONPATH="", KERAS_BACKEND=backend or "torch", HF_HUB_OFFLINE="1")
-    command = [sys.executable, "-m", "roost.train", RECIPES / f"{name}.py", *args]
-    return subprocess.run(
-        command, cwd=given.folder, env=env, capture_output=True, text=True, check=False
-    )
+    # What `tests/conftest.py` puts on the path hides packages that these libraries need.
+    env = {"PYTHONPATH": "", "KERAS_BACKEND": backend or "torch", "HF_HUB_OFFLINE": "1"}
+    command = ("-m", "roost.train", RECIPES / f"{name}.py", *args)
+    return run(command, given, library=library, cwd=given.folder, **env)
 
 
 def tiny_model(folder: Path) -> str:
@@ -77,7 +75,9 @@ def test_recipe_creates_a_model_that_another_device_trains(tmp_path: Path, name:
 def test_voting_across_device_forests_exceeds_90_percent_accuracy(tmp_path: Path) -> None:
     tasks = [ScriptTask(tmp_path / f"t{n}") for n in (1, 2)]
     for task in tasks:
-        subprocess.run([sys.executable, RECIPES / "forest.py"], env=environment(task), check=True)
+        trained = run(RECIPES / "forest.py", task)
+        assert trained.returncode == 0, trained.stderr
     files = [task.folder / "out/forest" for task in tasks]
-    said = subprocess.check_output([sys.executable, RECIPES / "vote.py", *files], text=True)
-    assert float(said.split()[-1]) > 0.9
+    voted = run((RECIPES / "vote.py", *files), ScriptTask(tmp_path / "vote"))
+    assert voted.returncode == 0, voted.stderr
+    assert float(voted.stdout.split()[-1]) > 0.9

@@ -71,11 +71,7 @@ def test_interrupted_run_resumes_to_the_same_tensors(
     line = "train.py --devices 3 --rounds 4 --workers 1 --strategy fedavgm --update-type topk:0.2"
     options = [*line.split(), "--state", ".roost"]
     command = [sys.executable, "-m", "roost.cli", "try", *options]
-    with Process(
-        command,
-        env={**os.environ, "STOP_CACHE": str(stop)},
-        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
-    ) as process:
+    with Process(command, env={**os.environ, "STOP_CACHE": str(stop)}) as process:
         try:
             wait_until((stop / "reached").exists, "round 3 begins")
             assert "is running in" in roost("try", *options).err

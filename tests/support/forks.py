@@ -1,7 +1,8 @@
 """A pytest plugin that gives each worker a fork server, from its first test that starts processes.
 
-A fork has already imported all of Roost, which would hide a missing import, a slow start or a
-change in memory use. Mark a test of such things `new_interpreters`, or pass `--new-interpreters`.
+A fork has already imported all of Roost, or a training script's library, which would hide a missing
+import, a slow start or a change in memory use. Mark a test of such things `new_interpreters`, or
+pass `--new-interpreters`.
 """
 
 import os
@@ -11,7 +12,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.support.processes import FORK_SERVER, fork_server
+from tests.support.processes import FORK_SERVER, LIBRARY_SERVERS, fork_server
 
 _ADDRESS = pytest.StashKey[str]()
 
@@ -19,6 +20,10 @@ _ADDRESS = pytest.StashKey[str]()
 def pytest_addoption(parser: pytest.Parser) -> None:
     summary = "start a new interpreter for each command and service, instead of a fork"
     parser.addoption("--new-interpreters", action="store_true", help=summary)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.add_cleanup(LIBRARY_SERVERS.close)
 
 
 def _may_fork(item: pytest.Item) -> bool:
@@ -31,6 +36,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     """Offer the fork server to a test and its fixtures."""
     stash = item.config.stash
     os.environ.pop(FORK_SERVER, None)
+    LIBRARY_SERVERS.is_enabled = _may_fork(item)
     if _may_fork(item):
         starts_processes = any(mark.name in ("system", "slow") for mark in item.iter_markers())
         if starts_processes and _ADDRESS not in stash:

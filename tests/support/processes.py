@@ -6,7 +6,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from inspect import signature
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -32,15 +32,24 @@ class Process(subprocess.Popen):
     program is executed, as is Roost in a test that is marked `new_interpreters`.
     """
 
+    def __init__(self, *args: Any, server: str | None = None, **options: Any) -> None:
+        """Start a program. `server` is the address of a fork server for any script or module."""
+        self._server = server
+        super().__init__(*args, **options)
+
     def _execute_child(self, *args: Any) -> None:
         call = _EXECUTE_CHILD.bind(self, *args)
         options = call.arguments
-        argv = _python_arguments(options["args"]) if FORK_SERVER in os.environ else None
+        if server := self._server:
+            argv = list(map(os.fsdecode, options["args"]))
+        else:
+            server = os.environ.get(FORK_SERVER)
+            argv = _python_arguments(options["args"]) if server else None
         if argv is None:
             super()._execute_child(*args)
             return
         env = dict(os.environ if options["env"] is None else options["env"])
-        if (pid := _request_fork(argv, env, options)) is None:
+        if (pid := _request_fork(server, argv, env, options)) is None:
             env.pop(FORK_SERVER, None)  # The caller expects the command itself, not a stand-in.
             call.arguments["env"] = env
             super()._execute_child(*call.args[1:])
@@ -62,7 +71,7 @@ def _python_arguments(command: Sequence[object]) -> list[str] | None:
 
 
 def _request_fork(
-    argv: list[str], env: Mapping[str, Any], options: Mapping[str, Any]
+    server: str, argv: list[str], env: Mapping[str, Any], options: Mapping[str, Any]
 ) -> int | None:
     """Start a fork with the options of `Popen`. Return its ID, or None if it cannot be a fork."""
     cwd = Path(options["cwd"] or ".").absolute()
@@ -75,7 +84,7 @@ def _request_fork(
     role = "session leader" if options["start_new_session"] else "child"
     request = marshal.dumps((argv, env, str(cwd), list(fds), role))
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as link, suppress(OSError):
-        link.connect(os.environ[FORK_SERVER])
+        link.connect(server)
         socket.send_fds(link, [request], list(fds.values()))
         pid = int(link.recv(32) or 0)
         link.recv(1)  # The fork closes the connection when it has only the requested files.
@@ -85,17 +94,22 @@ def _request_fork(
 
 @contextmanager
 def fork_server(
-    python: Path | str = sys.executable, env: Mapping[str, str] | None = None
+    python: Path | str = sys.executable,
+    env: Mapping[str, str] | None = None,
+    library: str | None = None,
 ) -> Iterator[str]:
-    """Run a fork server, and yield its address. Requests wait until it has imported Roost."""
-    script = Path(__file__).with_name("fork_server")
+    """Run a fork server, and yield its address.
+
+    Requests wait until the server has imported `library`, or Roost if that is None.
+    """
+    script, preload = Path(__file__).with_name("fork_server"), [library] if library else []
     with TemporaryDirectory(prefix="forks-") as folder:
         with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
             listener.bind(f"{folder}/socket")
             listener.listen()
             server = Process(
-                [python, "-P", script, str(listener.fileno())], pass_fds=[listener.fileno()],
-                env=env, cwd="/", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+                [python, "-P", script, str(listener.fileno()), *preload], env=env, cwd="/",
+                pass_fds=[listener.fileno()], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
             )  # fmt: skip
         try:
             yield f"{folder}/socket"
@@ -104,6 +118,30 @@ def fork_server(
             server.kill()
             server.wait()
         assert not has_failed, f"the fork server exited with {server.returncode}"
+
+
+class LibraryServers(ExitStack):
+    """The fork servers for training scripts: one for each library, from its first script.
+
+    Attributes:
+        is_enabled: Whether the current test's scripts may be forks.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_enabled = False
+        self._addresses: dict[str, str] = {}
+
+    def get_or_start(self, library: str, env: Mapping[str, str]) -> str | None:
+        """Return the address of a library's server, or None if the test needs new interpreters."""
+        if not self.is_enabled:
+            return None
+        if library not in self._addresses:
+            self._addresses[library] = self.enter_context(fork_server(env=env, library=library))
+        return self._addresses[library]
+
+
+LIBRARY_SERVERS: Final = LibraryServers()
 
 
 @contextmanager

@@ -12,8 +12,9 @@ import psutil
 import pytest
 
 from tests.support.platforms import linux_only
-from tests.support.processes import FORK_SERVER, Process
+from tests.support.processes import FORK_SERVER, LIBRARY_SERVERS, Process
 from tests.support.waiting import wait_until
+from tests.train.device import ScriptTask, run
 
 pytestmark = [pytest.mark.system, linux_only]
 #: Reports what it has inherited, then exits with the number that it reads.
@@ -105,3 +106,26 @@ def test_a_command_that_cannot_be_a_fork_does_not_become_a_stand_in():
 def test_a_marked_test_gets_new_interpreters(probe):
     assert not report([sys.executable, "-m", "roost.probe"])[0]
     assert not report([sys.executable, probe])[0]
+
+
+#: Reports which modules were preloaded, then how it was started, and fails.
+SCRIPT = """
+import atexit, sys
+print("numpy" in sys.modules, "roost.train" in sys.modules)
+print(sys.argv, sys.path[0], __name__, __file__, __spec__)
+atexit.register(lambda: print(repr(sys.last_value), vars(sys.modules["__main__"]) is globals()))
+raise KeyError("no data")
+"""
+
+
+def test_a_training_script_gets_its_library_and_behaves_as_in_a_new_interpreter(
+    tmp_path, monkeypatch
+):
+    (tmp_path / "train.py").write_text(SCRIPT)
+    task = ScriptTask(tmp_path / "task")
+    forked = run(("train.py", "a b"), task, cwd=tmp_path)
+    monkeypatch.setattr(LIBRARY_SERVERS, "is_enabled", False)
+    new = run(("train.py", "a b"), task, cwd=tmp_path)
+    assert forked.stdout.startswith("True False\n")
+    assert forked.stdout.replace("True", "False", 1) == new.stdout
+    assert forked.returncode == new.returncode == 1

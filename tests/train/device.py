@@ -2,10 +2,11 @@
 
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,12 +23,17 @@ from roost.protocol.round.formats.model import (
 from roost.protocol.round.formats.update import Update, parse_update
 from roost.train.weights.model_files import read_model
 
-from tests.support.processes import Process
+from tests.support.processes import LIBRARY_SERVERS, Process
 from tests.support.waiting import DEADLINE_S
 
 #: Two at most: other tests run beside these.
 THREADS = {"OMP_NUM_THREADS": "2", "MKL_NUM_THREADS": "2"}
 PROPLET = "device-1"
+#: The libraries that have a fork server besides NumPy, starting with the slowest import.
+_SLOW_LIBRARIES = ("torch", "flax", "sklearn")
+
+Script = Path | tuple[Path | str, ...]
+"""A script's file, or all arguments of the interpreter."""
 
 
 @dataclass
@@ -98,18 +104,45 @@ def environment(given: ScriptTask, **more: str) -> dict[str, str]:
     return {**kept, **THREADS, "ROOST_KEPT": str(given.folder.parent), **given.environ, **more}
 
 
+def _slowest_library(words: Sequence[Path | str]) -> str:
+    """Return the slowest library that the script in these arguments imports at its top level."""
+    script = next(Path(word) for word in words if str(word).endswith(".py"))
+    source = script.read_text("utf-8") if script.exists() else ""
+    imports = " ".join(re.findall(r"^(?:import|from) .*", source, re.MULTILINE))
+    return next((name for name in _SLOW_LIBRARIES if re.search(rf"\b{name}\b", imports)), "numpy")
+
+
+def _start(
+    script: Script, python: Path | str, library: str | None = None, **options: Any
+) -> Process[str]:
+    """Start a script with pipes for its output, if possible in a fork that has its library."""
+    words = script if isinstance(script, tuple) else (script,)
+    # What `tests/conftest.py` puts on the path hides packages that Flax needs.
+    server_env = {**os.environ, **THREADS, "PYTHONPATH": ""}
+    server = LIBRARY_SERVERS.get_or_start(library or _slowest_library(words), server_env)
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    return Process([python, *words], server=server, text=True, **pipes, **options)
+
+
 def run(
-    script: Path, given: ScriptTask, *, python: Path | str = sys.executable, **env: str
+    script: Script,
+    given: ScriptTask,
+    *,
+    python: Path | str = sys.executable,
+    library: str | None = None,
+    cwd: Path | None = None,
+    **env: str,
 ) -> subprocess.CompletedProcess[str]:
-    """Run a script for one task and wait for its end."""
-    return subprocess.run(
-        [python, script],
-        env=environment(given, **env),
-        capture_output=True,
-        text=True,
-        timeout=2 * DEADLINE_S,
-        check=False,
-    )
+    """Run a script for one task and wait for its end.
+
+    `library` is the library to preload. With None, the script's own imports decide.
+    """
+    with _start(script, python, library, cwd=cwd, env=environment(given, **env)) as process:
+        try:
+            stdout, stderr = process.communicate(timeout=2 * DEADLINE_S)
+        finally:
+            process.kill()
+    return subprocess.CompletedProcess(process.args, process.returncode, stdout, stderr)
 
 
 class WarmScript:
@@ -139,25 +172,14 @@ class WarmScript:
 
 @contextmanager
 def warm_script(
-    script: Path | tuple[str, ...],
-    given: ScriptTask,
-    *,
-    python: Path | str = sys.executable,
-    **env: str,
+    script: Script, given: ScriptTask, *, python: Path | str = sys.executable, **env: str
 ) -> Iterator[WarmScript]:
     """Start a script, or Python with other arguments, that can run several tasks."""
-    words = script if isinstance(script, tuple) else (script,)
     ours, theirs = socket.socketpair()
     ours.settimeout(2 * DEADLINE_S)
     with ours, theirs:
-        process = Process(
-            [python, *words],
-            env=environment(given, ROOST_CONTROL=str(theirs.fileno()), **env),
-            pass_fds=(theirs.fileno(),),
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
+        variables = environment(given, ROOST_CONTROL=str(theirs.fileno()), **env)
+        process = _start(script, python, env=variables, pass_fds=(theirs.fileno(),))
         theirs.close()
         with process:
             try:

@@ -57,6 +57,7 @@ def test_later_private_rounds_train_and_are_still_checked(tmp_path):
     assert "update" not in outputs(with_batch_statistics)
 
 
+@pytest.mark.new_interpreters
 def test_library_that_starts_autograd_threads_is_not_preloaded(tmp_path, tmp_path_factory):
     libraries = tmp_path_factory.mktemp("libraries")
     (libraries / "library.py").write_text(EXPORT + "model(torch.ones(4)).sum().backward()\n")

@@ -48,6 +48,7 @@ with fl.round(model, samples=1):
 """
 
 
+@pytest.mark.new_interpreters
 def test_unclosed_files_are_complete_when_the_script_stays_loaded(tmp_path: Path) -> None:
     """Buffers, compression trailers and finalizers are handled as at a normal exit."""
     (tmp_path / "helper.py").write_text("log = open('helper.bin', 'wb')\n")

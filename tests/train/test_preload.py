@@ -9,6 +9,7 @@ import pytest
 
 from .device import ScriptTask, warm_script
 
+pytestmark = pytest.mark.new_interpreters
 #: A library that takes long would be noticed by its users; this one tells who loaded it, and how.
 LIBRARY = "import os\npid, told = os.getpid(), os.environ.get('TOLD')\n"
 SCRIPT = """

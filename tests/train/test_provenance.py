@@ -45,6 +45,7 @@ def train(script, round_id="r", variables=None, **env):
     return task, result.stdout
 
 
+@pytest.mark.new_interpreters
 def test_digest_follows_the_code_and_ignores_how_it_was_saved(tmp_path):
     """CODE-001, CODE-002."""
     windows = write_project(tmp_path / "Klinik Süd").with_name("main.py")
@@ -74,6 +75,7 @@ def test_owner_policy_leaves_only_the_project_digest(tmp_path):
     assert task.update().provenance.model_dump(exclude_defaults=True) == {"project": digest}
 
 
+@pytest.mark.new_interpreters
 def test_secure_round_report_does_not_depend_on_the_data(tmp_path):
     """CODE-003. An environment variable stands in for the data."""
     branch = "import os\nif os.environ['SICK']:\n    __import__('rare')\n    import click\n"

@@ -326,6 +326,7 @@ def test_edited_script_takes_effect_in_the_next_task(script: Path, tmp_path: Pat
     assert [each.updated_tensors()["w"].tolist() for each in (first, second)] == [[1, 1], [5, 5]]
 
 
+@pytest.mark.new_interpreters
 def test_libraries_in_a_project_venv_stay_loaded_but_project_modules_reload(
     script: Path, tmp_path: Path
 ) -> None:

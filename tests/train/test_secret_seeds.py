@@ -159,6 +159,7 @@ def test_split_needs_no_writable_folder(device: Device, capsys: Any) -> None:
     assert "upgrade this device's proplet" in capsys.readouterr().out
 
 
+@pytest.mark.new_interpreters
 def test_warm_process_draws_what_a_new_one_does(device: Device) -> None:
     """SEED-003, SEED-004. A seed that the setup read must not serve another base model."""
     (script := device.folder / "train.py").write_text(SCRIPT)

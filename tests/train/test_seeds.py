@@ -9,7 +9,8 @@ from roost.train.seeds import seed_of
 
 from .device import PROPLET, ScriptTask, run, warm_script
 
-pytestmark = pytest.mark.extra
+# Forks would share a hash seed, and would have imported the libraries before any seeding.
+pytestmark = [pytest.mark.extra, pytest.mark.new_interpreters]
 
 SCRIPT = """
 import numpy as np

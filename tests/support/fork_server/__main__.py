@@ -9,6 +9,9 @@ There are two clients. `tests.support.processes.Process` gets a fork that is its
 tests/as_installed/sitecustomize.py stands in for a `roost` command that another program started,
 and the server reports the fork's exit to it.
 
+With a library's name as its second argument, the server imports that library instead of Roost. Its
+forks run training scripts, which would otherwise each spend seconds on importing PyTorch.
+
 Python runs this folder as a script, also in an environment with the installed wheel. Its modules
 therefore import each other by their plain names.
 """
@@ -25,7 +28,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from fork_imitation import Request, can_imitate, exit_with_parent, fork_sibling, run_fork
-from fork_preload import preload
+from library_preload import preload_library
 
 
 def _handle(link: socket.socket, stand_ins: dict[int, socket.socket]) -> None:
@@ -73,10 +76,24 @@ def serve(listener: socket.socket) -> NoReturn:
             _handle(listener.accept()[0], stand_ins)
 
 
+def _end_library_threads() -> None:
+    """Run the handler that ends OpenBLAS's threads at a fork, because `clone` would not run it."""
+    if os.fork() == 0:
+        os._exit(0)
+    os.wait()
+
+
 if __name__ == "__main__":
     gc.disable()
     exit_with_parent()
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is for pytest, which then cleans up.
+    if sys.argv[2:]:
+        preload_library(sys.argv[2])
+    else:
+        from fork_preload import preload  # This module itself imports much of Roost.
+
+        preload()
     del sys.path[0]  # this folder
-    preload()
+    gc.freeze()
+    _end_library_threads()
     serve(socket.socket(fileno=int(sys.argv[1])))

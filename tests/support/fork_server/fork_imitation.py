@@ -2,6 +2,7 @@
 
 # ruff: noqa: SIM115 - the standard streams stay open
 import atexit
+import builtins
 import ctypes
 import gc
 import os
@@ -18,6 +19,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from fcntl import F_DUPFD, fcntl
 from pathlib import Path
+from types import ModuleType
 from typing import NamedTuple, NoReturn
 
 from roost.supervisor.processes.process_identity import set_process_identity
@@ -25,8 +27,10 @@ from roost.supervisor.processes.process_identity import set_process_identity
 #: Prefixes of the variables that Python, the C library or a preloaded module reads at startup.
 _STARTUP_VARIABLES = (
     "PYTHON", "LD_", "GLIBC_", "MALLOC_", "OMP_NUM_", "OPENBLAS_NUM_", "COVERAGE_", "NO_COLOR",
-    "FORCE_COLOR", "ROOST_TASK=", "ROOST_CONTROL=", "TORCHELASTIC_",
+    "FORCE_COLOR",
 )  # fmt: skip
+#: Prefixes of the variables that `roost.train` reads on import.
+_TASK_VARIABLES = ("ROOST_TASK=", "ROOST_CONTROL=", "TORCHELASTIC_")
 _AS_INSTALLED = str(Path(__file__).parents[2] / "as_installed")
 _CREDENTIALS = ("Uid", "Gid", "Groups", "CapEff", "NoNewPrivs", "Seccomp", "Cpus_allowed")
 _LIMITS = {getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}
@@ -79,7 +83,8 @@ def _startup_settings(env: Mapping[str, str]) -> set[str]:
     paths = [path for path in env.get("PYTHONPATH", "").split(":") if path != _AS_INSTALLED]
     variables = {**env, "PYTHONPATH": ":".join(paths), "PYTHONUNBUFFERED": ""}
     settings = {f"{name}={value}" for name, value in variables.items()}
-    return {setting for setting in settings if setting.startswith(_STARTUP_VARIABLES)}
+    prefixes = _STARTUP_VARIABLES + (_TASK_VARIABLES if "roost.train" in sys.modules else ())
+    return {setting for setting in settings if setting.startswith(prefixes)}
 
 
 def _locale(env: Mapping[str, str]) -> str:
@@ -166,22 +171,29 @@ def _become(request: Request, client: int, fds: list[int], link: socket.socket) 
     tempfile.tempdir = None
     if generator := sys.modules.get("numpy.random"):
         generator.seed()
+    if torch := sys.modules.get("torch"):
+        torch.default_generator.seed()
     gc.enable()
 
 
 def _run_main(argv: list[str]) -> int:
     """Run a module or a script as the main program, and return its exit code."""
     sys.orig_argv = argv
+    main = sys.modules["__main__"] = ModuleType("__main__")
+    main.__builtins__ = builtins
     try:
         if argv[1] == "-m":
-            sys.argv = argv[2:]
+            sys.argv = ["-m", *argv[3:]]  # Packages see this, until the module has been found.
             sys.path.insert(0, str(Path.cwd()))
             if not hasattr(sys.modules.get(argv[2]), "__path__"):
                 sys.modules.pop(argv[2], None)  # It runs again, as the main program.
-            runpy.run_module(argv[2], run_name="__main__", alter_sys=True)
+            runpy._run_module_as_main(argv[2])
         else:
             sys.argv = argv[1:]
-            runpy.run_path(argv[1], run_name="__main__")
+            script = Path(argv[1]).absolute()
+            main.__file__ = str(script)
+            sys.path.insert(0, str(script.resolve().parent))
+            exec(compile(script.read_bytes(), script, "exec"), vars(main))
     except SystemExit as end:
         if end.code is None or isinstance(end.code, int):
             return end.code or 0
@@ -197,6 +209,7 @@ def run_fork(request: Request, client: int, fds: list[int], link: socket.socket)
         _become(request, client, fds, link)
         code = _run_main(request.argv)
     except BaseException as error:  # noqa: BLE001 - it must not unwind into the server's loop
+        sys.last_type, sys.last_value, sys.last_traceback = sys.exc_info()
         sys.excepthook(*sys.exc_info())
         code = -signal.SIGINT if isinstance(error, KeyboardInterrupt) else 1
     finally:

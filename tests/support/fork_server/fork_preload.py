@@ -1,8 +1,6 @@
 """The imports and caches that all forks inherit from the fork server."""
 
 import dataclasses
-import gc
-import os
 import pkgutil
 import sys
 from collections.abc import Iterator
@@ -81,7 +79,3 @@ def preload() -> None:
     read_binding_history()
     for name in [name for name in sys.modules if name.endswith(".__main__")]:
         del sys.modules[name]  # It runs again, as the main program.
-    gc.freeze()
-    if os.fork() == 0:  # This runs the handler that ends OpenBLAS's threads; `clone` would not.
-        os._exit(0)
-    os.wait()
