@@ -49,14 +49,26 @@ def _read_status(pid: int) -> _Status | None:
     return _Status(int(fields[1]), has_executed, sum(map(int, fields[11:15])))
 
 
-def tree_cpu_seconds(root: int) -> float:
-    """Return the CPU seconds used so far by a process and its descendants, running or reaped."""
-    statuses = {pid: status for pid in _pids() if (status := _read_status(pid))}
-    ticks, generation = 0, {root}
+def _read_tree(root: int) -> dict[int, int]:
+    """Return the CPU ticks of a process and of each of its descendants."""
+    statuses = {pid: status for pid in sorted(_pids()) if (status := _read_status(pid))}
+    ticks, generation = {}, {root}
     while generation:
-        ticks += sum(statuses.pop(pid).cpu_ticks for pid in generation)
+        ticks |= {pid: statuses.pop(pid).cpu_ticks for pid in generation}
         generation = {pid for pid, status in statuses.items() if status.parent in generation}
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return ticks
+
+
+def tree_cpu_seconds(root: int) -> float:
+    """Return the CPU seconds used so far by a process and its descendants, running or reaped.
+
+    A reading misses a child that is reaped after its parent was read, so the tree is read until
+    two consecutive readings find the same processes.
+    """
+    previous = _read_tree(root)
+    while (ticks := _read_tree(root)).keys() != previous.keys():
+        previous = ticks
+    return sum(ticks.values()) / os.sysconf("SC_CLK_TCK")
 
 
 def _is_own_interpreter(pid: int) -> bool:

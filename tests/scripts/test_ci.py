@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from scripts import cpu_meter
 from tests.support.parts import CI_PARTS, RELEASE_PARTS, TESTS, quick_files
 from tests.support.platforms import linux_only
+from tests.support.processes import Process
 from tests.support.site_sharing import GROUPS, group_of
 from tests.support.skips import COULD_NOT_RUN
 from tests.support.timings import RECORDED, Timings, record
@@ -190,6 +192,22 @@ def test_a_files_cpu_time_includes_its_orphans(tmp_path):
     output = run_pytest(tmp_path, ORPHAN, *options).stdout
     rows = re.findall(r"^ +(\d+) +\d+  (\S+)$", output, re.MULTILINE)
     assert rows == [("1", "test_sample.py"), ("0", "test_idle.py")], output
+
+
+@linux_only
+def test_cpu_time_includes_a_child_that_is_reaped_during_the_reading(monkeypatch):
+    child = Process([sys.executable, "-c", "import time\nwhile time.process_time() < 0.2: pass"])
+    os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)
+    before, read_status = cpu_meter.tree_cpu_seconds(os.getpid()), cpu_meter._read_status
+
+    def read_then_reap(pid):
+        status = read_status(pid)
+        if pid == os.getpid():
+            child.wait()
+        return status
+
+    monkeypatch.setattr(cpu_meter, "_read_status", read_then_reap)
+    assert cpu_meter.tree_cpu_seconds(os.getpid()) >= before
 
 
 def test_the_table_of_slow_files_adds_up_all_parts(tmp_path):
