@@ -14,7 +14,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.release import platform_build_key
 from roost.protocol.task.topics import PRESENCE
 from roost.site.broker import BrokerLaunchPlan
-from roost.site.fleet.release_builder import DEVICE_DEPENDENCIES, build_release
+from roost.site.fleet.release_builder import DEVICE_DEPENDENCIES, _pack, build_release
 
 from tests.support.cli import Roost
 from tests.support.uv import find_uv
@@ -50,6 +50,20 @@ def test_release_build_is_reproducible(tmp_path: Path, monkeypatch: pytest.Monke
     other = build_release(tmp_path / "first", ["python-3.13 aarch64"]).builds
     own = {each.sha256 for each in first.builds[KIND]}
     assert {each.sha256 for each in other["python-3.13 aarch64"]} & own, "what is plain Python"
+
+
+def test_a_package_is_reused_only_if_it_is_intact_and_has_the_same_files(tmp_path: Path) -> None:
+    files = [("a.py", b"x = 1"), ("b.py", b"")]
+    first = _pack(tmp_path, "a", files)
+    stored = tmp_path / first.sha256
+    content, inode = stored.read_bytes(), stored.stat().st_ino
+    assert _pack(tmp_path, "a", reversed(files)) == first
+    assert stored.stat().st_ino == inode
+    assert _pack(tmp_path, "a", [("a.py", b"x = 2"), files[1]]) != first
+    assert _pack(tmp_path, "a", files[:1]) != first
+    stored.write_bytes(content + b"appended")  # It is still a valid archive.
+    assert _pack(tmp_path, "a", files) == first
+    assert stored.read_bytes() == content
 
 
 def test_build_key_is_derived_from_python_version_and_architecture() -> None:

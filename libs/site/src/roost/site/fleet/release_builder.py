@@ -12,13 +12,14 @@ import tempfile
 import zipfile
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from importlib.metadata import PathDistribution, distributions
+from importlib.metadata import PathDistribution
 from pathlib import Path
 from typing import Final
 
 import roost
 from roost.chassis.version import release_name
 from roost.client.errors import RoostError
+from roost.projects.installed_packages import read_installed_packages
 from roost.protocol.task.release import PYTHON, Package, Release
 
 DEVICE_DEPENDENCIES: Final = (
@@ -88,7 +89,7 @@ def _dependency_packages(folder: Path, kind: str) -> Iterator[Package]:
     python, _, machine = kind.partition(" ")
     with tempfile.TemporaryDirectory(prefix="roost-") as temp_dir:
         target, constraints = Path(temp_dir, "target"), Path(temp_dir, "constraints")
-        versions = {dist.name: dist.version for dist in distributions()}
+        versions = {package.name: package.version for package in read_installed_packages()}
         constraints.write_text("".join(f"{name}=={versions[name]}\n" for name in sorted(versions)
                                        if not name.startswith("roost")))  # fmt: skip
         _install(
