@@ -5,6 +5,7 @@ An encrypted file is a header, a scrypt salt, a nonce, and AES-256-GCM ciphertex
 
 import io
 import secrets
+from functools import lru_cache
 from typing import Final
 
 from cryptography.exceptions import InvalidTag
@@ -87,6 +88,7 @@ def _encrypt(passphrase: str, path: str, content: bytes) -> bytes:
     return _HEADER + salt + nonce + _cipher(passphrase, salt).encrypt(nonce, content, path.encode())
 
 
+@lru_cache(maxsize=8)  # Each write of a key verifies the passphrase, and scrypt is slow by design.
 def _cipher(passphrase: str, salt: bytes) -> AESGCM:
     secret = passphrase.encode(errors="surrogateescape")
     return AESGCM(Scrypt(salt, length=32, n=2**15, r=8, p=1).derive(secret))
