@@ -12,6 +12,7 @@ import roost
 from roost.chassis.objects.index import KINDS
 from roost.chassis.storage import changed_fields
 from roost.chassis.storage.serialization import Serializer
+from roost.dashboard.adapters import app as dashboard_app
 from roost.manager.binding_history import read_binding_history
 
 #: Modules that import one of these are not preloaded: the libraries are slow or not fork-safe.
@@ -77,5 +78,6 @@ def preload() -> None:
     sys.meta_path.remove(guard)
     _build_validators()
     read_binding_history()
+    dashboard_app._paths()  # the OpenAPI document, which validates every request
     for name in [name for name in sys.modules if name.endswith(".__main__")]:
         del sys.modules[name]  # It runs again, as the main program.
