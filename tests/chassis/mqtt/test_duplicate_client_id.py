@@ -1,6 +1,7 @@
 """Of two processes with one client id, the one that came later ends."""
 
 from roost.chassis.mqtt.broker_faults import DuplicateClientDetector
+from roost.client.mqtt.device_login import connect_as_device
 
 
 def lives(watch: DuplicateClientDetector, *seconds: float, taken_over: bool = False) -> list[bool]:
@@ -42,3 +43,10 @@ def test_new_leader_reclaims_its_client_id() -> None:
     """STORE-016."""
     leader = DuplicateClientDetector(holds_lease=True)
     assert lives(leader, *[0.5] * 8, taken_over=True) == [False] * 7 + [True]
+
+
+def test_a_command_with_the_devices_login_does_not_make_its_proplet_exit(broker) -> None:
+    """Each of the proplet's connections lasts until the command reconnects."""
+    with connect_as_device({"broker": broker.url}) as command:
+        delay_s = command.session.reconnect_delay_s()
+    assert not any(lives(DuplicateClientDetector(), *[delay_s] * 20))

@@ -11,7 +11,8 @@ from roost.cli.options import CommandContext, combine_options
 from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client.mqtt.connection import BrokerConnection, broker_settings
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.device_login import connect_as_device
 from roost.client.state.queries import fetch_model_catalog, model_index
 from roost.protocol.round.messages import ModelIndex
 from roost.site.device.local_proplets import (
@@ -81,7 +82,7 @@ class SiteSelection:
     def connect(self, call: CommandContext) -> AbstractContextManager[BrokerConnection]:
         """Connect as the user, or as the enrolled device if the user has no broker settings."""
         login = self._login(call)
-        return BrokerConnection.connect_as(broker_settings(**login)) if login else call.connect()
+        return connect_as_device(login) if login else call.connect()
 
     def read_index(self, call: CommandContext, connection: BrokerConnection) -> ModelIndex | None:
         """Return the model index. A device may wait for a topic, but may not list any."""

@@ -55,7 +55,7 @@ RESPONSE_TIMEOUT_S: Final = 10.0
 TAKEN_OVER: Final = 142
 """The DISCONNECT reason code "Session taken over" (MQTT 5.0, section 3.14.2.1)."""
 _STABLE_S: Final = 10.0
-_SHORT_CONNECTION_S: Final = 1.0
+SHORT_CONNECTION_S: Final = 1.0
 _MAX_SHORT_CONNECTIONS: Final = 8
 
 
@@ -113,7 +113,7 @@ class DuplicateClientDetector:
         """
         duration_s = now - self._began
         self._is_settled = self._is_settled or duration_s >= _STABLE_S
-        self._short_lives = self._short_lives + 1 if duration_s < _SHORT_CONNECTION_S else 0
+        self._short_lives = self._short_lives + 1 if duration_s < SHORT_CONNECTION_S else 0
         return (taken_over and not self._is_settled) or self._short_lives >= _MAX_SHORT_CONNECTIONS
 
 
