@@ -34,7 +34,7 @@ def test_patch_applies_and_its_test_exists(bug: PlantedBug) -> None:
         cwd=ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    file, name, *_ = bug.test.split("::")
+    file, name, *_ = bug.test.partition("[")[0].split("::")
     assert re.search(rf"^(def |class )?{name}\b", (ROOT / file).read_text(), re.MULTILINE)
     assert not bug.is_quick or ROOT / file in quick_files(), "`make test` does not run this file"
 

@@ -116,7 +116,7 @@ def test_every_path_rule_selects_an_existing_test():
 
 
 def is_thorough(bug: PlantedBug) -> bool:
-    file, name, *_ = bug.test.split("::")
+    file, name, *_ = bug.test.partition("[")[0].split("::")
     marked = rf"^pytestmark = .*thorough|^@pytest.mark.thorough\n(?:.+\n)*?def {name}\b"
     return re.search(marked, (ROOT / file).read_text("utf-8"), re.MULTILINE) is not None
 

@@ -88,6 +88,13 @@ def test_slices_hold_every_test_once_and_split_only_matrices(total):
     assert max(sizes) - min(sizes) <= 1
 
 
+def test_each_live_upgrade_gets_a_slice_of_its_own():
+    file = "tests/system/install/test_live_upgrade.py"
+    assert (ROOT / file).exists()
+    cases = [f"{file}::test_it[{release}]" for release in "abcd"]
+    assert [len(select_slice(cases, Slice(number, 4))) for number in range(1, 5)] == [1] * 4
+
+
 def test_pytest_slices_the_tests_that_other_options_have_selected(tmp_path):
     for name in "abcd":
         (tmp_path / f"test_{name}.py").write_text("def test_it(): pass")

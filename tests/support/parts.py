@@ -59,6 +59,8 @@ RELEASE_PARTS = (*_RELEASE_PATHS, "extended")
 
 #: A test function with this many cases is a matrix, whose cases are spread over the slices.
 _MATRIX_CASES = 10
+#: Files whose tests are spread in the same way, because each case takes minutes.
+_LONG_FILES = ("tests/system/install/test_live_upgrade.py",)
 
 
 class Slice(NamedTuple):
@@ -83,8 +85,11 @@ def select_slice(nodeids: Sequence[str], share: Slice) -> set[str]:
     """
     functions = {nodeid: nodeid.partition("[")[0] for nodeid in nodeids}
     cases = Counter(functions.values())
+    spread = {
+        name for name in cases if cases[name] >= _MATRIX_CASES or name.startswith(_LONG_FILES)
+    }
     units = {
-        nodeid: (True, nodeid) if cases[name] >= _MATRIX_CASES else (False, name.partition("::")[0])
+        nodeid: (True, nodeid) if name in spread else (False, name.partition("::")[0])
         for nodeid, name in functions.items()
     }
     chosen = set(sorted(set(units.values()))[share.number - 1 :: share.total])
