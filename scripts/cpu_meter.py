@@ -52,7 +52,8 @@ def _read_status(pid: int) -> _Status | None:
 def _read_tree(root: int) -> dict[int, int]:
     """Return the CPU ticks of a process and of each of its descendants."""
     statuses = {pid: status for pid in sorted(_pids()) if (status := _read_status(pid))}
-    ticks, generation = {}, {root}
+    ticks: dict[int, int] = {}
+    generation = {root}
     while generation:
         ticks |= {pid: statuses.pop(pid).cpu_ticks for pid in generation}
         generation = {pid for pid, status in statuses.items() if status.parent in generation}
