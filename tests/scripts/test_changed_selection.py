@@ -115,6 +115,12 @@ def test_every_path_rule_selects_an_existing_test():
     assert [p for p in prefixes if not any(test.startswith(p) for test in tests)] == []
 
 
+def test_a_changed_option_or_setting_selects_the_check_of_the_generated_reference():
+    selector, costs = read_selector(ROOT), recorded_seconds()
+    for path in ("cli/src/roost/cli/options.py", "manager/src/roost/manager/settings.py"):
+        assert "tests/specs/test_generated.py" in selector.select([path], costs)
+
+
 def is_thorough(bug: PlantedBug) -> bool:
     file, name, *_ = bug.test.partition("[")[0].split("::")
     marked = rf"^pytestmark = .*thorough|^@pytest.mark.thorough\n(?:.+\n)*?def {name}\b"
