@@ -44,6 +44,7 @@ import os
 import platform
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
@@ -598,7 +599,10 @@ def main() -> None:
     # recompiles its imports. The bytecode stays in this folder, and `clean` removes it.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     if words and words[0] in TARGETS:
-        TARGETS[words[0]](words[1:])
+        try:
+            TARGETS[words[0]](words[1:])
+        except KeyboardInterrupt:
+            sys.exit(128 + signal.SIGINT)
         return
     print(__doc__)
     sys.exit(0 if words in ([], ["help"], ["-h"], ["--help"]) else 2)
