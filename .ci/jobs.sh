@@ -44,6 +44,7 @@ measure_job() {
 # Exits with 1 if a job failed, and otherwise with COULD_NOT_RUN if a job could not run.
 run_jobs() {
     local job began code result cpu interpreters line status=0 all_cpu=0 all_interpreters=0 summary=
+    local all_began=$SECONDS
     if [ "${1-}" = --list ]; then
         printf '%s\n' "${JOBS[@]}"
         return
@@ -80,7 +81,7 @@ run_jobs() {
     done
     echo "== summary"
     printf %s "$summary"
-    summary_line total "" "$SECONDS" "$all_cpu" "$all_interpreters"
+    summary_line total "" $((SECONDS - all_began)) "$all_cpu" "$all_interpreters"
     exit "$status"
 }
 

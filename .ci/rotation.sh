@@ -3,8 +3,8 @@
 # A script defines PARTS, the array SLICES of slice counts, and RESULTS, the path of its table.
 
 ROTATION_S=1200
-# The expected duration of a job whose latest run did not pass, and so may have ended early.
-UNKNOWN_S=600
+# The least expected duration of a job whose latest run did not pass, and so may have ended early.
+UNKNOWN_S=360
 
 # jobs_of NAME...: print the names, with each sliced part replaced by PART-1 to PART-N.
 jobs_of() {
@@ -48,7 +48,7 @@ stalest() {
     local left=$1 job wall result
     shift
     while read -r job _ _ _ wall result; do
-        [ "$result" = passed ] || wall=$UNKNOWN_S
+        [[ $result = passed || ${wall/-/0} -gt $UNKNOWN_S ]] || wall=$UNKNOWN_S
         if [ $# = 0 ] || [[ " $* " != *" $job "* && $wall -le $left ]]; then
             echo "$job"
             return

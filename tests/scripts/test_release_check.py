@@ -176,8 +176,8 @@ good 2027-01-04T00:00:00Z abc 1 20 passed
     [
         (0, "", "unfit"),  # The first job always runs, and this one never ran.
         (9000, "unfit", "sliced-2"),
-        (600, "unfit", "broken"),
-        (599, "unfit", "sliced-1"),  # A failure says nothing about the duration.
+        (360, "unfit", "broken"),
+        (359, "unfit", "sliced-1"),  # A failed run may have ended early.
         (99, "unfit", "good"),
         (19, "unfit", ""),
     ],
