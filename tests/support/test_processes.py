@@ -61,6 +61,17 @@ def test_a_fork_is_a_child_that_signals_reach(probe):
         assert process.wait() == -signal.SIGKILL
 
 
+def test_a_fork_has_no_socket_of_the_server_once_it_has_started(probe):
+    """A test that waits for a command's own connection would otherwise continue too early."""
+    for _ in range(30):
+        with start([sys.executable, "-m", "roost.probe"], stderr=subprocess.DEVNULL) as process:
+            process.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+            files = [str(fd.readlink()) for fd in Path(f"/proc/{process.pid}/fd").iterdir()]
+            process.kill()
+        assert not any(file.startswith("socket:") for file in files)
+
+
 def test_a_fork_inherits_what_a_new_interpreter_inherits(probe, monkeypatch):
     argv = [sys.executable, "-m", "roost.probe", "a b"]
     with probe.open() as file:

@@ -135,14 +135,21 @@ def _inherit_from(client: int) -> None:
         signal.signal(number, signal.SIG_IGN if is_ignored else default)
 
 
-def _replace_files(sources: list[int], targets: list[int]) -> None:
-    """Give the received file descriptors their numbers, and close all others."""
-    copies = [fcntl(fd, F_DUPFD, max(targets) + 1) for fd in sources]
+def _replace_files(sources: list[int], targets: list[int], link: int) -> None:
+    """Give the received file descriptors their numbers, and close all others.
+
+    The connection to the client is closed last, because the client then uses the fork.
+    """
+    *copies, link_copy = [fcntl(fd, F_DUPFD, max(targets) + 1) for fd in (*sources, link)]
     for copy, target in zip(copies, targets, strict=True):
         os.dup2(copy, target)
-    for fd in {int(entry.name) for entry in Path("/proc/self/fd").iterdir()} - set(targets):
+    for fd in {int(entry.name) for entry in Path("/proc/self/fd").iterdir()} - {
+        *targets,
+        link_copy,
+    }:
         with suppress(OSError):
             os.close(fd)
+    os.close(link_copy)
 
 
 def _open_streams(env: Mapping[str, str]) -> None:
@@ -163,7 +170,7 @@ def _become(request: Request, client: int, fds: list[int], link: socket.socket) 
     program = request.argv[0 if request.argv[1] == "-m" else 1]
     set_process_identity(Path(program).name, request.argv, request.env)
     link.send(b"%d" % os.getpid())
-    _replace_files(fds, request.fds)
+    _replace_files(fds, request.fds, link.fileno())
     _open_streams(request.env)
     os.environ.clear()
     os.environ.update(request.env)
