@@ -189,6 +189,16 @@ def test_the_next_job_is_the_stalest_that_fits(project, seconds_left, finished, 
 
 
 @linux_only
+@pytest.mark.parametrize(("seconds_left", "expected"), [(500, "broken"), (499, "")])
+def test_a_job_that_failed_late_needs_its_recorded_time(project, seconds_left, expected):
+    (project / "results.txt").write_text(
+        "# heading\nbroken 2027-01-02T00:00:00Z abc 1 500 FAILED\n"
+    )
+    choose = f"JOBS=(broken good); stalest {seconds_left} good"
+    assert run("bash", "-c", FAKE_CHECK + choose, cwd=project).stdout.strip() == expected
+
+
+@linux_only
 def test_the_rotation_continues_after_a_failure_and_begins_with_what_it_left_out(project):
     (project / "results.txt").write_text(HISTORY)
     first, second = check(project, "stale"), check(project, "stale")
