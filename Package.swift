@@ -1,6 +1,6 @@
 // swift-tools-version: 5.9
 // The Swift SDK for iOS apps (docs/guides/devices/swift.md). This file is at the repository root because SwiftPM
-// looks nowhere else, and because the C targets include client-wasm/guest and libs/chassis/masks.
+// looks nowhere else, and because the C targets include client-wasm/guest and libs/tasks/masks.
 import PackageDescription
 
 let sources = "ios-bridge/swift/Sources"

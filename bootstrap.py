@@ -495,7 +495,7 @@ def engine(args: "list[str]") -> None:
 def guest(args: "list[str]") -> None:
     """Rebuild the guests from their C sources; with --check, only compare."""
     developer_tools()
-    for folder in ("client-wasm", "libs/chassis", "examples"):
+    for folder in ("client-wasm", "libs/tasks", "examples"):
         run(BIN / "python", ROOT / folder / "build.py", *args)
     run(BIN / "python", ROOT / "scripts" / "swift_sources.py", *args)
 

@@ -37,7 +37,7 @@ _PATH_RULES: Final = (
     (("*/src/*.py",), ("architecture/", "specs/"), _FARTHEST_SELECTED),
     (("*/src/*.py",), ("specs/test_generated.py",), 2),  # The reference quotes code in any package.
     (("*.[ch]", "*.wasm"), ("client_wasm/", "swift/test_sources.py"), 1),
-    (("libs/chassis/*.c", "libs/chassis/*.wasm"), ("sums/",), _NEAR),
+    (("libs/tasks/*.c", "libs/tasks/*.wasm"), ("sums/",), _NEAR),
     (("examples/*",), ("examples/",), 2),
     (("*.swift", "ios-bridge/swift/*"), ("swift/", "upgrade/test_swift_"), _NEAR),
     (("web/*", "*/src/*.js"), _WEB_TESTS, _NEAR),

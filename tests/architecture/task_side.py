@@ -7,8 +7,16 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).parents[2]
-FOLDERS: Final = ("libs/protocol", "libs/chassis", "manager", "proplet", "ios-bridge", "sum-server")
-MEMBERS: Final = ("roost-protocol", "roost-chassis", "roost-manager", "roost-proplet",
+FOLDERS: Final = (
+    "libs/protocol",
+    "libs/chassis",
+    "libs/tasks",
+    "manager",
+    "proplet",
+    "ios-bridge",
+    "sum-server",
+)
+MEMBERS: Final = ("roost-protocol", "roost-chassis", "roost-tasks", "roost-manager", "roost-proplet",
                   "roost-ios-bridge", "roost-sum-server")  # fmt: skip
 WORDS: Final = re.compile(
     r"federat|fed_?avg|quorum|gradient|epoch|participant|num_?samples|hyper_?param|training"
@@ -25,7 +33,7 @@ LEARNING_PACKAGES: Final = frozenset(
         "roost-round-protocol", "roost-coordinator", "roost-model-server", "roost-client-wasm",
         "roost-train", "roost-client-sdk", "roost-site", "roost-dashboard", "roost-cli",
         "roost-data", "roost-stats", "roost-hierarchy", "roost-supervisor", "roost-doctor",
-        "roost-simulation",
+        "roost-simulation", "roost-kafka",
     }
 )  # fmt: skip
 

@@ -24,7 +24,7 @@ def test_built_page_is_complete_and_within_the_size_limit() -> None:
 def test_page_holds_both_current_builds_of_each_guest() -> None:
     """PHONE-065."""
     modules = set()
-    for script in ("client-wasm/build.py", "libs/chassis/build.py"):
+    for script in ("client-wasm/build.py", "libs/tasks/build.py"):
         guest = runpy.run_path(str(ROOT / script))["GUEST"]
         for build in (guest, guest.without_simd()):
             assert build.source_digest() in build.record.read_text(), "run `make guest`"

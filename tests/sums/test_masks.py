@@ -19,7 +19,7 @@ from tests.sums.program import Run, compiled, run
 from tests.support.hypothesis_settings import examples
 
 ROOT = Path(__file__).parents[2]
-MODULE = ROOT / "libs/chassis/src/roost/sums/masks.wasm"
+MODULE = ROOT / "libs/tasks/src/roost/sums/masks.wasm"
 VECTORS: dict[str, Any] = json.loads(Path(__file__).with_name("vectors.json").read_text())
 KEY = "0123456789abcdef" * 4
 PIECE = 1 << 17  # what it adds at once
@@ -182,7 +182,7 @@ def test_unwritable_output_path_is_reported() -> None:
 
 def test_recorded_digests_match_the_wasm_module_and_its_source() -> None:
     """`make guest ARGS=--check` does a full rebuild and comparison."""
-    guest = run_path(str(ROOT / "libs/chassis/build.py"))["GUEST"]
+    guest = run_path(str(ROOT / "libs/tasks/build.py"))["GUEST"]
     built = hashlib.sha256(MODULE.read_bytes()).hexdigest()
     assert guest.record.read_text() == (
         f"{built}  masks.wasm\n{guest.source_digest()}  its source\n"

@@ -31,7 +31,7 @@ def test_guide_lists_the_info_plist_keys_of_the_example() -> None:
 
 
 def test_privacy_manifest_declares_exactly_the_apis_in_use() -> None:
-    folders = (PACKAGE / "Sources", EXAMPLE, swift_sources.GUEST, ROOT / "libs/chassis/masks")
+    folders = (PACKAGE / "Sources", EXAMPLE, swift_sources.GUEST, ROOT / "libs/tasks/masks")
     files = (path for folder in folders for path in folder.rglob("*"))
     code = "".join(path.read_text("utf-8") for path in files if path.suffix in (".swift", ".c"))
     used = {name for name, pattern in REQUIRED_REASON_APIS.items() if re.search(pattern, code)}

@@ -15,7 +15,7 @@ from tests.architecture.task_side import ROOT, WORDS
 from .symbols import NOISE_ONLY, foreign_symbols
 
 PACKAGE = ROOT / "ios-bridge" / "swift"
-MASKS = ROOT / "libs" / "chassis" / "masks" / "masks.c"
+MASKS = ROOT / "libs" / "tasks" / "masks" / "masks.c"
 
 
 def text_of(folder: Path, pattern: str = "*.swift") -> str:

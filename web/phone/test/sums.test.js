@@ -9,7 +9,7 @@ import { fromHex, hex, utf8 } from "../src/sums/bytes.js";
 import { sha256 } from "../src/sums/keys.js";
 
 const root = new URL("../../../", import.meta.url);
-const program = new Uint8Array(readFileSync(new URL("libs/chassis/src/roost/sums/masks.wasm", root)));
+const program = new Uint8Array(readFileSync(new URL("libs/tasks/src/roost/sums/masks.wasm", root)));
 const all = JSON.parse(readFileSync(new URL("specs/vectors/sums.json", root), "utf8"));
 const quiet = { onStarted() {}, onProgress() {} };
 const run = (wanted) => runGuest(wanted, quiet);

@@ -8,7 +8,7 @@ import { runGuest } from "../src/guest/run.js";
 import { runSelfTest } from "../src/guest/self_test.js";
 
 const MODULE = "virtual:guest-builds";
-const GUESTS = { trainer: "client-wasm/src/roost/client_wasm/fl-client", masks: "libs/chassis/src/roost/sums/masks" };
+const GUESTS = { trainer: "client-wasm/src/roost/client_wasm/fl-client", masks: "libs/tasks/src/roost/sums/masks" };
 const SUFFIXES = { simd: ".wasm", scalar: ".scalar.wasm" };
 
 /** @param {keyof typeof GUESTS} guest @param {keyof typeof SUFFIXES} build */

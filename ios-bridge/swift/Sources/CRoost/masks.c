@@ -1,4 +1,4 @@
 #define ROOST_MAIN roost_masks_main
 #include "redirect.h"
 
-#include "../../../../libs/chassis/masks/masks.c"
+#include "../../../../libs/tasks/masks/masks.c"

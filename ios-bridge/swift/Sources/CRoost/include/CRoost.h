@@ -28,7 +28,7 @@ typedef struct {
  * buffers, so calls are serialized. */
 roost_result roost_run(roost_main entry, const roost_command *command);
 
-/* libs/chassis/masks/masks.c */
+/* libs/tasks/masks/masks.c */
 int roost_masks_main(int argc, char **argv);
 
 #endif

@@ -121,7 +121,7 @@ extension Plan: Decodable {
     }
 }
 
-/// Random access to a seed's ChaCha20 keystream (RFC 8439, nonce 0). Full masks come from libs/chassis/masks.
+/// Random access to a seed's ChaCha20 keystream (RFC 8439, nonce 0). Full masks come from libs/tasks/masks.
 struct KeyStream {
     private var start: [UInt32] = [0x6170_7865, 0x3320_646E, 0x7962_2D32, 0x6B20_6574]
     private var block: [UInt32] = []
