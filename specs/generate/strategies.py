@@ -13,7 +13,7 @@ from specs.generate.tables import EMPTY, markdown
 
 def strategy_table() -> str:
     """Return one row for each strategy: its purpose, settings and caveats."""
-    loader = import_module("roost.coordinator.core.strategy_loader")
+    loader = import_module("roost.coordinator.core.aggregation.strategy_loader")
     header = ("Strategy", "Description", "Settings", "Caveats")
     return markdown(
         header, (_row(name, loader.strategy_class(name)) for name in loader.strategy_names())

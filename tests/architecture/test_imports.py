@@ -32,7 +32,11 @@ PLANTED = [
     ("members", "manager/__main__.py", "import roost.proplet.settings"),
     ("task-side", "protocol/phone/topics.py", "import roost.protocol.round.topics"),
     ("members", "wire/ids.py", "import roost.chassis.effects"),
-    ("sdk", "client/requests/preflight.py", "import roost.coordinator.core.strategy_loader"),
+    (
+        "sdk",
+        "client/requests/preflight.py",
+        "import roost.coordinator.core.aggregation.strategy_loader",
+    ),
     ("train", "train/weights/model_files.py", "import roost.wire.ids"),
     ("chassis", "chassis/service.py", "import roost.model_server.settings"),
     ("inside", "coordinator/core/states.py", "import roost.coordinator.adapters.update_spool"),

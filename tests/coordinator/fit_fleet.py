@@ -10,7 +10,7 @@ from roost.boosting.model import TreeModel
 from roost.coordinator.core.effects import DropSpools, Tidy
 from roost.coordinator.core.events import SecureSumFinished
 from roost.coordinator.core.external_state import TaskInfo
-from roost.coordinator.core.fit_effects import FitEffect, SumTaskChanged
+from roost.coordinator.core.round.fit.effects import FitEffect, SumTaskChanged
 from roost.protocol.round.fit_sums import FitSumStart
 from roost.protocol.round.formats.model import digest, encode_safetensors
 from roost.protocol.round.topics import FIT_HISTOGRAMS, FIT_START, FIT_TOTAL

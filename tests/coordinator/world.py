@@ -24,7 +24,8 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.external_state import RetentionLimits, TaskInfo
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.participants import (
+from roost.coordinator.core.round.lifecycle import TRANSITIONS
+from roost.coordinator.core.round.participants import (
     INVITED,
     PARTICIPANT,
     TRAINING,
@@ -32,8 +33,7 @@ from roost.coordinator.core.participants import (
     ReceivedUpdate,
     participant_key,
 )
-from roost.coordinator.core.round.lifecycle import TRANSITIONS
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round.messages import (
     CoordinatorState,
     ExperimentState,

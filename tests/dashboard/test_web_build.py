@@ -5,7 +5,7 @@ import shutil
 import subprocess
 
 import pytest
-from roost.coordinator.core.strategy_loader import strategy_names
+from roost.coordinator.core.aggregation.strategy_loader import strategy_names
 from roost.dashboard.adapters.app import PAGE_DIR
 
 from tests.support.built_pages import ROOT, checked_page, read

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import numpy as np
 import pytest
 import roost.train as fl
-from roost.coordinator.core.strategy_loader import strategy_names
+from roost.coordinator.core.aggregation.strategy_loader import strategy_names
 from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.protocol.round.formats.model import digest
 from roost.simulation import simulate

@@ -8,8 +8,8 @@ from roost.chassis.runner.states import EntityStates
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import state_message
+from roost.coordinator.core.round.state import Policy, Round
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Policy, Round
 from roost.coordinator.settings import CoordinatorSettings
 from roost.model_server.settings import ModelServerSettings
 from roost.protocol.round.formats.model import MAX_DEPTH

@@ -5,7 +5,7 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.coordinator.core.ancestry import Ancestry
+from roost.coordinator.core.model.ancestry import Ancestry
 from roost.train import UsageError
 
 from tests.train.device import PROPLET, ScriptTask

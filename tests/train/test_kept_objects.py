@@ -7,7 +7,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.coordinator.core.ancestry import Ancestry
+from roost.coordinator.core.model.ancestry import Ancestry
 from roost.train import InvalidModelError, UsageError
 from roost.train.checkpoints.checkpoint_state import state_of
 from roost.train.state.client_state import ClientState

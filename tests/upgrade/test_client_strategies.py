@@ -3,8 +3,8 @@
 import json
 
 from pydantic import TypeAdapter
-from roost.coordinator.core.experiment_state import Experiment
-from roost.coordinator.core.states import StrategyConfig
+from roost.coordinator.core.aggregation.state import StrategyConfig
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.strategies import Block, Client
 
 from tests.upgrade.test_waiting_states import migrate

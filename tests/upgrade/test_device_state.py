@@ -17,7 +17,7 @@ import pytest
 from roost.agent.events import GuestEnded
 from roost.chassis.core import Connected, Started
 from roost.client.projects.packing import Project, pack_project
-from roost.coordinator.core.ancestry import Ancestry
+from roost.coordinator.core.model.ancestry import Ancestry
 from roost.projects.bundle import read_bundle
 from roost.proplet.runtimes.program.project_records import Approval, Decisions, Extension
 from roost.proplet.runtimes.program.project_store import ProjectStore

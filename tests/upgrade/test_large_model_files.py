@@ -16,8 +16,8 @@ from roost.chassis.storage.serialization import OutboxRow, Serializer
 from roost.coordinator.adapters.model_cache import ModelCache, model_file_digest
 from roost.coordinator.core import effects as coordinator
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.participants import PARTICIPANT, Participant
-from roost.coordinator.core.tensor_shapes import BaseModelShapes
+from roost.coordinator.core.model.tensor_shapes import BaseModelShapes
+from roost.coordinator.core.round.participants import PARTICIPANT, Participant
 from roost.model_server.core import effects as model_server
 from roost.model_server.core.handle import ModelServerCore
 from roost.model_server.core.states import Version, served_manifest

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from roost.coordinator.core.experiment_state import Diagnostics
+from roost.coordinator.core.experiment.state import Diagnostics
 from roost.coordinator.core.handle import CoordinatorCore
 
 from tests.coordinator.core.test_experiments import (

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from pydantic import TypeAdapter
-from roost.coordinator.core.participants import Participant
+from roost.coordinator.core.round.participants import Participant
 from roost.protocol.round.pooled_metrics import derive_scores
 
 RECORDED = sorted((Path(__file__).parent / "pooled_metrics").glob("*.json"))

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.extra import numpy as npst
 from roost.coordinator.adapters import tensor_files
 from roost.coordinator.adapters.aggregation import BLOCK_SIZE, aggregate_updates
-from roost.coordinator.core.weighted_average import weighted_mean
+from roost.coordinator.core.aggregation.weighted_average import weighted_mean
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_safetensors
 from roost.protocol.round.formats.tensorfile import read_layout
 from roost.protocol.round.refusals import NOT_FINITE

@@ -10,6 +10,7 @@ import pytest
 from roost.chassis import writeback
 from roost.chassis.transfer.blobs import clear_blob_messages
 from roost.coordinator.adapters import model_cache as models_module
+from roost.coordinator.core.aggregation.state import StrategyConfig
 from roost.coordinator.core.effects import (
     SERVICE_EFFECTS,
     Average,
@@ -35,8 +36,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.participants import StaleUpdateOrigin
-from roost.coordinator.core.states import StrategyConfig
+from roost.coordinator.core.round.participants import StaleUpdateOrigin
 from roost.protocol.round.formats.model import (
     Model,
     ModelFormat,

@@ -12,9 +12,9 @@ import safetensors
 from roost.coordinator.adapters import aggregation
 from roost.coordinator.adapters.aggregate_verification import AggregatedUpdate, recompute_digest
 from roost.coordinator.adapters.model_cache import ModelCache, model_file_digest
+from roost.coordinator.core.aggregation.strategy_loader import load
 from roost.coordinator.core.effects import CancelFetches, FetchUpdate, Tidy
-from roost.coordinator.core.participants import StaleUpdateOrigin
-from roost.coordinator.core.strategy_loader import load
+from roost.coordinator.core.round.participants import StaleUpdateOrigin
 from roost.protocol.round.formats.floats import BF16, round_to
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.formats.model_label import ModelLabel

@@ -8,7 +8,7 @@ from roost.client.tabular.model_builder import model_from_schema
 from roost.coordinator.adapters.model_cache import ModelCache, read_new_classes
 from roost.coordinator.adapters.model_extension import ModelExtender
 from roost.coordinator.core.effects import ExtendModel
-from roost.coordinator.core.new_classes import NewClasses
+from roost.coordinator.core.model.new_classes import NewClasses
 from roost.protocol.round.formats.model import digest, encode_model, parse_model
 from roost.tables import schema_from_json
 

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.update_spool import UpdateSpool
-from roost.coordinator.core.strategy_loader import load
+from roost.coordinator.core.aggregation.strategy_loader import load
 from roost.protocol.round.formats.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.formats.model import digest as digest_of
 from roost.train.updates.tensor_exchange import quantize_deltas

@@ -15,7 +15,7 @@ from roost.coordinator.adapters.aggregate_verification import AggregatedUpdate, 
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.tensor_files import UpdateBlockReader
 from roost.coordinator.adapters.update_spool import UpdateSpool
-from roost.coordinator.core.strategy_loader import load
+from roost.coordinator.core.aggregation.strategy_loader import load
 from roost.protocol.round.formats.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.formats.model import digest as digest_of
 from roost.train.updates.topk import ResidualStore, encode_top_k

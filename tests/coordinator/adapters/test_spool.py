@@ -12,7 +12,7 @@ from roost.chassis import files as chassis_files
 from roost.chassis.errors import SyncFailedError
 from roost.chassis.files import sync
 from roost.coordinator.adapters.update_spool import UpdateSpool
-from roost.coordinator.core.participants import ReceivedUpdate
+from roost.coordinator.core.round.participants import ReceivedUpdate
 
 UPDATE = b'{"round_id":"r","base_model_uri":"fl/models/m_v0","num_samples":1,"update":{"w":[1.0]}}'
 

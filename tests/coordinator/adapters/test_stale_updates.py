@@ -11,8 +11,8 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.coordinator.adapters.model_cache import ModelCache
-from roost.coordinator.core.participants import StaleUpdateOrigin
-from roost.coordinator.core.strategy_loader import load
+from roost.coordinator.core.aggregation.strategy_loader import load
+from roost.coordinator.core.round.participants import StaleUpdateOrigin
 from roost.protocol.round.formats.model import (
     Model,
     ModelFormat,

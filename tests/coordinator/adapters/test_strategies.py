@@ -9,9 +9,9 @@ import pytest
 from roost.coordinator.adapters import aggregation
 from roost.coordinator.adapters.aggregate_verification import AggregatedUpdate, recompute_digest
 from roost.coordinator.adapters.model_cache import ModelCache
+from roost.coordinator.core.aggregation.strategy_loader import load, strategy_names
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.strategies import Block, Floats, Strategy
-from roost.coordinator.core.strategy_loader import load, strategy_names
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
 from roost.wire.refusal import RejectedError
 

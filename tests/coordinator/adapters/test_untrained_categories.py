@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from roost.coordinator.adapters.untrained_categories import find_untrained_categories
 from roost.coordinator.core.events import UntrainedCategories
+from roost.coordinator.core.round.state import Policy
 from roost.coordinator.core.round.training_warnings import untrained_categories_warning
-from roost.coordinator.core.states import Policy
 from roost.protocol.round.messages import RoundPolicy, UpdateType
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
 from safetensors.numpy import save_file

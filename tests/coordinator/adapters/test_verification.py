@@ -13,7 +13,7 @@ from roost.coordinator.adapters.aggregate_verification import (
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.participants import (
+from roost.coordinator.core.round.participants import (
     EMPTY,
     INVITED,
     PARTICIPANT,

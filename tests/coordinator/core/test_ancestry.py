@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 from roost.coordinator.adapters.model_publisher import _label
-from roost.coordinator.core import ancestry
 from roost.coordinator.core.effects import PublishModel
 from roost.coordinator.core.events import RollbackRequested
+from roost.coordinator.core.model import ancestry
 from roost.protocol.round.formats.model import ModelFormat
 from roost.protocol.round.formats.model_label import with_label
 from roost.protocol.round.messages import Rollback

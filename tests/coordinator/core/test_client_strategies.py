@@ -4,10 +4,10 @@ import sys
 from dataclasses import replace
 
 import pytest
+from roost.coordinator.core.aggregation.strategy_loader import load
 from roost.coordinator.core.effects import Average
 from roost.coordinator.core.events import EvaluationArrived, RoundStartsRejected
 from roost.coordinator.core.strategies import Client, Strategy
-from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.messages import EvaluationStart, ExperimentStatus
 
 from .test_experiments import connected_world, deliver_starts, start_experiment

@@ -13,7 +13,7 @@ from roost.coordinator.core.events import (
     PropletPresenceReceived,
     UpdateManifestArrived,
 )
-from roost.coordinator.core.states import UsedRoundIdRecord
+from roost.coordinator.core.round.state import UsedRoundIdRecord
 from roost.protocol.round.messages import (
     EvaluationStart,
     ExperimentStart,

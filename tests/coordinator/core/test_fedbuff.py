@@ -17,8 +17,8 @@ from roost.coordinator.core.events import (
     UpdateManifestArrived,
 )
 from roost.coordinator.core.external_state import RetentionLimits
-from roost.coordinator.core.participants import TRAINING, StaleUpdateOrigin
 from roost.coordinator.core.planning.client_sampling import PowerState
+from roost.coordinator.core.round.participants import TRAINING, StaleUpdateOrigin
 from roost.protocol.round.messages import EvaluationStart, ExperimentStatus, RoundStart
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest

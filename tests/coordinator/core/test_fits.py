@@ -15,9 +15,9 @@ from roost.coordinator.core.events import (
     SecureTotalArrived,
 )
 from roost.coordinator.core.external_state import RetentionLimits, TaskInfo
-from roost.coordinator.core.fit_effects import SumLaunched, SumTaskChanged, WithdrawQuery
-from roost.coordinator.core.new_classes import NewClasses
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.model.new_classes import NewClasses
+from roost.coordinator.core.round.fit.effects import SumLaunched, SumTaskChanged, WithdrawQuery
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.coordinator.settings import CoordinatorSettings
 from roost.protocol.round.formats.model import encode_safetensors, parse_model
 from roost.protocol.task.owner_policy import MountPolicy

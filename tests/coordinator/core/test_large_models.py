@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from roost.coordinator.core.effects import CancelFetches, FetchUpdate, PublishModel, Tidy
 from roost.coordinator.core.events import UpdateFetchFinished, UpdateManifestArrived
-from roost.coordinator.core.tensor_shapes import BaseModelShapes
+from roost.coordinator.core.model.tensor_shapes import BaseModelShapes
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest
 

@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 from roost.coordinator.core.events import EvaluationArrived
 from roost.coordinator.core.experiment.start_requests import build_start_payload
-from roost.coordinator.core.experiment_state import Patience
+from roost.coordinator.core.experiment.state import Patience
+from roost.coordinator.core.model.scores import Results, Score, improvement
 from roost.coordinator.core.round.training_warnings import describe_degradation
-from roost.coordinator.core.scores import Results, Score, improvement
 from roost.protocol.round.messages import EvaluationStart, RoundStart
 from roost.protocol.round.objective import Split
 from roost.protocol.round.provenance import Provenance

@@ -8,7 +8,7 @@ import pytest
 from roost.coordinator import core
 from roost.coordinator.core.errors import IllegalTransitionError
 from roost.coordinator.core.experiment import phases
-from roost.coordinator.core.experiment_state import Evaluating, Phase, Received
+from roost.coordinator.core.experiment.state import Evaluating, Phase, Received
 
 from .test_resume import SCORE, evaluate, play, resume, started
 

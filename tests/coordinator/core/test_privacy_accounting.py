@@ -11,7 +11,7 @@ from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
 )
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import (
     EvaluationStart,

@@ -11,7 +11,7 @@ from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
 )
-from roost.coordinator.core.secure_aggregation import SecureSum, max_samples_per_device
+from roost.coordinator.core.round.secure_aggregation import SecureSum, max_samples_per_device
 from roost.protocol.round.messages import EvaluationStart, ModelRequest, ModelRequestOutcome
 from roost.protocol.round.planning.dp_planning import _count_rounds
 from roost.protocol.round.promotion import Promotion

@@ -8,7 +8,7 @@ from roost.chassis.effects import Publish
 from roost.coordinator.core.effects import Average, DropOutgoing, PublishModel, Tidy
 from roost.coordinator.core.events import AggregationSucceeded, ModelIndexReceived
 from roost.coordinator.core.external_state import RetentionLimits
-from roost.coordinator.core.states import OwnedModel
+from roost.coordinator.core.model.state import OwnedModel
 from roost.protocol.round.formats.model_label import ModelLabel
 from roost.protocol.round.messages import ModelIndex, RoundStatus
 from roost.protocol.task.state import TaskStatus

@@ -18,7 +18,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import local_baselines, result_table, retention
 from roost.coordinator.core.external_state import PropletCapabilities
-from roost.coordinator.core.states import UsedRoundIdRecord
+from roost.coordinator.core.round.state import UsedRoundIdRecord
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex
 from roost.protocol.round.result_table import LOCAL_BASELINE, ExperimentResults
 

@@ -15,11 +15,12 @@ from roost.coordinator.core.dispatch.round_dispatch import (
 from roost.coordinator.core.events import PropletPresenceReceived, TaskStateChanged, UpdateArrived
 from roost.coordinator.core.external_state import RetentionLimits, TaskInfo
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.participants import PARTICIPANT
+from roost.coordinator.core.model.state import BaseModelVersion
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.participants import PARTICIPANT
 from roost.coordinator.core.round.reports import make_outcome
+from roost.coordinator.core.round.state import Policy, Round
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import BaseModelVersion, Policy, Round
 from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundComplete, RoundState, RoundStatus
 from roost.protocol.task.state import TaskStatus
 

@@ -11,7 +11,7 @@ from roost.coordinator.core.events import (
     SecureTotalManifestArrived,
 )
 from roost.coordinator.core.external_state import PropletCapabilities
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.protocol.round.formats.secure_aggregation_extension import (
     FixedPointOverflow,
     SecureTotalExtension,

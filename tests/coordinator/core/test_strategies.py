@@ -5,8 +5,8 @@ from typing import Any
 
 import numpy as np
 import pytest
+from roost.coordinator.core.aggregation.strategy_loader import load, strategy_class, strategy_names
 from roost.coordinator.core.strategies import Floats, Strategy
-from roost.coordinator.core.strategy_loader import load, strategy_class, strategy_names
 from roost.wire.refusal import RejectedError
 
 

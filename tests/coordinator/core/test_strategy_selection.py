@@ -8,11 +8,16 @@ from typing import Any
 import numpy as np
 import pytest
 from roost.chassis.effects import Publish
-from roost.coordinator.core import strategies, strategy_loader
+from roost.coordinator.core import strategies
+from roost.coordinator.core.aggregation import strategy_loader
+from roost.coordinator.core.aggregation.state import StrategyConfig
+from roost.coordinator.core.aggregation.strategy_loader import (
+    add_strategy_directory,
+    load,
+    strategy_names,
+)
 from roost.coordinator.core.effects import Average, Tidy
 from roost.coordinator.core.events import AggregationSucceeded
-from roost.coordinator.core.states import StrategyConfig
-from roost.coordinator.core.strategy_loader import add_strategy_directory, load, strategy_names
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES, StrategySpec, built_in_strategy
 from roost.wire.refusal import RejectedError

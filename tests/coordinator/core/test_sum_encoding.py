@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from roost.coordinator.core.events import BaseModelRead, SecureSumFinished, SecureTotalArrived
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.protocol.round.formats.secure_aggregation_extension import SecureTotalExtension
 from roost.protocol.round.messages import RoundStatus, UpdateType
 

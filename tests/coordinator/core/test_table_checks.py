@@ -16,7 +16,7 @@ from roost.coordinator.core.events import (
 from roost.coordinator.core.experiment import promotion_scoring
 from roost.coordinator.core.experiment.promotion_scoring import is_single_class
 from roost.coordinator.core.experiment.table_checks import STEP_TIMEOUT_S
-from roost.coordinator.core.new_classes import NewClasses
+from roost.coordinator.core.model.new_classes import NewClasses
 from roost.coordinator.core.problems import find_faults
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import STATUS

@@ -1,7 +1,7 @@
 """The compatibility table agrees with the strategies."""
 
 import pytest
-from roost.coordinator.core import strategy_loader
+from roost.coordinator.core.aggregation import strategy_loader
 from roost.protocol.round.feature_compatibility import CONFLICTS, STRATEGIES, Feature, find_conflict
 from roost.protocol.round.strategy_specs import strategy_features
 

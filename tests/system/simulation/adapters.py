@@ -20,9 +20,9 @@ from roost.coordinator.adapters.update_spool import (
     _summarize_total,
     summarize_update,
 )
-from roost.coordinator.core.participants import StaleUpdateOrigin
-from roost.coordinator.core.secure_aggregation import SecureSum
-from roost.coordinator.core.weighted_average import weighted_mean
+from roost.coordinator.core.aggregation.weighted_average import weighted_mean
+from roost.coordinator.core.round.participants import StaleUpdateOrigin
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.model_server.adapters.model_files import FileDamagedError
 from roost.model_server.core.events import ModelSubmitted
 from roost.model_server.core.states import Version

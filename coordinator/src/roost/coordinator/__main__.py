@@ -20,11 +20,11 @@ with server_imports():
     from roost.coordinator.adapters.model_cache import ModelCache
     from roost.coordinator.adapters.problems import experiment_problems, send_alert
     from roost.coordinator.adapters.update_spool import UpdateSpool
+    from roost.coordinator.core.aggregation.strategy_loader import add_strategy_directory
     from roost.coordinator.core.effects import SendAlert
     from roost.coordinator.core.external_state import RetentionLimits
     from roost.coordinator.core.handle import CoordinatorCore
     from roost.coordinator.core.problems import ExperimentProblemCode
-    from roost.coordinator.core.strategy_loader import add_strategy_directory
     from roost.coordinator.settings import CoordinatorSettings
     from roost.protocol.round.topics import OPERATOR, TOPICS
 

@@ -18,7 +18,7 @@ from roost.chassis.transfer.blobs import hard_link
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.strategy_states import StrategyStateStore
 from roost.coordinator.adapters.tensor_files import file_layout
-from roost.coordinator.core.participants import (
+from roost.coordinator.core.round.participants import (
     INVITED,
     PARTICIPANT,
     InvitedParticipants,
@@ -26,8 +26,8 @@ from roost.coordinator.core.participants import (
     StaleUpdateOrigin,
     participant_key,
 )
-from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.secure_aggregation import SUMMED, SecureSum
+from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.strategies import Strategy
 from roost.protocol.round.formats.tensorfile import digest_file
 

@@ -22,10 +22,10 @@ from roost.coordinator.adapters.tensor_files import (
     UpdateBlockReader,
     file_layout,
 )
+from roost.coordinator.core.aggregation.strategy_errors import wrap_strategy_errors
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.strategies import Block, Floats, Strategy
 from roost.coordinator.core.strategies.fedavg import FedAvg
-from roost.coordinator.core.strategy_errors import wrap_strategy_errors
 from roost.protocol.round.formats.non_trainable import (
     NON_TRAINABLE,
     encode_names,

@@ -26,9 +26,9 @@ from roost.coordinator.core.events import (
     RoundRequested,
     RoundRequestInvalid,
 )
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.model import early_requests
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round import topics
 from roost.wire.refusal import sanitize_text
 

@@ -17,6 +17,7 @@ from roost.coordinator.adapters.model_extension import ModelExtender
 from roost.coordinator.adapters.model_publisher import ModelPublisher
 from roost.coordinator.adapters.update_downloader import UpdateDownloader
 from roost.coordinator.adapters.update_spool import UpdateSpool
+from roost.coordinator.core.aggregation.strategy_loader import load, private_attributes
 from roost.coordinator.core.effects import (
     Average,
     CancelFetches,
@@ -39,7 +40,6 @@ from roost.coordinator.core.events import (
     BaseModelUnavailable,
 )
 from roost.coordinator.core.external_state import RetentionLimits
-from roost.coordinator.core.strategy_loader import load, private_attributes
 from roost.coordinator.ports import RetainedContentFetcher
 from roost.protocol.round.refusals import AVERAGE_FAILED, NOT_FINITE
 from roost.wire.refusal import RejectedError

@@ -24,7 +24,8 @@ from roost.chassis.transfer.fetcher import packet_limit, publish_all
 from roost.coordinator.adapters.model_cache import ModelCache, read_new_classes
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.events import AggregationFailed, AggregationSucceeded
-from roost.coordinator.core.fit_effects import (
+from roost.coordinator.core.model.new_classes import NewClasses
+from roost.coordinator.core.round.fit.effects import (
     AdvanceFit,
     AnswerArrived,
     AnswerOffered,
@@ -39,8 +40,7 @@ from roost.coordinator.core.fit_effects import (
     SumLaunched,
     WithdrawQuery,
 )
-from roost.coordinator.core.fit_state import TOTAL, Checkpoint, round_id_of_sum
-from roost.coordinator.core.new_classes import NewClasses
+from roost.coordinator.core.round.fit.state import TOTAL, Checkpoint, round_id_of_sum
 from roost.coordinator.ports import RetainedContentFetcher
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.formats.model import parse_model

@@ -16,7 +16,7 @@ from roost.coordinator.core.events import (
     InitialModelFetched,
     PreparationTaskChanged,
 )
-from roost.coordinator.core.submission_state import CREATION_PREFIX
+from roost.coordinator.core.submission.state import CREATION_PREFIX
 from roost.coordinator.ports import RetainedContentFetcher
 from roost.protocol.task.runtimes import DELIVERY_IMAGE
 from roost.protocol.task.state import TaskState

@@ -40,8 +40,6 @@ from roost.coordinator.core.events import (
     UpdateUnreadable,
 )
 from roost.coordinator.core.external_state import PropletCapabilities, TaskInfo
-from roost.coordinator.core.fit_effects import SumTaskChanged
-from roost.coordinator.core.legacy_messages import mentions_signal
 from roost.coordinator.core.planning.client_sampling import (
     MAINS,
     MIN_BATTERY_PERCENT,
@@ -49,6 +47,8 @@ from roost.coordinator.core.planning.client_sampling import (
     sampling_id,
     seed_of,
 )
+from roost.coordinator.core.round.fit.effects import SumTaskChanged
+from roost.coordinator.core.round.legacy_messages import mentions_signal
 from roost.coordinator.core.states import RoundBindings
 from roost.protocol.round.formats.update import (
     is_private,

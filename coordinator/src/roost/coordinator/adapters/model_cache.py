@@ -23,10 +23,10 @@ from roost.coordinator.adapters.tensor_files import StaleUpdateStep
 from roost.coordinator.adapters.untrained_categories import find_untrained_categories
 from roost.coordinator.adapters.update_spool import reset_directory
 from roost.coordinator.core.events import UntrainedCategories
-from roost.coordinator.core.new_classes import NewClasses
-from roost.coordinator.core.participants import StaleUpdateOrigin
+from roost.coordinator.core.model.new_classes import NewClasses
+from roost.coordinator.core.model.tensor_shapes import Tensors
+from roost.coordinator.core.round.participants import StaleUpdateOrigin
 from roost.coordinator.core.strategies import Strategy
-from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.formats.frozen_ranges import FrozenPart
 from roost.protocol.round.formats.model import (
     MAX_JSON_BYTES,

@@ -13,7 +13,7 @@ import numpy as np
 from roost.chassis.files import map_readonly
 from roost.chassis.writeback import Writeback
 from roost.coordinator.adapters.sparse_blocks import SparseBlockReader
-from roost.coordinator.core.weighted_average import Floats
+from roost.coordinator.core.aggregation.weighted_average import Floats
 from roost.protocol.round.formats.floats import max_finite, max_magnitude, round_to, to_floats
 from roost.protocol.round.formats.non_trainable import declared_non_trainable
 from roost.protocol.round.formats.sparse_updates import SparseTensor, sparse_tensors

@@ -19,7 +19,7 @@ from roost.coordinator.core.events import (
     UpdateFetchFinished,
     UpdateUnreadable,
 )
-from roost.coordinator.core.participants import ReceivedUpdate
+from roost.coordinator.core.round.participants import ReceivedUpdate
 from roost.coordinator.ports import RetainedContentFetcher
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
 from roost.wire.blob import BLOB_MANIFEST

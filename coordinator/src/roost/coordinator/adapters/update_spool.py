@@ -25,8 +25,8 @@ from roost.chassis.files import PendingSyncs, map_readonly, open_atomic
 from roost.chassis.objects.durable_files import LOCAL_FILES, DurableFiles
 from roost.coordinator.adapters.page_cache import ColdFiles
 from roost.coordinator.adapters.tensor_files import file_layout
-from roost.coordinator.core.participants import ReceivedUpdate
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.round.participants import ReceivedUpdate
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.protocol.round.formats.floats import max_magnitude
 from roost.protocol.round.formats.non_trainable import declared_frozen
 from roost.protocol.round.formats.secure_aggregation_total import (

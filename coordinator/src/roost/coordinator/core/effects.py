@@ -6,9 +6,9 @@ Every effect is idempotent and reports its result as events.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from roost.coordinator.core.fit_effects import FIT_EFFECTS
-from roost.coordinator.core.participants import StaleUpdateOrigin
-from roost.coordinator.core.states import StrategyConfig
+from roost.coordinator.core.aggregation.state import StrategyConfig
+from roost.coordinator.core.round.fit.effects import FIT_EFFECTS
+from roost.coordinator.core.round.participants import StaleUpdateOrigin
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.privacy import Spent
 from roost.wire.blob import Manifest

@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 from roost.chassis.core import Event
 from roost.coordinator.core.effects import FetchUpdate
 from roost.coordinator.core.external_state import PropletCapabilities, TaskInfo
-from roost.coordinator.core.new_classes import NewClasses
-from roost.coordinator.core.participants import ReceivedUpdate
+from roost.coordinator.core.model.new_classes import NewClasses
+from roost.coordinator.core.model.tensor_shapes import Tensors
 from roost.coordinator.core.planning.client_sampling import PowerState
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.round.participants import ReceivedUpdate
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.coordinator.core.states import RoundBindings
-from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.formats.frozen_ranges import FrozenPart
 from roost.protocol.round.messages import (
     Adopt,

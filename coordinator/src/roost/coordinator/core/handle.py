@@ -15,8 +15,13 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import SetTimer, note
 from roost.chassis.problems.records import OPEN_PROBLEMS, OpenProblems
-from roost.coordinator.core import ancestry, experiment_requests, kinds
-from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
+from roost.coordinator.core import kinds
+from roost.coordinator.core.dispatch import (
+    experiment_requests,
+    retained_messages,
+    round_dispatch,
+    round_requests,
+)
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
 from roost.coordinator.core.events import (
     AggregationFailed,
@@ -65,39 +70,19 @@ from roost.coordinator.core.experiment import (
     storage_faults,
     table_checks,
 )
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment, LearningCurveChunk
 from roost.coordinator.core.external_state import (
     PropletInfo,
     RejectedRoundStartRequest,
     RetentionLimits,
     TaskInfo,
 )
-from roost.coordinator.core.fit_effects import (
-    AnswerArrived,
-    AnswerOffered,
-    FitAdvanced,
-    FitEvent,
-    FitStepFailed,
-    SumFailed,
-    SumLaunched,
-    SumTaskChanged,
-)
-from roost.coordinator.core.fit_state import FIT, SUM_REPORTS, FitRun
 from roost.coordinator.core.migrations import MIGRATIONS
-from roost.coordinator.core.model import deletion, early_requests, ownership, rollbacks
-from roost.coordinator.core.participants import (
-    INVITED,
-    PARTICIPANT,
-    TRAINING,
-    InvitedParticipants,
-    Participant,
-    TrainingAssignment,
-    participant_key,
-    target_round_id,
-)
+from roost.coordinator.core.model import ancestry, deletion, early_requests, ownership, rollbacks
+from roost.coordinator.core.model.state import CompletedRollback, OwnedModel, Rollback
+from roost.coordinator.core.model.tensor_shapes import BaseModelShapes
 from roost.coordinator.core.planning.client_sampling import MAINS
 from roost.coordinator.core.planning.device_readiness import POWER, UNWRITABLE_UNTIL
-from roost.coordinator.core.retry_state import DEFAULT_RETRY_PAUSE_S
 from roost.coordinator.core.round import (
     admission,
     device_speeds,
@@ -107,21 +92,38 @@ from roost.coordinator.core.round import (
 )
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit import steps as fit_steps
-from roost.coordinator.core.round.task_tracking import build_cancel_request
-from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
-from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import (
-    CompletedRollback,
-    CoordinatorStatus,
-    LearningCurveChunk,
-    OwnedModel,
+from roost.coordinator.core.round.fit.effects import (
+    AnswerArrived,
+    AnswerOffered,
+    FitAdvanced,
+    FitEvent,
+    FitStepFailed,
+    SumFailed,
+    SumLaunched,
+    SumTaskChanged,
+)
+from roost.coordinator.core.round.fit.state import FIT, SUM_REPORTS, FitRun
+from roost.coordinator.core.round.participants import (
+    INVITED,
+    PARTICIPANT,
+    TRAINING,
+    InvitedParticipants,
+    Participant,
+    TrainingAssignment,
+    participant_key,
+    target_round_id,
+)
+from roost.coordinator.core.round.retry_state import DEFAULT_RETRY_PAUSE_S
+from roost.coordinator.core.round.secure_aggregation import SUMMED, SecureSum
+from roost.coordinator.core.round.state import (
     PublishedRoundOutcome,
-    Rollback,
     Round,
-    RoundBindings,
     RoundStartPayload,
     UsedRoundIdRecord,
 )
+from roost.coordinator.core.round.task_tracking import build_cancel_request
+from roost.coordinator.core.state_changes import StateChanges
+from roost.coordinator.core.states import CoordinatorStatus, RoundBindings
 from roost.coordinator.core.status import (
     STATUS,
     STATUS_TIMER,
@@ -130,7 +132,6 @@ from roost.coordinator.core.status import (
     publish_running_rounds,
 )
 from roost.coordinator.core.submission import handlers as submissions
-from roost.coordinator.core.tensor_shapes import BaseModelShapes
 from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
 from roost.protocol.round.topics import FIT_START, ROUND_START

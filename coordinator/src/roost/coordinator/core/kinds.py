@@ -7,26 +7,32 @@ from collections.abc import Mapping
 from typing import Final
 
 from roost.chassis.pending_changes import Kind
-from roost.coordinator.core import states
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.external_state import (
     BrokerConnectionState,
     PropletInfo,
     RejectedRoundStartRequest,
     TaskInfo,
 )
-from roost.coordinator.core.tensor_shapes import BaseModelShapes
+from roost.coordinator.core.model.state import CompletedRollback, Rollback
+from roost.coordinator.core.model.tensor_shapes import BaseModelShapes
+from roost.coordinator.core.round.state import (
+    PublishedRoundOutcome,
+    Round,
+    RoundStartPayload,
+    UsedRoundIdRecord,
+)
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.task.request import Limits
 
 EXPERIMENT: Final[Kind[Experiment]] = Kind("experiment")
-ROUND: Final[Kind[states.Round]] = Kind("round")
-START_PAYLOAD: Final[Kind[states.RoundStartPayload]] = Kind("start")
+ROUND: Final[Kind[Round]] = Kind("round")
+START_PAYLOAD: Final[Kind[RoundStartPayload]] = Kind("start")
 SHAPES: Final[Kind[BaseModelShapes]] = Kind("shapes")
-OUTCOME: Final[Kind[states.PublishedRoundOutcome]] = Kind("outcome")
-USED_ROUND_ID: Final[Kind[states.UsedRoundIdRecord]] = Kind("past")
-ROLLBACK: Final[Kind[states.Rollback]] = Kind("rollback")
-COMPLETED_ROLLBACK: Final[Kind[states.CompletedRollback]] = Kind("rolled_back")
+OUTCOME: Final[Kind[PublishedRoundOutcome]] = Kind("outcome")
+USED_ROUND_ID: Final[Kind[UsedRoundIdRecord]] = Kind("past")
+ROLLBACK: Final[Kind[Rollback]] = Kind("rollback")
+COMPLETED_ROLLBACK: Final[Kind[CompletedRollback]] = Kind("rolled_back")
 
 # Volatile state, rebuilt after each start:
 

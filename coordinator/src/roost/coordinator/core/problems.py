@@ -7,8 +7,8 @@ from typing import Final
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment_state import Experiment, Preparing, Waiting
-from roost.coordinator.core.fit_state import FIT
+from roost.coordinator.core.experiment.state import Experiment, Preparing, Waiting
+from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
 from roost.wire.name_lists import abbreviate_names

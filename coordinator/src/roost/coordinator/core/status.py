@@ -7,9 +7,9 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer, note
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
+from roost.coordinator.core.aggregation.strategy_loader import has_custom_strategy_directory
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import CoordinatorStatus
-from roost.coordinator.core.strategy_loader import has_custom_strategy_directory
 from roost.protocol.round.messages import CoordinatorState
 from roost.protocol.round.privacy import Mechanisms
 from roost.protocol.round.topics import COORDINATOR_STATE, model_name, unquantized_topic

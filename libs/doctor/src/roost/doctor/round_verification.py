@@ -20,10 +20,10 @@ from roost.coordinator.adapters.aggregate_verification import (
     recompute_digest,
 )
 from roost.coordinator.adapters.model_cache import model_file_digest
+from roost.coordinator.core.aggregation.strategy_loader import add_strategy_directory, load
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.coordinator.core.strategies import Strategy
-from roost.coordinator.core.strategy_loader import add_strategy_directory, load
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, RoundComplete
 from roost.site.backup.file_selection import DATABASE
 from roost.site.backup.snapshot import copy_database

@@ -12,8 +12,12 @@ from roost.client.errors import UsageError
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.coordinator.core import strategies
+from roost.coordinator.core.aggregation.strategy_loader import (
+    add_strategy_directory,
+    load,
+    strategy_class,
+)
 from roost.coordinator.core.strategies import Strategy
-from roost.coordinator.core.strategy_loader import add_strategy_directory, load, strategy_class
 from roost.simulation.config import SimulationConfig
 from roost.simulation.function_script import class_module
 from roost.wire.refusal import RejectedError

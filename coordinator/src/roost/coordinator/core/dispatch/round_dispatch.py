@@ -13,17 +13,9 @@ from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.experiment import event_handlers, published_state, timeouts
 from roost.coordinator.core.experiment.start_requests import round_id_of
-from roost.coordinator.core.experiment_state import Ended
-from roost.coordinator.core.fit_state import FIT
+from roost.coordinator.core.experiment.state import Ended
 from roost.coordinator.core.model import deletion, rollbacks
 from roost.coordinator.core.model.versioning import active_publications
-from roost.coordinator.core.participants import (
-    INVITED,
-    PARTICIPANT,
-    TRAINING,
-    participant_key,
-    target_round_id,
-)
 from roost.coordinator.core.round import (
     device_speeds,
     frozen_downloads,
@@ -32,8 +24,16 @@ from roost.coordinator.core.round import (
     transfers,
 )
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round.lifecycle import Transition
 from roost.coordinator.core.round.objective import experiment_of
+from roost.coordinator.core.round.participants import (
+    INVITED,
+    PARTICIPANT,
+    TRAINING,
+    participant_key,
+    target_round_id,
+)
 from roost.coordinator.core.round.reports import (
     describe_result,
     final_device_failures,
@@ -43,12 +43,12 @@ from roost.coordinator.core.round.reports import (
     state_message,
 )
 from roost.coordinator.core.round.script_notices import record_script_warnings
+from roost.coordinator.core.round.secure_aggregation import SUMMED
+from roost.coordinator.core.round.state import Round, UsedRoundIdRecord
 from roost.coordinator.core.round.task_tracking import release_updates
-from roost.coordinator.core.secure_aggregation import SUMMED
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Round, UsedRoundIdRecord
 from roost.coordinator.core.status import publish_running_rounds
-from roost.coordinator.core.submission_state import FETCHING
+from roost.coordinator.core.submission.state import FETCHING
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.wire.ids import DERIVED_SEPARATOR

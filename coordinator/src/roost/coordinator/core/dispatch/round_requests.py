@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from roost.chassis.effects import Publish, note
 from roost.coordinator.core import kinds
+from roost.coordinator.core.aggregation.strategy_loader import load, strategy_class, strategy_config
 from roost.coordinator.core.dispatch import round_dispatch
 from roost.coordinator.core.events import RoundRequested, RoundRequestInvalid
 from roost.coordinator.core.experiment import fedbuff
@@ -11,11 +12,10 @@ from roost.coordinator.core.model.request_checks import find_model_error
 from roost.coordinator.core.round import admission, device_speeds, privacy_accounting, state_machine
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import describe_result, outcome_message
+from roost.coordinator.core.round.state import Policy, Round, RoundStartPayload
 from roost.coordinator.core.round.update_validation import count_refusal as count_round_refusal
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Policy, Round, RoundStartPayload
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
-from roost.coordinator.core.strategy_loader import load, strategy_class, strategy_config
 from roost.protocol.round.messages import EvaluationStart, RoundStart, RoundStatus
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.planning.request_validation import dp_settings_of, find_policy_error

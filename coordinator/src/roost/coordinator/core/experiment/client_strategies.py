@@ -10,6 +10,8 @@ from typing import Any, Final
 import numpy as np
 from roost.chassis.effects import Publish
 from roost.coordinator.core import kinds
+from roost.coordinator.core.aggregation.strategy_errors import wrap_strategy_errors
+from roost.coordinator.core.aggregation.strategy_loader import load, private_attributes
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.experiment import conclusion, phases
 from roost.coordinator.core.experiment.start_requests import (
@@ -18,14 +20,12 @@ from roost.coordinator.core.experiment.start_requests import (
     idle_participants,
     publish_round_start,
 )
-from roost.coordinator.core.experiment_state import Experiment, Training
+from roost.coordinator.core.experiment.state import Experiment, Training
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.candidate_pool import bound_history
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.strategies import Client, ClientStrategy, RoundPlan
-from roost.coordinator.core.strategy_errors import wrap_strategy_errors
-from roost.coordinator.core.strategy_loader import load, private_attributes
 from roost.protocol.round.messages import (
     CLIENT_HYPERPARAMS,
     ExperimentStart,

@@ -15,7 +15,7 @@ from roost.coordinator.core.experiment.start_requests import (
     round_id_of,
     timer_key,
 )
-from roost.coordinator.core.experiment_state import (
+from roost.coordinator.core.experiment.state import (
     Baselines,
     Ended,
     Evaluating,

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from roost.coordinator.core.experiment_state import Experiment, Patience
-from roost.coordinator.core.scores import Score, improvement
+from roost.coordinator.core.experiment.state import Experiment, Patience
+from roost.coordinator.core.model.scores import Score, improvement
 from roost.protocol.round.messages import Until
 from roost.protocol.round.objective import metric_of, sign_of
 

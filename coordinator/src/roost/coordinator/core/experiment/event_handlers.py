@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from roost.chassis.effects import note
 from roost.coordinator.core import kinds
+from roost.coordinator.core.aggregation.strategy_loader import strategy_class
 from roost.coordinator.core.events import (
     ExperimentRequested,
     ExperimentStopRequested,
@@ -38,12 +39,7 @@ from roost.coordinator.core.experiment.start_requests import (
     experiment_id_of,
     publish_round_start,
 )
-from roost.coordinator.core.experiment.sum_encoding import (
-    record_appendix_support,
-    record_wide_support,
-)
-from roost.coordinator.core.experiment.training_steps import assign_steps
-from roost.coordinator.core.experiment_state import (
+from roost.coordinator.core.experiment.state import (
     Baselines,
     Comparing,
     DeviceHistory,
@@ -55,6 +51,11 @@ from roost.coordinator.core.experiment_state import (
     Timing,
     Waiting,
 )
+from roost.coordinator.core.experiment.sum_encoding import (
+    record_appendix_support,
+    record_wide_support,
+)
+from roost.coordinator.core.experiment.training_steps import assign_steps
 from roost.coordinator.core.model.request_checks import find_model_error
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
@@ -65,11 +66,10 @@ from roost.coordinator.core.round.reports import (
     mean_metrics,
     starting_model_evaluation,
 )
+from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Round
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
-from roost.coordinator.core.strategy_loader import strategy_class
-from roost.coordinator.core.submission_state import Submission
+from roost.coordinator.core.submission.state import Submission
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.planning.request_validation import find_experiment_error
 from roost.protocol.round.refusals import BAD_EXPERIMENT

@@ -10,7 +10,7 @@ from typing import Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.start_requests import round_id_of
-from roost.coordinator.core.experiment_state import Experiment, Training
+from roost.coordinator.core.experiment.state import Experiment, Training
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import MAX_PARTICIPANTS, TREES, RoundComplete
 from roost.protocol.round.privacy import DP_SGD

@@ -13,14 +13,14 @@ from roost.coordinator.core.experiment.start_requests import (
     is_own_round,
     round_id_of,
 )
-from roost.coordinator.core.experiment_state import Experiment, Training
-from roost.coordinator.core.participants import (
+from roost.coordinator.core.experiment.state import Experiment, Training
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.participants import (
     TRAINING,
     Participant,
     TrainingAssignment,
     participant_key,
 )
-from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import cancel_running_tasks, discard_unneeded_update
 from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.state_changes import StateChanges

@@ -9,9 +9,8 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment, LearningCurveChunk
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import LearningCurveChunk
 from roost.protocol.round.messages import CurvePoint, ExperimentCurve, RoundComplete, RoundStatus
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind

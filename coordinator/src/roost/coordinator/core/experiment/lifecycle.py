@@ -11,12 +11,13 @@ from dataclasses import replace
 from roost.coordinator.core.experiment import conclusion, early_stopping, phases, time_estimate
 from roost.coordinator.core.experiment.conclusion import NO_TRAINING, LastTrainingRound
 from roost.coordinator.core.experiment.next_round import request_next_round
+from roost.coordinator.core.experiment.promotion_state import Comparison
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     initial_test_round_id,
     is_own_round,
 )
-from roost.coordinator.core.experiment_state import (
+from roost.coordinator.core.experiment.state import (
     Baselines,
     Comparing,
     Evaluating,
@@ -28,9 +29,8 @@ from roost.coordinator.core.experiment_state import (
     Waiting,
 )
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
-from roost.coordinator.core.promotion_state import Comparison
 from roost.coordinator.core.round.reports import describe_result
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round.messages import ExperimentStatus, RoundStatus
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind

@@ -20,11 +20,11 @@ from roost.coordinator.core.experiment.start_requests import (
     round_id_of,
     timer_key,
 )
-from roost.coordinator.core.experiment_state import Baselines, Ended, Experiment, Training
+from roost.coordinator.core.experiment.state import Baselines, Ended, Experiment, Training
 from roost.coordinator.core.external_state import PropletInfo
+from roost.coordinator.core.model.scores import EFFECTIVE_SAMPLES, LocalBaselines, LocalSite
 from roost.coordinator.core.planning.device_readiness import allows_only_fallback
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.scores import EFFECTIVE_SAMPLES, LocalBaselines, LocalSite
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import SITE_IMAGE
 from roost.protocol.round.messages import Evaluation, EvaluationStart, ExperimentStatus, RoundStatus

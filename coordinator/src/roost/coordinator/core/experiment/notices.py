@@ -5,10 +5,10 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from roost.coordinator.core.experiment_state import Ended, Experiment, FailedRounds
+from roost.coordinator.core.experiment.state import Ended, Experiment, FailedRounds
+from roost.coordinator.core.model.scores import Score
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import device_faults
-from roost.coordinator.core.scores import Score
 from roost.protocol.round.forecast_baseline import describe_forecast, fails_baseline
 from roost.protocol.round.majority_baseline import (
     BASELINE,

@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Final, TypeAlias
 
 from roost.coordinator.core.experiment.start_requests import idle_participants
-from roost.coordinator.core.experiment_state import Experiment, ScheduleState, Training
+from roost.coordinator.core.experiment.state import Experiment, ScheduleState, Training
 from roost.coordinator.core.planning import client_sampling, device_readiness, schedule
 from roost.coordinator.core.planning.candidate_pool import bound_history, check_candidates
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from roost.coordinator.core.errors import IllegalTransitionError
-from roost.coordinator.core.experiment_state import Experiment, Phase
+from roost.coordinator.core.experiment.state import Experiment, Phase
 
 MAX_HISTORY: Final = 12
 _Phase = TypeVar("_Phase", bound=Phase)

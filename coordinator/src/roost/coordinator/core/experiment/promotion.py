@@ -18,6 +18,7 @@ from roost.coordinator.core.experiment import (
     promotion_scoring,
 )
 from roost.coordinator.core.experiment.notices import add_notices
+from roost.coordinator.core.experiment.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.experiment.results import describe_population
 from roost.coordinator.core.experiment.start_requests import (
     RETRY_START_S,
@@ -26,9 +27,8 @@ from roost.coordinator.core.experiment.start_requests import (
     is_own_round,
     retry_timer,
 )
-from roost.coordinator.core.experiment_state import Comparing, Experiment, Waiting
+from roost.coordinator.core.experiment.state import Comparing, Experiment, Waiting
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
-from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges

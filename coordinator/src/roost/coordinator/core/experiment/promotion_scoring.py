@@ -6,17 +6,17 @@ from typing import Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import phases
+from roost.coordinator.core.experiment.promotion_state import Comparison, Measurement
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     idle_participants,
     publish_round_start,
     round_id_of,
 )
+from roost.coordinator.core.experiment.state import Comparing, Experiment
 from roost.coordinator.core.experiment.sum_encoding import appendix_hyperparams
-from roost.coordinator.core.experiment_state import Comparing, Experiment
-from roost.coordinator.core.new_classes import NewClasses
+from roost.coordinator.core.model.new_classes import NewClasses
 from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
-from roost.coordinator.core.promotion_state import Comparison, Measurement
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, round_mechanisms
 from roost.coordinator.core.round.reports import base_evaluation, mean_metrics

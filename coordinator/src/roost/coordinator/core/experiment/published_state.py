@@ -6,7 +6,7 @@ from roost.chassis.effects import Publish
 from roost.coordinator.core.experiment import time_estimate
 from roost.coordinator.core.experiment.notices import list_notices
 from roost.coordinator.core.experiment.results import build_result
-from roost.coordinator.core.experiment_state import (
+from roost.coordinator.core.experiment.state import (
     Baselines,
     Ended,
     Experiment,

@@ -10,7 +10,7 @@ from typing import Final
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.experiment.results import producing_round
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import mean_metrics, total_samples, with_pooled_scores
 from roost.coordinator.core.state_changes import StateChanges

@@ -5,10 +5,16 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
+from roost.coordinator.core.model.scores import (
+    DeviceScore,
+    LocalBaselines,
+    Results,
+    Score,
+    improvement,
+)
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import base_evaluation, starting_model_evaluation
-from roost.coordinator.core.scores import DeviceScore, LocalBaselines, Results, Score, improvement
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import rare_class
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus

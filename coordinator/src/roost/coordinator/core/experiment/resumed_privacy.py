@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.errors import ResumeError
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ExperimentStart, ModelVersion

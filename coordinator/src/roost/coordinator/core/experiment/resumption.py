@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from roost.chassis.effects import note
 from roost.coordinator.core import kinds
+from roost.coordinator.core.aggregation.strategy_loader import strategy_class
 from roost.coordinator.core.errors import ResumeError
 from roost.coordinator.core.events import ExperimentResumeRequested
 from roost.coordinator.core.experiment import (
@@ -21,11 +22,10 @@ from roost.coordinator.core.experiment.next_round import request_next_round
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.published_state import published_status, state_message
 from roost.coordinator.core.experiment.start_requests import experiment_id_of, round_id_of
-from roost.coordinator.core.experiment_state import Ended, Experiment, Patience, Timing
+from roost.coordinator.core.experiment.state import Ended, Experiment, Patience, Timing
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
-from roost.coordinator.core.strategy_loader import strategy_class
 from roost.protocol.round.formats.model_label import has_same_content
 from roost.protocol.round.messages import (
     TREES,

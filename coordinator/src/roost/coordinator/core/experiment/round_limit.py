@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.coordinator.core.experiment import result_table
 from roost.coordinator.core.experiment.notices import add_notices
-from roost.coordinator.core.experiment_state import Ended, Experiment
+from roost.coordinator.core.experiment.state import Ended, Experiment
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.messages import ExperimentStatus

@@ -9,8 +9,7 @@ from typing import Final, TypeAlias
 
 from roost.chassis.effects import Effect, Publish, SetTimer
 from roost.coordinator.core.experiment import phases
-from roost.coordinator.core.experiment.sum_encoding import all_support_wide, appendix_hyperparams
-from roost.coordinator.core.experiment_state import (
+from roost.coordinator.core.experiment.state import (
     Baselines,
     Comparing,
     Evaluating,
@@ -19,8 +18,9 @@ from roost.coordinator.core.experiment_state import (
     Training,
     Waiting,
 )
+from roost.coordinator.core.experiment.sum_encoding import all_support_wide, appendix_hyperparams
 from roost.coordinator.core.planning import client_sampling
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round.messages import TREES, ExperimentStart, RoundPolicy, RoundStart
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.device_speeds import update_scale_factors

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.protocol.round.formats.secure_aggregation_extension import SUM_VALUES
 from roost.protocol.round.messages import TREES

@@ -12,18 +12,18 @@ from typing import Any, Final
 
 from roost.chassis.effects import Effect, Publish, note
 from roost.chassis.pending_changes import Kind
-from roost.coordinator.core import ancestry, kinds
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import ExtendModel
 from roost.coordinator.core.events import TableModelChecked, TableSurveyAnswered
 from roost.coordinator.core.experiment import fedbuff, next_round, phases
 from roost.coordinator.core.experiment.extension_steps import choose_default_steps
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.start_requests import ExperimentChange, retry_timer
-from roost.coordinator.core.experiment_state import Experiment, TableCheck, Waiting
-from roost.coordinator.core.model import privacy_spend, rollbacks
+from roost.coordinator.core.experiment.state import Experiment, TableCheck, Waiting
+from roost.coordinator.core.model import ancestry, privacy_spend, rollbacks
+from roost.coordinator.core.model.state import ModelPublication
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.initial_model import build_creation_request
 from roost.protocol.round.messages import TREES, ModelIndex, ModelVersion, UpdateType
 from roost.protocol.round.notices import INFO, Notice, NoticeCode

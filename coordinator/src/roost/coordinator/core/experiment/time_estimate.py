@@ -5,7 +5,7 @@ from dataclasses import replace
 from statistics import fmean, median_low
 from typing import Final
 
-from roost.coordinator.core.experiment_state import Experiment, Timing
+from roost.coordinator.core.experiment.state import Experiment, Timing
 from roost.protocol.round.messages import ExperimentStart, ExperimentStatus, Until
 from roost.protocol.round.planning import evaluation_rounds
 

@@ -6,7 +6,7 @@ from roost.chassis.effects import Effect, Publish
 from roost.coordinator.core.experiment import phases
 from roost.coordinator.core.experiment.extension_steps import plan_default_steps
 from roost.coordinator.core.experiment.start_requests import ExperimentChange, build_start_payload
-from roost.coordinator.core.experiment_state import Training
+from roost.coordinator.core.experiment.state import Training
 from roost.coordinator.core.round import device_speeds
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import RoundStart

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round.messages import ModelAction, ModelIndex
 from roost.protocol.round.topics import model_name
 

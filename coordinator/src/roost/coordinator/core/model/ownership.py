@@ -11,8 +11,8 @@ from roost.chassis.effects import note
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
 from roost.coordinator.core.events import ModelAdoptionRequested
+from roost.coordinator.core.model.state import OwnedModel
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import OwnedModel
 from roost.coordinator.core.status import count_refusal, publish_unowned_models
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.refusals import UNKNOWN_VERSION

@@ -4,12 +4,13 @@ from collections.abc import Container
 from dataclasses import replace
 
 from roost.chassis.effects import note
-from roost.coordinator.core import ancestry, kinds
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropOutgoing, FetchModel
 from roost.coordinator.core.events import BaseModelRead, BaseModelUnavailable, RollbackRequested
-from roost.coordinator.core.model import ownership, privacy_spend, versioning
+from roost.coordinator.core.model import ancestry, ownership, privacy_spend, versioning
+from roost.coordinator.core.model.state import CompletedRollback, ModelPublication, Rollback
+from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import CompletedRollback, ModelPublication, Rollback, Round
 from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.formats.model import ModelFormat
 from roost.protocol.round.formats.model_label import has_configured_copy, has_same_content

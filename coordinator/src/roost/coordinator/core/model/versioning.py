@@ -12,8 +12,8 @@ from typing import Final
 from roost.chassis.effects import ClearTimer, Effect, SetTimer
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import PublishModel
+from roost.coordinator.core.model.state import ModelPublication
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import ModelIndex, ModelVersion, RoundStatus
 from roost.wire.backoff import backoff
 

@@ -6,7 +6,7 @@ The wall clock may be adjusted at any time, so the schedule is re-evaluated at e
 from dataclasses import dataclass, replace
 from typing import Final
 
-from roost.coordinator.core.experiment_state import ScheduleState
+from roost.coordinator.core.experiment.state import ScheduleState
 from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.round.planning.request_validation import find_schedule_error
 from roost.protocol.task.cron import MIN_VALID_TIME, format_time, next_run_after

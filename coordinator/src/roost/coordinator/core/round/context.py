@@ -19,8 +19,10 @@ from roost.coordinator.core.external_state import (
     TaskInfo,
 )
 from roost.coordinator.core.model import ownership
+from roost.coordinator.core.model.tensor_shapes import BaseModelShapes, Tensors
 from roost.coordinator.core.model.versioning import versions_being_published
-from roost.coordinator.core.participants import (
+from roost.coordinator.core.round import download_queue
+from roost.coordinator.core.round.participants import (
     EMPTY,
     INVITED,
     PARTICIPANT,
@@ -31,11 +33,9 @@ from roost.coordinator.core.participants import (
     TrainingAssignment,
     participant_key,
 )
-from roost.coordinator.core.round import download_queue
-from roost.coordinator.core.secure_aggregation import SecureSum, get_secure_sum
+from roost.coordinator.core.round.secure_aggregation import SecureSum, get_secure_sum
+from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Round
-from roost.coordinator.core.tensor_shapes import BaseModelShapes, Tensors
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.topics import model_name
 from roost.wire.blob import Manifest

@@ -9,8 +9,8 @@ from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
-from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.participants import Participant
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import (
     MAX_PARTICIPANTS,

@@ -10,7 +10,7 @@ from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import FetchUpdate, FindLost
 from roost.coordinator.core.events import UpdateFetchFinished
-from roost.coordinator.core.participants import PARTICIPANT, participant_key, target_round_id
+from roost.coordinator.core.round.participants import PARTICIPANT, participant_key, target_round_id
 from roost.coordinator.core.state_changes import StateChanges
 
 WAITING: Final[Kind[FetchUpdate]] = Kind("offer")

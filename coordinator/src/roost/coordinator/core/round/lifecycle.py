@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, TypeAlias
 
-from roost.coordinator.core.fit_state import FIT
 from roost.coordinator.core.model import deletion, ownership, versioning
 from roost.coordinator.core.round import secure_aggregation_limits
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round.reports import (
     absence_reasons,
     base_evaluation,
@@ -17,8 +17,8 @@ from roost.coordinator.core.round.reports import (
     fewest_to_unmask,
     participants_with_masked_updates,
 )
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
-from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.protocol.round.messages import ModelVersion, RoundStatus
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
 from roost.protocol.round.refusals import (

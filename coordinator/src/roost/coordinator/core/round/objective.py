@@ -1,7 +1,7 @@
 """The experiment and the objective that apply to a round (EXP-025)."""
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.code_agreement import code_reports
 from roost.coordinator.core.round.context import RoundContext
 from roost.wire.ids import DERIVED_SEPARATOR

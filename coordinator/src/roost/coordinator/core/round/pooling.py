@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
+from roost.coordinator.core.model.scores import EFFECTIVE_SAMPLES
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import experiment_of
-from roost.coordinator.core.scores import EFFECTIVE_SAMPLES
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.metric_limits import MAX_METRICS, limit_metrics, main_metrics
 from roost.protocol.round.notices import INFO, Notice, NoticeCode, merge_notices

@@ -10,8 +10,8 @@ from typing import Final
 from roost.coordinator.core import kinds
 from roost.coordinator.core.model.privacy_spend import unrecorded_spend_by_base_model
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.states import Round
 from roost.coordinator.core.status import publish_unrecorded_privacy_spend
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import ModelVersion

@@ -7,12 +7,12 @@ from typing import Final, TypeAlias
 from roost.chassis.effects import Note, Publish, note
 from roost.coordinator.core import kinds
 from roost.coordinator.core.external_state import TaskInfo
-from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.device_failures import build_failures
+from roost.coordinator.core.round.participants import Participant
+from roost.coordinator.core.round.state import PublishedRoundOutcome, Round
 from roost.coordinator.core.round.task_tracking import MAX_DETAILED_FAILURES
-from roost.coordinator.core.states import PublishedRoundOutcome, Round
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.hyperparameter_limits import MAX_HYPERPARAM_DEPTH
 from roost.protocol.round.messages import (

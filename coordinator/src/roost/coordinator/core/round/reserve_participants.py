@@ -9,13 +9,13 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, note
-from roost.coordinator.core.participants import TRAINING, participant_key
 from roost.coordinator.core.planning import device_readiness
 from roost.coordinator.core.round import admission, device_speeds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
+from roost.coordinator.core.round.participants import TRAINING, participant_key
+from roost.coordinator.core.round.state import ReserveCallRecord
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
-from roost.coordinator.core.states import ReserveCallRecord
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.planning.device_speeds import (
     plan_steps,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.protocol.round.formats.secure_aggregation_extension import (
     FixedPointOverflow,
     SecureTotalExtension,

@@ -12,7 +12,6 @@ from typing import Any, Final, TypeAlias
 
 from roost.chassis.core import Connected, Event, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer
-from roost.coordinator.core import ancestry
 from roost.coordinator.core.effects import DropSpools, FetchTotal
 from roost.coordinator.core.errors import IllegalTransitionError
 from roost.coordinator.core.events import (
@@ -29,8 +28,8 @@ from roost.coordinator.core.events import (
     UpdateManifestArrived,
     UpdateUnreadable,
 )
-from roost.coordinator.core.model import versioning
-from roost.coordinator.core.participants import AcceptedUpdate
+from roost.coordinator.core.model import ancestry, versioning
+from roost.coordinator.core.model.state import ModelPublication
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
 from roost.coordinator.core.round import (
     dropouts,
@@ -53,7 +52,13 @@ from roost.coordinator.core.round.lifecycle import (
     TransitionTrigger,
     check_base_exists,
 )
+from roost.coordinator.core.round.participants import AcceptedUpdate
 from roost.coordinator.core.round.reports import base_evaluation, mean_metrics
+from roost.coordinator.core.round.secure_aggregation import (
+    store_exclusion,
+    store_outcome,
+    store_total,
+)
 from roost.coordinator.core.round.status_entry_actions import ENTRY_ACTIONS, fetch_base_model
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
@@ -74,8 +79,6 @@ from roost.coordinator.core.round.update_validation import (
     validate_held_updates,
     validate_manifest,
 )
-from roost.coordinator.core.secure_aggregation import store_exclusion, store_outcome, store_total
-from roost.coordinator.core.states import ModelPublication
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.metric_limits import MAX_LABEL_METRICS, limit_metrics
 from roost.protocol.round.provenance import ModelCode

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, SetTimer
-from roost.coordinator.core import ancestry
 from roost.coordinator.core.effects import (
     Average,
     CancelFetches,
@@ -12,15 +11,17 @@ from roost.coordinator.core.effects import (
     FetchModel,
     SpooledUpdate,
 )
-from roost.coordinator.core.fit_effects import BuildTreeModel
-from roost.coordinator.core.fit_state import FIT
-from roost.coordinator.core.model import versioning
+from roost.coordinator.core.model import ancestry, versioning
+from roost.coordinator.core.model.state import BaseModelVersion
 from roost.coordinator.core.round import admission, privacy_accounting, retries, transfers
 from roost.coordinator.core.round.completion_notices import record_warnings
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.fit.effects import BuildTreeModel
+from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round.fit.steps import close_fit, open_fit
 from roost.coordinator.core.round.objective import declared_objective, experiment_of
 from roost.coordinator.core.round.pooling import discard_pooled_values, record_pooled_metrics
+from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     cancel_running_tasks,
@@ -32,7 +33,6 @@ from roost.coordinator.core.round.task_tracking import (
 from roost.coordinator.core.round.training_warnings import check_test_result, find_degradation
 from roost.coordinator.core.round.unfit_participants import exclude_unfit_participants
 from roost.coordinator.core.round.update_validation import reject_held_updates
-from roost.coordinator.core.states import BaseModelVersion, Round
 from roost.protocol.round.formats.model import ModelFormat
 from roost.protocol.round.formats.model_label import has_configured_copy
 from roost.protocol.round.messages import RoundStatus

@@ -7,11 +7,11 @@ from roost.chassis.effects import Publish, SetTimer
 from roost.coordinator.core import kinds
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
-from roost.coordinator.core.legacy_messages import add_upgrade_hint, mentions_divergence
-from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round import admission
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.states import Round
+from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
+from roost.coordinator.core.round.participants import Participant
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round.refusals import CANCELLED, MODEL_TOO_LARGE, OTHER_LAUNCH
 from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START, model_name
 from roost.protocol.task.request import CancelTask

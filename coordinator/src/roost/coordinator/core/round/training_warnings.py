@@ -11,7 +11,7 @@ from typing import Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.events import UntrainedCategories
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
     ACCEPTED,
@@ -20,8 +20,8 @@ from roost.coordinator.core.round.reports import (
     participants_with_unchanged_weights,
     total_samples,
 )
-from roost.coordinator.core.secure_aggregation import get_secure_sum
-from roost.coordinator.core.states import Policy
+from roost.coordinator.core.round.secure_aggregation import get_secure_sum
+from roost.coordinator.core.round.state import Policy
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,

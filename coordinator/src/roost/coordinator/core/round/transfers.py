@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.pending_changes import Kind
-from roost.coordinator.core.participants import participant_key
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.participants import participant_key
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.timeouts import default_timeout_s, is_large_model, transfer_time_s
 from roost.protocol.task.state import TaskStatus

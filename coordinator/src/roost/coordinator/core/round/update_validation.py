@@ -5,10 +5,11 @@ from typing import TypeAlias
 
 from roost.chassis.effects import note
 from roost.coordinator.core.effects import DropSpools
-from roost.coordinator.core.participants import AcceptedUpdate, ReceivedUpdate
+from roost.coordinator.core.model.state import BaseModelVersion
+from roost.coordinator.core.model.tensor_shapes import describe_mismatch
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.states import BaseModelVersion, Round
-from roost.coordinator.core.tensor_shapes import describe_mismatch
+from roost.coordinator.core.round.participants import AcceptedUpdate, ReceivedUpdate
+from roost.coordinator.core.round.state import Round
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.notices import MAX_TEXT_CHARS

@@ -10,8 +10,8 @@ from functools import cached_property
 from typing import Any, ClassVar
 
 import numpy as np
-from roost.coordinator.core.round_plan import Client, RoundPlan
-from roost.coordinator.core.weighted_average import Floats, weighted_mean
+from roost.coordinator.core.aggregation.round_plan import Client, RoundPlan
+from roost.coordinator.core.aggregation.weighted_average import Floats, weighted_mean
 from roost.protocol.round.formats.tensorfile import Array
 from roost.protocol.round.strategy_specs import StrategySpec
 

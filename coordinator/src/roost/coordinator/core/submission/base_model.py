@@ -3,7 +3,7 @@
 from roost.coordinator.core import kinds
 from roost.coordinator.core.submission import model_creation
 from roost.coordinator.core.submission.context import PreparationError, SubmissionContext
-from roost.coordinator.core.submission_state import CREATION_PREFIX
+from roost.coordinator.core.submission.state import CREATION_PREFIX
 from roost.protocol.round.messages import ModelLine, ModelVersion
 from roost.protocol.round.planning.base_version import ProjectRun, select_base_topic
 from roost.protocol.round.preparation import changed_model_name

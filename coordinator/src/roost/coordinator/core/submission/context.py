@@ -9,7 +9,7 @@ from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.events import PreparationTaskChanged
 from roost.coordinator.core.experiment import phases
 from roost.coordinator.core.experiment.notices import add_notices
-from roost.coordinator.core.experiment_state import Experiment, Preparing
+from roost.coordinator.core.experiment.state import Experiment, Preparing
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ModelIndex

@@ -10,6 +10,7 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core import kinds
+from roost.coordinator.core.aggregation.strategy_loader import strategy_class
 from roost.coordinator.core.effects import FetchInitialModel
 from roost.coordinator.core.events import (
     ExperimentRequested,
@@ -20,13 +21,12 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import conclusion, event_handlers, timeouts
 from roost.coordinator.core.experiment.published_state import find_model_conflict, state_message
-from roost.coordinator.core.experiment_state import Experiment
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.planning.device_readiness import (
     check_participant_readiness,
     has_all_device_states,
 )
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.strategy_loader import strategy_class
 from roost.coordinator.core.submission import approvals, model_creation, noise_calibration
 from roost.coordinator.core.submission.base_model import await_base_model
 from roost.coordinator.core.submission.context import (
@@ -35,7 +35,7 @@ from roost.coordinator.core.submission.context import (
     PreparationError,
     SubmissionContext,
 )
-from roost.coordinator.core.submission_state import FETCHING, ModelCreation
+from roost.coordinator.core.submission.state import FETCHING, ModelCreation
 from roost.protocol.round.messages import ModelVersion, UpdateType
 from roost.protocol.round.planning.request_validation import find_experiment_error
 from roost.protocol.round.submission import without_epsilon

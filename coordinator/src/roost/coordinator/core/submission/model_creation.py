@@ -21,7 +21,7 @@ from roost.coordinator.core.submission.context import (
     PreparationError,
     SubmissionContext,
 )
-from roost.coordinator.core.submission_state import CREATION_PREFIX, FETCHING, ModelCreation
+from roost.coordinator.core.submission.state import CREATION_PREFIX, FETCHING, ModelCreation
 from roost.protocol.round.initial_model import (
     MAX_CREATION_ATTEMPTS,
     build_creation_request,

@@ -8,7 +8,7 @@ import structlog
 from roost.chassis.effects import Publish
 from roost.chassis.storage.store import STORE_NAME, SqliteReader
 from roost.client.mqtt.connection import silence_logs
-from roost.coordinator.core.participants import PARTICIPANT, participant_key
+from roost.coordinator.core.round.participants import PARTICIPANT, participant_key
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import SimulationConfig
 from roost.simulation.custom_strategies import loaded_strategies

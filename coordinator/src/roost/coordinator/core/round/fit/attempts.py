@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from roost.chassis.effects import Publish, SetTimer, note
 from roost.coordinator.core.effects import DropSpools
-from roost.coordinator.core.fit_effects import LaunchSum, StartFit
-from roost.coordinator.core.fit_state import FIT, SUM_REPORTS, FitRun, SumReports
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.fit.effects import LaunchSum, StartFit
+from roost.coordinator.core.round.fit.state import FIT, SUM_REPORTS, FitRun, SumReports
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,

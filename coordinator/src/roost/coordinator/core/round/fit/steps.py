@@ -8,7 +8,9 @@ from roost.chassis.core import Connected, TimerFired
 from roost.chassis.effects import ClearTimer, note
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropSpools
-from roost.coordinator.core.fit_effects import (
+from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.fit import attempts, supervision
+from roost.coordinator.core.round.fit.effects import (
     AnswerArrived,
     AnswerOffered,
     FetchAnswer,
@@ -20,10 +22,8 @@ from roost.coordinator.core.fit_effects import (
     SumTaskChanged,
     WithdrawQuery,
 )
-from roost.coordinator.core.fit_state import FIT, SUM_REPORTS, TOTAL, FitRun
-from roost.coordinator.core.participants import AcceptedUpdate
-from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.fit import attempts, supervision
+from roost.coordinator.core.round.fit.state import FIT, SUM_REPORTS, TOTAL, FitRun
+from roost.coordinator.core.round.participants import AcceptedUpdate
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     build_cancel_request,

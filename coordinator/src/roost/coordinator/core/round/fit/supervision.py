@@ -4,10 +4,10 @@ from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.coordinator.core import kinds
-from roost.coordinator.core.fit_effects import AdvanceFit
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit import attempts
+from roost.coordinator.core.round.fit.effects import AdvanceFit
 from roost.coordinator.core.round.task_tracking import FIRST_CHECK_S, MAX_CHECK_INTERVAL_S
 from roost.coordinator.core.round.waiting import REPORT_AFTER_S
 from roost.protocol.round.topics import FIT_START

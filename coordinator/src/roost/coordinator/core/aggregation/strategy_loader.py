@@ -7,7 +7,7 @@ from importlib import import_module
 from types import ModuleType
 
 from roost.coordinator.core import strategies
-from roost.coordinator.core.states import StrategyConfig
+from roost.coordinator.core.aggregation.state import StrategyConfig
 from roost.coordinator.core.strategies import ClientStrategy, Strategy
 from roost.protocol.round.messages import DEFAULT_STRATEGY, RoundPolicy
 from roost.protocol.round.refusals import BAD_POLICY

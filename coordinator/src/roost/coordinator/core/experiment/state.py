@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias
 
-from roost.coordinator.core.promotion_state import Comparison, PromotionProgress
-from roost.coordinator.core.round_plan import Client
-from roost.coordinator.core.scores import Results
-from roost.coordinator.core.submission_state import Submission
+from roost.coordinator.core.aggregation.round_plan import Client
+from roost.coordinator.core.experiment.promotion_state import Comparison, PromotionProgress
+from roost.coordinator.core.model.scores import Results
+from roost.coordinator.core.submission.state import Submission
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import (
     ExperimentStart,
@@ -416,3 +416,10 @@ class Experiment:
     def rounds_ended(self) -> int:
         """The number of the experiment's rounds that completed, or failed without ending it."""
         return self.completed + self.failed
+
+
+@dataclass(frozen=True, slots=True)
+class LearningCurveChunk:
+    """One part of an experiment's learning curve, as published."""
+
+    payload: str

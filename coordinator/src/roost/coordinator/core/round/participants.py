@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from roost.chassis.pending_changes import Kind
-from roost.coordinator.core.retry_state import TaskRetry
+from roost.coordinator.core.model.tensor_shapes import Tensors
+from roost.coordinator.core.round.retry_state import TaskRetry
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.pooled_metrics import PooledValues
 from roost.protocol.round.provenance import Provenance

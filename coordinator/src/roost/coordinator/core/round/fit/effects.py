@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 
 from roost.chassis.core import Event
 from roost.coordinator.core.external_state import TaskInfo
-from roost.coordinator.core.fit_state import Checkpoint
-from roost.coordinator.core.new_classes import NewClasses
+from roost.coordinator.core.model.new_classes import NewClasses
+from roost.coordinator.core.round.fit.state import Checkpoint
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.fit_sums import FitSumStart
 from roost.wire.blob import Manifest

@@ -17,7 +17,7 @@ from roost.coordinator.core.experiment.start_requests import (
     experiment_id_of,
     is_own_round,
 )
-from roost.coordinator.core.experiment_state import Ended
+from roost.coordinator.core.experiment.state import Ended
 from roost.coordinator.core.round import admission, state_machine
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
