@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from roost.client.formatting.notices import format_notice
 from roost.client.requests.defaults import build_request
 from roost.protocol.round.messages import ExperimentStart, RoundStart
 from roost.protocol.round.planning import dp_planning
@@ -71,5 +72,7 @@ def test_plan_is_explained(rows, columns, phrases):
     target = PrivacyTarget(1, measures_last=True, parameters=100, columns=columns)
     plan = calibrate(target, rows)
     lines = dp_planning.describe_plan(ROUND, plan, rows, "row", is_table=bool(columns))
-    text = " ".join((*lines, *dp_planning.describe_evaluation_cost(target, plan)))
+    text = " ".join(
+        map(format_notice, (*lines, *dp_planning.describe_evaluation_cost(target, plan)))
+    )
     assert all(phrase in text for phrase in phrases)

@@ -1,21 +1,18 @@
 """A request records the same notes whether or not its caller listens."""
 
 import pytest
-from roost.client.requests.preparation_notices import (
-    NoticeRecorder,
-    progress_callback,
-    report_devices,
-)
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.requests.validation import DeviceExcludedWarning, warn_excluded
+from roost.protocol.round.notices import MAX_TEXT_CHARS
 
 
 def prepare(tell):
-    recorder = NoticeRecorder(tell, print)
-    progress = progress_callback(recorder, print)
+    recorder = NoticeReporter(tell)
+    progress = NoticeReporter.of(recorder, records_info=False)
     progress("1 of 3 devices are ready")
-    progress("warning: the project has no pins")
+    progress.warn("the project has no pins")
     recorder("each update is masked")
-    report_devices(recorder, "a is left out", ["a"])
+    recorder.report_devices("a is left out", ["a"])
     warn_excluded("b cannot take part", recorder, ["b"])
     return [(notice.level, notice.text, *notice.devices) for notice in recorder.notices]
 
@@ -32,4 +29,26 @@ def test_notes_are_recorded_without_progress_and_python_warnings_remain():
         ("warning", "b cannot take part", "b"),
     ]
     assert prepare(lines.append) == recorded
-    assert len(lines) == 5
+    assert lines == [
+        "1 of 3 devices are ready",
+        "warning: the project has no pins",
+        "each update is masked",
+        "a is left out",
+        "warning: b cannot take part",
+    ]
+
+
+def test_the_text_of_a_note_does_not_set_its_level():
+    reporter = NoticeReporter(fallback=None)
+    reporter("warning: is the name of a column")
+    assert [(notice.level, notice.text) for notice in reporter.notices] == [
+        ("info", "warning: is the name of a column")
+    ]
+
+
+def test_a_callback_gets_the_whole_text_that_the_record_truncates():
+    lines, text = [], "caf\udce9.csv " * 200
+    reporter = NoticeReporter(lines.append)
+    reporter.warn(text)
+    assert lines == [f"warning: {text}"]
+    assert len(reporter.notices[0].text.encode().decode()) == MAX_TEXT_CHARS

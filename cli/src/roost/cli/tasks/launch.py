@@ -5,8 +5,8 @@ from roost.cli.tasks.follow import follow_rolling_update, follow_task_group, rep
 from roost.cli.tasks.secure_sums import follow_sum_task
 from roost.cli.wait_with_progress import wait_for_task
 from roost.client.formatting.notices import format_reminders
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.projects.packing import Project
-from roost.client.requests.preparation_notices import NoticeRecorder
 from roost.client.state.watch import subscribe_new_task_group, subscribe_task
 from roost.client.tasks import prepare_task
 from roost.protocol.task.request import TaskRequest
@@ -25,7 +25,7 @@ def launch_task(
 
     `noun` is the command group that hints name: `task` or `service`.
     """
-    note = NoticeRecorder(call.out.note, call.out.note)
+    note = NoticeReporter(call.out.note)
     code = _launch(call, request, project, note, detach=detach, noun=noun)
     for line in format_reminders(note.notices):
         call.out.note(line)
@@ -36,7 +36,7 @@ def _launch(
     call: CommandContext,
     request: TaskRequest,
     project: Project | None,
-    note: NoticeRecorder,
+    note: NoticeReporter,
     *,
     detach: bool,
     noun: str,

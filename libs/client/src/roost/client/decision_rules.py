@@ -5,6 +5,7 @@ from shlex import quote
 from typing import Final
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.modeling.inference import read_decision_rule, with_decision_rule
 from roost.client.modeling.trainable_models import open_for_inference
@@ -89,8 +90,8 @@ def store_decision_rule(
         follows_model(task, name) and not task.state.final and task.image in earlier_guest_images()
         for task in list_retained(connection, STATE, TaskState)
     ):
-        note(
-            f"warning: {name} is served by the guest of an earlier release, which ignores the "
+        NoticeReporter.of(note).warn(
+            f"{name} is served by the guest of an earlier release, which ignores the "
             "threshold and reports no probability; repeat your `roost model serve` command"
         )
     return version

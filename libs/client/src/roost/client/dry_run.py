@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
@@ -12,8 +13,7 @@ from roost.client.requests.defaults import RequestFields, build_request
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
-from roost.client.requests.preparation_notices import NoticeRecorder
-from roost.client.requests.privacy_notices import log_notice, setup_notice
+from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import list_proplets, model_index
 from roost.client.state.service_faults import Notify
 from roost.client.submissions import SubmissionDraft, draft_submission
@@ -51,7 +51,7 @@ def plan_experiment(
         if tell is not None:
             tell(text)
 
-    note = NoticeRecorder(collect, log_notice)
+    note = NoticeReporter(collect)
     with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
         draft = draft_submission(wire, fields, note, is_dry_run=True)
         filled = complete_fields(

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 from roost.client.checkpoints.reading import read_checkpoint
 from roost.client.decision_rules import advise_on_version, store_decision_rule
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
 from roost.client.model_download import resumable_download, save_model
@@ -36,7 +37,6 @@ from roost.client.models import (
 )
 from roost.client.privacy_protection import PrivacyProtection  # noqa: F401 - released
 from roost.client.projects.packing import Project
-from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.model_download import fetch_header
 from roost.client.modeling.graph_models import GRAPH
 from roost.client.modeling.trainable_models import RUNNABLE_ARCHITECTURES
@@ -112,7 +113,7 @@ def check_deployment(
     if (counts := service.deployment) is None:
         raise RoostError(f"cannot run {task_id}: {service.message or service.state}")
     if service.message:
-        note(f"warning: {service.message}")
+        NoticeReporter.of(note).warn(service.message)
     if not counts.failed:
         return
     for task in list_retained(connection, STATE, TaskState):

@@ -8,6 +8,7 @@ from typing import Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.formatting.notices import NoticePrinter
+from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList, escape_control_characters
 from roost.client.ids import generate_id, require_id  # noqa: F401 - released
 from roost.client.mqtt.connection import BrokerConnection, get_retained
@@ -19,7 +20,6 @@ from roost.client.requests.defaults import (
     resolve_program,  # noqa: F401 - released
 )
 from roost.client.requests.idempotency import require_unused_id
-from roost.client.requests.privacy_notices import log_notice
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.entities import Round
 from roost.client.state.queries import list_rounds

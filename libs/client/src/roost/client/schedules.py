@@ -5,6 +5,7 @@ from hashlib import sha256
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import NotFound
+from roost.client.formatting.reporter import NoticeReporter, log_notice
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import (
     BrokerConnection,
@@ -66,9 +67,9 @@ def set_schedule(
         WaitTimeoutError: If no manager responds.
     """
     from roost.client import tasks  # noqa: PLC0415 - loads NumPy
-    from roost.client.requests import privacy_notices, task_placement, task_sums  # noqa: PLC0415
+    from roost.client.requests import task_placement, task_sums  # noqa: PLC0415
 
-    tell = tell or privacy_notices.log_notice
+    tell = tell or log_notice
     task = tasks.parse_task({**order.task, "task_id": require_id("schedule", name)})
     tasks.warn_of_denied_topics(wire, task, tell)
     devices = list_labeled_presences(wire)
@@ -79,7 +80,7 @@ def set_schedule(
     digest, topic = sha256(order.encode()).hexdigest(), SCHEDULE_SET.format(schedule_id=name)
     state = _send_request(wire, name, topic, order, lambda s: s.sha256 == digest, timeout_s)
     for problem in find_misleading_steps(order.cron):
-        tell(f"warning: {problem}")
+        NoticeReporter.of(tell).warn(problem)
     unable = task_placement.explain_no_eligible_device(devices, task)
     if warning := unable or task_placement.skipped_devices_warning(devices, task):
         tell(warning)

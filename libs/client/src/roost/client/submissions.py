@@ -6,6 +6,7 @@ import warnings
 from dataclasses import dataclass
 
 from roost.client.formatting.notices import NoticePrinter
+from roost.client.formatting.reporter import log_notice
 from roost.client.ids import GeneratedId, generate_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.delivery import send_project
@@ -16,7 +17,6 @@ from roost.client.requests.device_warnings import warn_offline_devices
 from roost.client.requests.differential_privacy import TooFewRowsWarning
 from roost.client.requests.initial_model_creation import check_model_name, find_model_creators
 from roost.client.requests.preflight import check_coordinator_accepts
-from roost.client.requests.privacy_notices import log_notice
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentState, ModelIndex

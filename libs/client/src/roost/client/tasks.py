@@ -8,6 +8,7 @@ from functools import partial
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import generate_id, require_id
 from roost.client.mqtt.connection import (
@@ -20,7 +21,6 @@ from roost.client.projects.packing import Project, names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE, deliver_for_task
 from roost.client.requests import task_placement, task_sums
 from roost.client.requests.defaults import RequestFields, build_request, check_image_reference
-from roost.client.requests.privacy_notices import log_notice
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.rounds import (
     LOOKUP_TIMEOUT_S,

@@ -7,6 +7,7 @@ from typing import Final, Literal
 
 from pydantic import ValidationError
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import GeneratedId, generate_id, require_id
 from roost.client.model_references import split_model_reference
 from roost.client.models import find_version, production_alias_name
@@ -26,8 +27,6 @@ from roost.client.requests.device_warnings import (
 )
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
-from roost.client.requests.preparation_notices import NoticeRecorder
-from roost.client.requests.privacy_notices import log_notice
 from roost.client.requests.readiness_rule import save_device_selector
 from roost.client.requests.sum_plan_version import report_outdated_sum_devices
 from roost.client.requests.unknown_fields import check_request_fields
@@ -122,9 +121,9 @@ def complete_fields(
     Raises:
         RoostError: If the request is invalid or bound to fail.
     """
-    note = tell or log_notice
+    note = NoticeReporter.of(tell)
     if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
-        note(f"warning: ignoring model_type {model_type!r}; use 'F32' or 'I8'")
+        note.warn(f"ignoring model_type {model_type!r}; use 'F32' or 'I8'")
     given = resolve_alias(wire, given)
     if "experiment_id" in given:
         given = resolve_architecture(wire, given, note)
@@ -168,7 +167,7 @@ def prepare_round(
 ) -> RoundStart:
     """Build a round request, or with `measure_on` an evaluation request. See `complete_fields`."""
     kind = EvaluationStart if "measure_on" in given else RoundStart
-    note = NoticeRecorder(tell, log_notice)
+    note = NoticeReporter(tell)
     request = build_request(kind, complete_fields(wire, given, timeout_s, note))
     report_secure_sum_requirements(note, request, given)
     report_outdated_sum_devices(note, wire, request)
@@ -179,7 +178,7 @@ def prepare_experiment(
     wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
 ) -> ExperimentStart:
     """Build an experiment request, whose id may be that of an identical one that still waits."""
-    note = NoticeRecorder(tell, log_notice)
+    note = NoticeReporter(tell)
     with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
         if (draft := draft_submission(wire, fields, note)) is None:
             request = build_request(ExperimentStart, complete_fields(wire, fields, timeout_s, note))
@@ -191,12 +190,12 @@ def prepare_experiment(
 
 
 def report_experiment_notes(
-    note: NoticeRecorder, wire: BrokerConnection, request: ExperimentStart, given: RequestFields
+    note: NoticeReporter, wire: BrokerConnection, request: ExperimentStart, given: RequestFields
 ) -> None:
     """Report the warnings about a completed experiment request."""
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
     for problem in filter(None, problems):
-        note(f"warning: {problem}")
+        note.warn(problem)
     if request.architecture != TREES:  # A fit needs all of its devices, and has its own notice.
         report_secure_sum_requirements(note, request, given)
     report_outdated_sum_devices(note, wire, request)

@@ -68,7 +68,7 @@ def check_programs(call: SiteContext, *more: Path) -> Iterator[Finding]:
     # Upgrading a proplet leaves the environments of its owner's scripts unchanged.
     for name, entry in {(name, e.command): (name, e) for name, e in entries}.values():
         if warning := outdated_library_warning(entry):
-            yield Finding(f"program:{name}", WARNING, warning.removeprefix("warning: "))
+            yield Finding(f"program:{name}", WARNING, warning)
 
 
 def _allowed_programs(

@@ -168,7 +168,8 @@ class SimulationConfig:
     def describe_arguments(self) -> Iterator[str]:
         """Yield notes on the arguments that need a review, and on ignored hyperparameters."""
         yield from describe_arguments(self.arguments)
-        yield from warn_unread_hyperparams(self.sources.files, self.arguments, self.hyperparams)
+        for text in warn_unread_hyperparams(self.sources.files, self.arguments, self.hyperparams):
+            yield f"warning: {text}"
 
     @property
     def is_summed(self) -> bool:

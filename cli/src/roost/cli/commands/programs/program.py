@@ -187,7 +187,7 @@ def allow(
             "in a file instead; `roost kafka` has --config FILE"
         )
     if warning := allowed_programs.outdated_library_warning(entry):
-        call.out.note(warning)
+        call.out.note(f"warning: {warning}")
     for warning in (
         unit_access.describe_inaccessible_paths(call.state, entry) if is_confined else ()
     ):

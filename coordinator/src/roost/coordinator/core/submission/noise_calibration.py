@@ -18,7 +18,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStatus,
 )
-from roost.protocol.round.notices import INFO, WARNING
+from roost.protocol.round.notices import WARNING
 from roost.protocol.round.planning import dp_planning
 from roost.protocol.round.planning.base_version import restarts_accounting
 from roost.protocol.round.planning.budget_limits import BudgetLimits, OverBudgetError
@@ -104,15 +104,12 @@ def await_row_count(context: SubmissionContext, payload: str) -> bool:
         target, plan = dp_planning.plan_training(
             target, limits, counting, rows, outcome.updates, outcome.privacy.gaussian
         )
-    for line in (
+    for notice in (
         *dp_planning.describe_plan(request, plan, rows, "row", is_table=False),
         *dp_planning.describe_evaluation_cost(target, plan),
     ):
-        text = line.removeprefix("warning: ")
-        if text == line:
-            context.notify(text, INFO)
-        else:
-            context.notify(text, WARNING, dp_planning.TOO_FEW_ROWS)
+        code = dp_planning.TOO_FEW_ROWS if notice.level == WARNING else notice.code
+        context.notify(notice.text, notice.level, code)
     context.update_request(epsilon=None, hyperparams=plan.hyperparams)
     context.store_request()
     return True

@@ -98,13 +98,13 @@ def warn_unread_hyperparams(
         yield from _warn_misspelled(unread, b"\n".join(code))
     elif arguments or any(map(_PARSES_ARGUMENTS.search, code)):
         yield (
-            f"warning: the script never reads fl.settings, so it ignores {', '.join(unread)}. Pass "
+            f"the script never reads fl.settings, so it ignores {', '.join(unread)}. Pass "
             "its arguments after --, or declare them in a project's [tool.roost.vary]"
             + (f"; declared: {', '.join(keys)}" if keys else "")
         )
     elif any(map(_JOINS_ROUND.search, code)):
         yield (
-            f"warning: the script never reads fl.settings, so it ignores {', '.join(unread)}. Read "
+            f"the script never reads fl.settings, so it ignores {', '.join(unread)}. Read "
             f'a hyperparameter with `fl.settings.get("{unread[0]}", DEFAULT)`'
         )
 
@@ -116,7 +116,7 @@ def _warn_misspelled(names: Iterable[str], code: bytes) -> Iterator[str]:
     for name in names:
         if name not in words and (similar := get_close_matches(name, keys, 1, cutoff=0.75)):
             yield (
-                f"warning: the script does not mention the hyperparameter {name!r}; did you mean "
+                f"the script does not mention the hyperparameter {name!r}; did you mean "
                 f"{similar[0]!r}?"
             )
 

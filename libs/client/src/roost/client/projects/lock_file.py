@@ -14,6 +14,7 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from roost.chassis.files import write_atomic
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.projects.folder import ProjectFolder
 from roost.client.projects.ignored_files import read_lines
 from roost.client.projects.requirements import TRAIN_REQUIREMENTS, Declaration, read_requirements
@@ -110,8 +111,8 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
         note(f"owners must add your index for {names}, with `roost program review --index URL`")
     _note_source_only(lock, note)
     if differences := ", ".join(_describe_differences(requirements, lock.pins, used)):
-        note(
-            f"warning: devices will install {differences}. Test with the pinned versions, or "
+        NoticeReporter.of(note).warn(
+            f"devices will install {differences}. Test with the pinned versions, or "
             "require yours; Roost then pins them or explains why it cannot"
         )
     return lock
@@ -128,8 +129,8 @@ def choose_declaration(
     if setup := find_setup_file(project):
         earlier = read_requirements(project, with_setup=False)
         if read_install_requires(setup) is None:
-            note(
-                f"warning: ignoring `install_requires` in {setup.name}, because it is not a plain "
+            NoticeReporter.of(note).warn(
+                f"ignoring `install_requires` in {setup.name}, because it is not a plain "
                 "list; list the packages that devices need in requirements.txt"
             )
         with suppress(ProjectError):
@@ -137,8 +138,8 @@ def choose_declaration(
                 return earlier
         needs_lock = earlier.dependencies.requirements
         if _is_locked(project.path, earlier, python) if needs_lock else is_installed(earlier):
-            note(
-                f"warning: ignoring `install_requires` in {setup.name}, because this project was "
+            NoticeReporter.of(note).warn(
+                f"ignoring `install_requires` in {setup.name}, because this project was "
                 "already packed without it; list the packages that devices need in requirements.txt"
             )
             return earlier
@@ -172,8 +173,8 @@ def find_conflict(project: ProjectFolder) -> str | None:
 
 def _note_source_only(lock: Lock, note: Notify) -> None:
     if lock.source_only:
-        note(
-            f"warning: the required version of {', '.join(lock.source_only)} has no wheel. Each "
+        NoticeReporter.of(note).warn(
+            f"the required version of {', '.join(lock.source_only)} has no wheel. Each "
             "owner must build one from their index, once; the review prints the command, "
             f"`roost program review --build {' --build '.join(lock.source_only)}`"
         )

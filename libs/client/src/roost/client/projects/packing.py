@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from pydantic import ValidationError
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.state.service_faults import Notify
 from roost.images.signature import ImageDigests, sign
 from roost.protocol.task.projects import digest_to_sign, format_project
@@ -207,5 +208,5 @@ def pack_project(
     ):
         note(f"  {line}")
     for warning in command_line.warn_unread_hyperparams(folder.files, arguments, values):
-        note(warning)
+        NoticeReporter.of(note).warn(warning)
     return packed

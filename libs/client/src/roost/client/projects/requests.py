@@ -10,18 +10,19 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.formatting.text_table import escape_control_characters
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.delivery import deliver_project, require_possible, select_devices
 from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
-from roost.client.requests.preparation_notices import progress_callback, report_left_out
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, RoundStart
+from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.planning.approvals import describe_late_devices
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -65,7 +66,7 @@ def deliver_for_task(
     if not names and request.proplets != "all":
         devices = _prefer_online(devices, needed)
     datasets = [name.removesuffix("?") for name in request.mounts]
-    note = tell or print_note
+    note = NoticeReporter.of(tell, fallback=print_note)
     packed = pack_project(
         project,
         datasets,
@@ -74,7 +75,8 @@ def deliver_for_task(
         task_args=request.args,
         installed=_list_programs(devices),
     )
-    report_left_out(tell, print_note, packed.left_out_warning)
+    if packed.left_out_warning:
+        note.warn(packed.left_out_warning, code=NoticeCode.LEFT_OUT)
     deliver_project(wire, packed, ApprovalProgress(packed.digest, devices, needed), note)
     args, env = (*project.args, *request.args), dict(request.env)
     if (arguments := packed.arguments) and arguments.source:
@@ -94,12 +96,12 @@ def deliver_for_training(
     """
     if not isinstance(given.get("project"), Project):
         return given
-    note = progress_callback(tell, print_note)
+    note = NoticeReporter.of(tell, fallback=print_note, records_info=False)
     delivery = plan_training_delivery(wire, given, tell)
     deliver_project(wire, delivery.project, delivery.progress, note)
     fields, ready = dict(delivery.fields), set(delivery.progress.ready)
     if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(fields):
-        note(f"warning: {describe_late_devices(format_names(late))}")
+        note.warn(describe_late_devices(format_names(late)))
         if names := fields.get("participants"):
             fields["participants"] = [name for name in names if name in ready]
     return fields
@@ -123,7 +125,7 @@ def plan_training_delivery(
         trainers = _prefer_online(trainers, needed)
     devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
-    note = progress_callback(tell, print_note)
+    note = NoticeReporter.of(tell, fallback=print_note, records_info=False)
     packed = pack_project(
         given["project"],
         [str(dataset)],
@@ -132,14 +134,15 @@ def plan_training_delivery(
         hyperparams=fields.get("hyperparams"),
         installed=_list_programs(devices),
     )
-    report_left_out(tell, print_note, packed.left_out_warning)
+    if packed.left_out_warning:
+        note.warn(packed.left_out_warning, code=NoticeCode.LEFT_OUT)
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
     if packed.declares_objective:
         _warn_older_devices(note, devices)
     if packed.uses_state_or_pooling and (older := _list_releases(devices, "0.3.", "0.4.")):
-        note(
-            f"warning: `fl.metrics` and objects in `keep` will fail on {format_names(older)}: they "
+        note.warn(
+            f"`fl.metrics` and objects in `keep` will fail on {format_names(older)}: they "
             "need Roost 0.5.0. Upgrade with `roost device update`"
         )
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
@@ -172,7 +175,9 @@ def _check_before_review(fields: RequestFields) -> None:
     build_request(kind, {"participants": ["device"], "k_of_n": 1, "rounds": 1, **preview})
 
 
-def _warn_missing_dataset(note: Notify, dataset: str, devices: Mapping[str, Presence]) -> None:
+def _warn_missing_dataset(
+    note: NoticeReporter, dataset: str, devices: Mapping[str, Presence]
+) -> None:
     """Warn before the review, since another dataset needs another approval.
 
     It is not an error yet, because owners may add the data when they approve the project.
@@ -184,8 +189,8 @@ def _warn_missing_dataset(note: Notify, dataset: str, devices: Mapping[str, Pres
     holders = sorted(online.keys() - lacking)
     example = f" {','.join(holders)}" if 0 < len(holders) <= _MAX_NAMES_SUGGESTED else ""
     offered = sorted({mount for device in online.values() for mount in device.mounts} - {dataset})
-    note(
-        f"warning: there is no dataset {dataset!r} on {format_names(lacking)}, so "
+    note.warn(
+        f"there is no dataset {dataset!r} on {format_names(lacking)}, so "
         "fl.data_folder will fail there. Ask the owners to run `roost data add FOLDER "
         f"--dataset {dataset}`, select devices with --on{example}, or select another dataset with "
         "--dataset (in Python, `participants` and `data`)"
@@ -197,11 +202,11 @@ def _list_releases(devices: Mapping[str, Presence], *series: str) -> list[str]:
     return sorted(name for name, d in devices.items() if (d.release or "").startswith(series))
 
 
-def _warn_older_devices(note: Notify, devices: Mapping[str, Presence]) -> None:
+def _warn_older_devices(note: NoticeReporter, devices: Mapping[str, Presence]) -> None:
     """Warn before the review. It is not an error yet, because they can be upgraded meanwhile."""
     if older := _list_releases(devices, "0.3."):
-        note(
-            f"warning: fl.evaluate(objective=…) will fail on {format_names(older)}: "
+        note.warn(
+            f"fl.evaluate(objective=…) will fail on {format_names(older)}: "
             "it needs Roost 0.4.0. Upgrade with `roost device update`, or remove the argument and "
             "pass --objective"
         )

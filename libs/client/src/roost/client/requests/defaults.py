@@ -8,6 +8,7 @@ from numbers import Integral, Real
 from typing import Any, Final, TypeVar
 
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.modeling.graph_models import GRAPH, check_graph_allows_dp
 from roost.client.modeling.series_models import NO_PRIVATE_DETECTOR
@@ -190,8 +191,8 @@ def _with_sum_encoding(
     )
     is_undecided = {"sum_encoding", "measure_on"}.isdisjoint(chosen)
     if tell and chosen.get("update_type") == "sum" and is_undecided and has_frozen_backbone():
-        tell(
-            "warning: a participant may run a program from before Roost 0.3.0, so all will also "
+        NoticeReporter.of(tell).warn(
+            "a participant may run a program from before Roost 0.3.0, so all will also "
             "upload the frozen parameters, at 16 bytes each. If none does, add --sum-encoding wide"
         )
     return chosen

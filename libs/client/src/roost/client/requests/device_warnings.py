@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.state.participant_failures import abbreviate_names
 from roost.client.state.queries import list_proplets
@@ -39,15 +39,13 @@ def warn_offline_devices(
         if device.status is PresenceStatus.OFFLINE
     ]
     if spare := [name for name in offline if name in reserve]:
-        report_devices(
-            tell,
+        NoticeReporter.of(tell).report_devices(
             f"reserve devices offline: {abbreviate_names(spare, _MAX_NAMES_SHOWN)}. They are used "
             "only while online",
             spare,
         )
     if invites_all and (away := [name for name in offline if name not in reserve]):
-        report_devices(
-            tell,
+        NoticeReporter.of(tell).report_devices(
             f"not invited because offline: {abbreviate_names(away, _MAX_NAMES_SHOWN)}. Name a "
             "device in --on to wait for it, use --at-least to let devices join and "
             "leave an experiment, or remove it with `roost device remove`",

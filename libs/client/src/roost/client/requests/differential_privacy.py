@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.quantities import format_count  # noqa: F401 - released
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
@@ -14,7 +15,6 @@ from roost.client.requests.budget_checks import PrivacyBudgetCheck
 from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.preflight import check_coordinator_accepts
-from roost.client.requests.preparation_notices import has_listener, report_to_listener
 from roost.client.requests.privacy_unit import privacy_unit
 from roost.client.requests.validation import TrainingRequest, dataset_name
 from roost.client.state.participant_failures import describe_failures
@@ -145,12 +145,12 @@ def calibrate_hyperparams(
         parameters=base.size // 4 if base and is_guest else None,
         columns=len(schema.inputs) if schema and schema.output.classes else None,
     )
-    topic = unquantized_topic(order.model_uri)
+    topic, note = unquantized_topic(order.model_uri), NoticeReporter.of(tell, fallback=None)
     try:
         counting = dp_planning.plan_row_count(wish)
         limits = limits.require_budget(wish, MIN_EPSILON, tell)
         if is_deferred:
-            report_to_listener(tell, meaning)
+            note(meaning)
             return order.hyperparams
         rows, devices, spent_so_far = _count_rows(wire, order, counting, is_fresh=is_fresh)
         target, plan = dp_planning.plan_training(
@@ -163,24 +163,23 @@ def calibrate_hyperparams(
             "epsilon covers all rounds of a model. Use a larger one, or "
             f"{_restart_hint(base, order) if base else 'fewer rounds'}"
         ) from None
-    if plan.is_too_noisy and not has_listener(tell):
+    if plan.is_too_noisy and note.tell is None:
         warnings.warn(
             dp_planning.describe_accuracy_cost(plan, rows, unit.name, is_table=bool(schema)),
             TooFewRowsWarning,
             stacklevel=4,
         )
-    report_to_listener(tell, meaning)
-    for line in (
+    note(meaning)
+    for notice in (
         *dp_planning.describe_plan(order, plan, rows, unit.name, is_table=bool(schema)),
         *dp_planning.describe_evaluation_cost(target, plan),
     ):
-        report_to_listener(tell, line)
+        note.report(notice)
     if carried:
-        report_to_listener(
-            tell,
+        note(
             f"epsilon {epsilon:g} includes "
             f"{format_epsilon(replace(wish, before=carried).epsilon_spent())} from earlier rounds "
-            f"on {topic} that failed or only evaluated",
+            f"on {topic} that failed or only evaluated"
         )
     return plan.hyperparams
 

@@ -13,8 +13,8 @@ from typing import Any, Final
 
 from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import image_reference
-from roost.client.requests.preparation_notices import report_to_listener
 from roost.client.requests.readiness_rule import AMONG_FIELD, has_readiness_rule
 from roost.client_wasm import guest_digest, released_guests
 from roost.protocol.round.messages import TREES, UpdateType
@@ -157,7 +157,7 @@ def add_fallback_guest_images(
     if blocked and _depends_on(request, blocked):
         raise UsageError("\n".join(blocked.values()))
     for device, explanation in blocked.items():
-        report_to_listener(tell, f"warning: {explanation}", [device])
+        NoticeReporter.of(tell, fallback=None).warn(explanation, [device])
     if not needs_fallback:
         return request
     images = _join_images([*request["task_wasm_image"].split(" "), *usable])

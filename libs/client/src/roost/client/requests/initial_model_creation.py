@@ -11,10 +11,10 @@ from typing import Any
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.checkpoints.model_file import map_file
 from roost.client.errors import RoostError, UsageError, WaitTimeoutError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.models import publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
-from roost.client.requests.preparation_notices import report_script_warning, report_to_listener
 from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
@@ -32,6 +32,7 @@ from roost.protocol.round.initial_model import (
     with_earlier_creators,
 )
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
+from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S
 from roost.protocol.round.topics import INITIAL_MODEL, INITIAL_MODEL_START
 from roost.protocol.task.presence import Presence
@@ -73,6 +74,7 @@ def ensure_program_model(
     if (creators := find_model_creators(wire, given)) is None:
         return
     program, devices = creators
+    reporter = NoticeReporter.of(tell, fallback=None)
     for index, device in enumerate(devices):
         try:
             create_initial_model(
@@ -82,13 +84,13 @@ def ensure_program_model(
                 [device],
                 hyperparams=given.get("hyperparams", {}),
                 timeout_s=float(given.get("timeout_s") or INITIAL_MODEL_TIMEOUT_S),
-                tell=partial(report_script_warning, tell, device=device),
+                tell=partial(reporter.warn, devices=[device], code=NoticeCode.SCRIPT),
             )
         except _DeviceFailedError as error:
             if device == devices[-1]:
                 raise RoostError(with_earlier_creators(str(error), devices[:index])) from error
             notice = explain_next_creator(device, error.problem, devices[index + 1])
-            report_to_listener(tell, notice, [device])
+            reporter.report_devices(notice, [device])
         else:
             return
 

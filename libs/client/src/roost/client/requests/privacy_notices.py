@@ -1,9 +1,10 @@
 """Notices that name what a private request leaves unprotected, before it starts."""
 
-import logging
 from collections.abc import Mapping
 from typing import Any, Final
 
+from roost.client.formatting.notices import format_notice
+from roost.client.formatting.reporter import NoticeReporter, log_notice
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import PrivacyProtection
@@ -51,11 +52,6 @@ _IN_MODEL: Final = {
 }
 
 
-def log_notice(text: str) -> None:
-    """Log a privacy notice to stderr, or to the `roost.client` logger if it is configured."""
-    logging.getLogger("roost.client").warning("%s", text)
-
-
 def report_disclosures(
     wire: BrokerConnection, request: Mapping[str, Any], tell: Notify | None
 ) -> None:
@@ -80,8 +76,8 @@ def report_lost_guarantee(
     if base is None or base.privacy is None or "measure_on" in request:
         return
     if not PrivacyProtection.of(request).has_noise:
-        (tell or log_notice)(
-            f"warning: {base.topic} is differentially private (epsilon "
+        NoticeReporter.of(tell).warn(
+            f"{base.topic} is differentially private (epsilon "
             f"{format_epsilon(base.privacy.epsilon)}), but this request adds no noise, so the new "
             "versions will have no privacy guarantee. To keep one, use a larger --epsilon"
         )
@@ -139,7 +135,7 @@ def _preview_fit(request: Mapping[str, Any], schema: Schema | None) -> list[str]
     setup = setup_notice(PrivacyProtection.of(fields), has_secure_sum=is_masked)
     return [
         *([setup] if schema is None else []),
-        histogram_notice(request),
+        format_notice(histogram_notice(request)),
         *evaluation_notices(fields, schema),
     ]
 

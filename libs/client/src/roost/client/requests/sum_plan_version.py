@@ -1,5 +1,6 @@
 """The warning that some devices restrict a large secure sum to plan version 1 (SUM-085)."""
 
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, RoundStart, UpdateType
@@ -25,4 +26,4 @@ def report_outdated_sum_devices(
         and keys.is_outdated
     )
     if outdated:
-        notify(f"warning: {describe_version_1(outdated)}")
+        NoticeReporter.of(notify).warn(describe_version_1(outdated))

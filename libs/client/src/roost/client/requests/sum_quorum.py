@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.protocol.round.messages import ExperimentStart, UpdateType
 from roost.protocol.round.planning.quorum import TrainingRequest
 from roost.protocol.task.secure_sum.sum_graph import find_early_close_error
@@ -30,4 +31,4 @@ def check_sum_quorum(
         raise UsageError(problem)
     problem = find_early_close_error(size, preview.at_least, "--at-least (`at_least`)")
     if problem and is_at_least_explicit and warn is not None:
-        warn(f"warning: {problem}")
+        NoticeReporter.of(warn).warn(problem)

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from roost.client.errors import UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.partners import check_partners
 from roost.client.requests.task_placement import format_names, selected_devices
@@ -58,8 +59,8 @@ def use_secure_sum_if_required(
         return request
     rejecting = sorted(name for name, minimum in minimums.items() if minimum > requested)
     if not prefer_sum and len(rejecting) < len(minimums):
-        tell(
-            f"warning: {format_names(rejecting)} would reject the task, because the data may leave "
+        NoticeReporter.of(tell).warn(
+            f"{format_names(rejecting)} would reject the task, because the data may leave "
             f'only in a secure sum; to request one, give its output "sum": {{"at_least": {needed}}}'
         )
         return request

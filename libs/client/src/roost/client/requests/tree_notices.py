@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from roost.protocol.round.notices import Notice
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 
 _MASKED: Final = (
@@ -12,15 +13,17 @@ _MASKED: Final = (
     "classes and categories before a later or scheduled fit"
 )
 _UNMASKED: Final = (
-    "warning: with fewer than three devices there is no secure sum. The server receives each "
+    "with fewer than three devices there is no secure sum. The server receives each "
     "device's own histograms, losses and scores, which can reveal the values and labels of single "
     "rows. Each device may also be asked for its common classes and categories before a later or "
     "scheduled fit"
 )
 
 
-def histogram_notice(request: Mapping[str, Any]) -> str:
+def histogram_notice(request: Mapping[str, Any]) -> Notice:
     """Describe what a fit reveals. For an incomplete request, describe the worst case."""
     size = request.get("sum_of")
     is_small = isinstance(size, int) and size < MIN_SUM_DEVICES
-    return _UNMASKED if is_small or request.get("unmasked_histograms") else _MASKED
+    if is_small or request.get("unmasked_histograms"):
+        return Notice.warning(_UNMASKED)
+    return Notice.info(_MASKED)

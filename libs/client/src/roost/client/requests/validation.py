@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
 from roost.client.requests.partners import named_partners
-from roost.client.requests.preparation_notices import has_listener, report_to_listener
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.feature_compatibility import (
     REQUIREMENTS,
@@ -155,9 +155,10 @@ def assume_approved(request: TrainingRequest, presences: list[Presence]) -> list
 
 def warn_excluded(message: str, tell: Notify | None, devices: Sequence[str] = ()) -> None:
     """Report that a device will refuse rounds of a request that can still complete."""
-    if not has_listener(tell):
+    reporter = NoticeReporter.of(tell, fallback=None)
+    if reporter.tell is None:
         warnings.warn(message, DeviceExcludedWarning, stacklevel=5)
-    report_to_listener(tell, f"warning: {message}", devices)
+    reporter.warn(message, devices)
 
 
 def _find_obstacle(

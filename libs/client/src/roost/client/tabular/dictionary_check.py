@@ -8,6 +8,7 @@ from contextlib import suppress
 from itertools import chain
 
 from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary
 from roost.client.tabular.schema_builder import QueryContext
@@ -40,7 +41,7 @@ def check_model_columns(
             ):
                 if len(tags) == 1:
                     raise UsageError(problem)
-                context.tell(f"warning: {problem}")
+                NoticeReporter.of(context.tell).warn(problem)
 
 
 def fetch_shared_dictionary(
@@ -144,8 +145,8 @@ def _compare_categories(
         if not absent:
             continue
         if len(absent) < len(levels):
-            context.tell(
-                f"warning: the model lacks the categories {_quote(absent)} of {column.name!r} in "
+            NoticeReporter.of(context.tell).warn(
+                f"the model lacks the categories {_quote(absent)} of {column.name!r} in "
                 f"{dictionary.reference}, and treats them as missing values; to use them, run "
                 f"`roost model init --dictionary {dictionary.reference}` with a new --model name"
             )

@@ -8,6 +8,7 @@ from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
 from roost.boosting.model import TreeModel
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
 from roost.client.modeling.architectures import init_mlp
@@ -29,7 +30,6 @@ from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
 from roost.client.requests.defaults import check_test_device, default_image, select_trainers
 from roost.client.requests.model_defaults import complete_hyperparams
-from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.requests.task_placement import format_names
@@ -279,7 +279,7 @@ def _find_compatible_devices(
         details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
         raise RoostError(f"no device has data in {mount!r} that fits {version.topic}: {details}")
     for device, reason in reasons.items():
-        report_devices(survey.tell, f"{device} is left out: {reason}", [device])
+        NoticeReporter.of(survey.tell).report_devices(f"{device} is left out: {reason}", [device])
     return fitting
 
 
@@ -310,7 +310,9 @@ def _find_devices_with_data(
             f"--mount {mount}`"
         )
     for device in lacking:
-        report_devices(survey.tell, f"{device} is left out: it has no data in {mount!r}", [device])
+        NoticeReporter.of(survey.tell).report_devices(
+            f"{device} is left out: it has no data in {mount!r}", [device]
+        )
     return [name for name in names if name not in lacking] if lacking else None
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from roost.boosting.model import is_tree_model, untrained_tensors
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header, open_version
 from roost.client.models import find_version, inherit_spend, publish_next_version
@@ -132,7 +133,7 @@ def extend_base_model(
             parent, base = base, _publish(context.wire, base, extension, context.timeout_s)
             context.tell(f"{base.topic} {extension.describe()}; it extends {parent.topic}")
     except TableError as error:
-        context.tell(f"warning: cannot extend {base.topic}: {error}")
+        NoticeReporter.of(context.tell).warn(f"cannot extend {base.topic}: {error}")
         base = named if is_pinned else base
     if base == named:
         return dict(request)

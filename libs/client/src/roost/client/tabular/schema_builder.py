@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.client.errors import RoostError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import default_image
-from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import online_proplets
 from roost.client.state.service_faults import Notify
@@ -207,8 +207,8 @@ class SchemaBuilder:
                 "an earlier training guest: `roost data allow --renew` on the device allows the "
                 "current one"
             )
-        for warning in describe_disagreements(schema, {name: tables[name] for name in fitting}):
-            tell(warning)
+        for notice in describe_disagreements(schema, {name: tables[name] for name in fitting}):
+            NoticeReporter.of(tell).report(notice)
         schema = self._without_rare(schema, [tables[name] for name in fitting])
         if test_on not in participants and test_on in online_proplets(self.survey.wire):
             schema = self._with_test_classes(schema, str(test_on))
@@ -221,9 +221,9 @@ class SchemaBuilder:
     def _report_left_out(self, replies: TableQueryReplies, left_out: Mapping[str, str]) -> None:
         tell = self.survey.tell
         for name, why in replies.problems.items():
-            report_devices(tell, f"{name} is left out: {why}", [name])
+            NoticeReporter.of(tell).report_devices(f"{name} is left out: {why}", [name])
         for name, why in left_out.items():
-            report_devices(tell, f"{name} is left out: it {why}", [name])
+            NoticeReporter.of(tell).report_devices(f"{name} is left out: it {why}", [name])
         if any("has no column" in why for why in left_out.values()):
             tell(
                 "if a column has another name there, rename it and import the file again; "
@@ -261,16 +261,14 @@ class SchemaBuilder:
         query = TableQuery.COLUMNS if self.protection.is_private else TableQuery.DESCRIBE
         replies = self._ask(query, [device])
         if (table := replies.answers.get(device)) is None:
-            report_devices(
-                self.survey.tell,
-                f"{device} did not report its classes: {replies.problems[device]}",
-                [device],
+            NoticeReporter.of(self.survey.tell).report_devices(
+                f"{device} did not report its classes: {replies.problems[device]}", [device]
             )
             return schema
         schema = add_label_classes(schema, table)
         if why := describe_schema_mismatch(schema, table):
-            report_devices(
-                self.survey.tell, f"{device} cannot evaluate the model: it {why}", [device]
+            NoticeReporter.of(self.survey.tell).report_devices(
+                f"{device} cannot evaluate the model: it {why}", [device]
             )
         return schema
 
@@ -293,7 +291,7 @@ class SchemaBuilder:
                 f"Instead, {self._use_sample}"
             )
         for name, why in reasons.items():
-            report_devices(self.survey.tell, f"{name} is left out: {why}", [name])
+            NoticeReporter.of(self.survey.tell).report_devices(f"{name} is left out: {why}", [name])
         return [name for name in devices if name not in reasons]
 
     def _scale(self, schema: Schema, tables: _Tables) -> Schema:

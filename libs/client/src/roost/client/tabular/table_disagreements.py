@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from statistics import median_low
 from typing import Any, Final, TypeAlias
 
+from roost.protocol.round.notices import Notice
 from roost.tables import Schema
 from roost.wire.name_lists import abbreviate_names
 
@@ -17,7 +18,7 @@ _MAGNITUDE_RATIO: Final = 8.0
 """A little less than the effect of a lost decimal point, or of millimeters among centimeters."""
 
 
-def describe_disagreements(schema: Schema, tables: _Tables) -> Iterator[str]:
+def describe_disagreements(schema: Schema, tables: _Tables) -> Iterator[Notice]:
     """Yield warnings about unused columns, and about values of very different magnitudes.
 
     Args:
@@ -34,7 +35,7 @@ def describe_disagreements(schema: Schema, tables: _Tables) -> Iterator[str]:
         for name, by_device in sorted(columns.items())
         if name not in used
     ]:
-        yield (
+        yield Notice.info(
             "the model does not use these columns, because too few devices have them: "
             f"{abbreviate_names(unused, _MAX_COLUMNS_SHOWN)}. If the names differ between devices, "
             "rename the columns and import the files again"
@@ -44,8 +45,8 @@ def describe_disagreements(schema: Schema, tables: _Tables) -> Iterator[str]:
         for name, by_device in sorted(columns.items())
         if name in used and (comparison := _compare_magnitudes(by_device))
     ]:
-        yield (
-            "warning: the magnitudes of these columns differ between devices: "
+        yield Notice.warning(
+            "the magnitudes of these columns differ between devices: "
             f"{abbreviate_names(outliers, _MAX_COLUMNS_SHOWN)}. Unless the populations differ that "
             "much, import them with the same units, decimal separators and missing-value codes"
         )

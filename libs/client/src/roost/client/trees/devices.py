@@ -3,11 +3,11 @@
 from collections.abc import Collection, Sequence
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import default_image
-from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.requests.task_placement import format_names
 from roost.client.tabular.device_queries import find_devices_without_mount
@@ -47,7 +47,7 @@ def select_capable_devices(
     unable = {p.proplet_id: reason for p in holders if (reason := _find_limitation(p))}
     reasons |= unable
     for name, reason in reasons.items():
-        report_devices(context.tell, f"{name} is left out: {reason}", [name])
+        NoticeReporter.of(context.tell).report_devices(f"{name} is left out: {reason}", [name])
     if len(reasons) == len(names):
         details = "; ".join(f"{name}: {reason}" for name, reason in unable.items())
         raise RoostError(f"no device with {dataset!r} can train boosted trees: {details}")

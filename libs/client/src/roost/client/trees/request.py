@@ -9,6 +9,7 @@ from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
 from roost.boosting.settings import BoostingSettings
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import check_model_name, find_version
 from roost.client.mqtt.connection import list_retained
 from roost.client.requests.defaults import (
@@ -25,7 +26,6 @@ from roost.client.requests.guest_checks import check_guest_request, request_obje
 from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.partners import check_training_partners
-from roost.client.requests.preparation_notices import report_devices
 from roost.client.requests.privacy_notices import evaluation_notices, model_schema
 from roost.client.requests.readiness_rule import (
     AMONG_FIELD,
@@ -166,7 +166,8 @@ def complete_tree_fields(
     if size == MIN_SUM_DEVICES and not has_own_sum_of:
         del filled["sum_of"]  # The default. The coordinator surveys no fit that specifies it.
     _check_request(context, filled)
-    for notice in (histogram_notice(filled), *evaluation_notices(filled, schema)):
+    NoticeReporter.of(context.tell).report(histogram_notice(filled))
+    for notice in evaluation_notices(filled, schema):
         context.tell(notice)
     rule = {name: value for name, value in given.items() if name != "k_of_n"}
     return restore_device_selector(filled, rule, default_image())
@@ -224,7 +225,7 @@ def _find_fitting_devices(
         details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
         raise RoostError(f"no device has data in {dataset!r} that fits {version.topic}: {details}")
     for device, reason in reasons.items():
-        report_devices(context.tell, f"{device} is left out: {reason}", [device])
+        NoticeReporter.of(context.tell).report_devices(f"{device} is left out: {reason}", [device])
     return [device for device in devices if device not in reasons]
 
 

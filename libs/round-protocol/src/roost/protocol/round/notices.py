@@ -72,6 +72,18 @@ class Notice(MessagePart):
             more_devices=len(names) > MAX_DEVICES,
         )
 
+    @classmethod
+    def info(cls, text: str) -> "Notice":
+        """Create a plain note for display. Unlike `of`, keep its whole text."""
+        return cls.model_construct(code=str(NoticeCode.PREPARATION), level=INFO, text=text)
+
+    @classmethod
+    def warning(
+        cls, text: str, devices: Iterable[str] = (), code: str = NoticeCode.PREPARATION
+    ) -> "Notice":
+        """Create a warning for display. Unlike `of`, keep its whole text."""
+        return cls.model_construct(code=str(code), level=WARNING, text=text, devices=tuple(devices))
+
     @property
     def key(self) -> tuple[str, str]:
         """The notice's identity. Rounds repeat a warning with other numbers, which are ignored."""

@@ -24,7 +24,7 @@ def check_grid(
     for setting in grid:
         merge_hyperparams(arguments, {}, apply_trial_setting({}, setting)["hyperparams"])
     for warning in warn_unread_hyperparams(sources.files, arguments, grid[0]):
-        note(warning)
+        note(f"warning: {warning}")
     return arguments is not None and any(
         argument.key in {"seed", *grid[0]} for argument in arguments.variable
     )

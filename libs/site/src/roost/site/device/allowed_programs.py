@@ -196,7 +196,7 @@ def outdated_library_warning(entry: ProgramEntry) -> str | None:
         python = _python_of(Path(entry.command[0])) if _is_training_script(entry) else None
         if python and _probe(python, _OUTDATED_PROBE, entry.env).strip() == b"True":
             return (
-                f"warning: {python} has a roost.train from before 0.5.0, so the server can compute "
+                f"{python} has a roost.train from before 0.5.0, so the server can compute "
                 "the script's random numbers, including privacy noise. Upgrade Roost there"
             )
     return None

@@ -16,6 +16,7 @@ from roost.protocol.round.messages import (
     RoundStart,
     UpdateType,
 )
+from roost.protocol.round.notices import Notice
 from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.planning.budget_limits import BudgetLimits
 from roost.protocol.round.planning.quorum import TrainingRequest
@@ -151,27 +152,30 @@ def _evaluates_last(order: RoundStart | ExperimentStart) -> bool:
 
 def describe_plan(
     order: RoundPolicy, plan: dp_calibration.DpPlan, rows: float, unit: str, *, is_table: bool
-) -> Iterator[str]:
-    """Yield lines that describe the chosen DP-SGD settings and their cost in accuracy."""
+) -> Iterator[Notice]:
+    """Yield notices that describe the chosen DP-SGD settings and their cost in accuracy."""
     dp_sgd, lr = plan.dp_sgd, plan.hyperparams.get("lr")
-    yield (
+    yield Notice.info(
         f"each round has {dp_sgd.steps} steps of about {dp_sgd.rate * rows:,.0f} {unit}s, with "
         f"gradients clipped to {dp_sgd.clip:g}, noise multiplier {dp_sgd.noise:g}"
         f"{f' and lr {lr}' if lr else ''}; delta is {dp_sgd.delta:g}"
     )
+    cost = describe_accuracy_cost(plan, rows, unit, is_table=is_table)
     if plan.is_too_noisy:
-        yield f"warning: {describe_accuracy_cost(plan, rows, unit, is_table=is_table)}"
+        yield Notice.warning(cost)
     elif not is_table:
-        yield describe_accuracy_cost(plan, rows, unit, is_table=is_table)
+        yield Notice.info(cost)
     is_too_noisy = plan.hyperparams.get("holdout") == 0 and "holdout" not in order.hyperparams
     if is_too_noisy and not getattr(order, "test_on", None):
-        yield "accuracy is not evaluated, as it would be mostly noise; use a test set (--test-on)"
+        yield Notice.info(
+            "accuracy is not evaluated, as it would be mostly noise; use a test set (--test-on)"
+        )
 
 
 def describe_evaluation_cost(
     target: dp_calibration.PrivacyTarget, plan: dp_calibration.DpPlan
-) -> Iterator[str]:
-    """Yield a line that breaks down the epsilon, if evaluation rounds consume part of it."""
+) -> Iterator[Notice]:
+    """Yield a notice that breaks down the epsilon, if evaluation rounds consume part of it."""
     is_automatic = target.measures_last and plan.hyperparams.get("holdout") != 0
     if not (evaluations := target.measurings + is_automatic):
         return
@@ -188,7 +192,7 @@ def describe_evaluation_cost(
             ". The last version is evaluated even if the experiment fails or is stopped; "
             "`--set holdout=0` turns that off"
         )
-    yield text
+    yield Notice.info(text)
 
 
 def describe_accuracy_cost(
