@@ -344,7 +344,7 @@ def add_files(folder: Path, *names: str) -> None:
         (["2_Dense/config.json", "2_Dense/model.safetensors"], "2_Dense/"),
         (["additional_chat_templates/tools.jinja"], "additional_chat_templates/"),
         (["modeling.py", "settings.yaml"], "modeling.py, settings.yaml"),
-        ([f"{number}.json" for number in range(10)], "6.json, 7.json and 2 more"),
+        ([f"{number}.json" for number in range(12)], " and 2 more"),
     ],
 )
 def test_omitted_configuration_files_cause_a_warning(

@@ -25,7 +25,6 @@ _DEPENDENCY_FILES: Final = ("requirements.txt", "setup.py")
 _DEFAULT_FRAMEWORK: Final = "sklearn"
 _ROUNDS: Final = 5
 _MAX_NAME_CHARS: Final = 32
-_MAX_NAMES_SHOWN: Final = 8
 _EXPERIMENT_COMMENT: Final = (
     "Flags of `roost try`, `experiment start` and `tune`. The command line overrides them."
 )
@@ -111,7 +110,7 @@ def _find_script(folder: Path) -> Path | None:
         ) from None
     scripts = [folder / name for name in find_entry_candidates(files)]
     if len(scripts) > 1:
-        names = abbreviate_names(list(map(str, scripts)), _MAX_NAMES_SHOWN)
+        names = abbreviate_names(list(map(str, scripts)))
         raise UsageError(f"name the training script ({names}), or a folder for a new project")
     return next(iter(scripts), None)
 

@@ -29,6 +29,7 @@ from roost.protocol.task.services.rolling_update import UpdateState
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.warnings import warnings_in
+from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN = 5
 
@@ -210,9 +211,7 @@ def first_long_error_in_full(rows: Iterable[Mapping[str, object]]) -> str | None
 
 def _progress(task_id: str, members: dict[str, TaskState]) -> str:
     pending = sorted(str(task.proplet) for task in members.values() if not task.state.final)
-    named = ", ".join(pending[:_MAX_NAMES_SHOWN]) + (
-        ", …" if len(pending) > _MAX_NAMES_SHOWN else ""
-    )
+    named = abbreviate_names(pending, _MAX_NAMES_SHOWN)
     done = len(members) - len(pending)
     return f"task {task_id}: {done} of {len(members)} finished" + (
         named and f"; remaining: {named}"

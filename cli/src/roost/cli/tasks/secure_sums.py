@@ -7,12 +7,12 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.cli.options import CommandContext
 from roost.cli.tasks.follow import format_task_summary, report_group_outcome, wait_for_task_group
 from roost.client.mqtt.connection import BrokerConnection, decode_received
-from roost.client.requests.task_placement import format_names
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.secure_sum.sum_thresholds import MERGED, WITHHELD
 from roost.protocol.task.secure_sum.sums import SumState, SumStatus
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.topics import SUM_RESEND, SUM_STATE
+from roost.wire.name_lists import abbreviate_names
 
 _UNCERTIFIED_WARNING: Final = (
     "the keys of these devices are not certified, so whoever runs the broker could have added fake "
@@ -82,7 +82,7 @@ def wait_for_sum(call: CommandContext, connection: BrokerConnection, request: Ta
     call.out.result(result, f"sum of {final.parts} devices: {total_text} (mean {means})")
     if final.missing:
         reason = f"; {final.message}" if final.message else ""
-        call.out.note(f"not included: {format_names(final.missing)}{reason}")
+        call.out.note(f"not included: {abbreviate_names(final.missing)}{reason}")
     if not final.vouched:
         call.out.note(_UNCERTIFIED_WARNING)
     return 0

@@ -28,7 +28,6 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.name_lists import abbreviate_names
 
 MAX_PROGRAM_BYTES: Final = 64 << 20
-_MAX_NAMES_SHOWN: Final = 10
 
 router = APIRouter(tags=["Programs"])
 
@@ -119,11 +118,7 @@ def resolve_program_image(
     if name not in known:
         raise UsageError(
             f"unknown program {name!r}; "
-            + (
-                f"available: {abbreviate_names(known, _MAX_NAMES_SHOWN)}"
-                if known
-                else "upload a Wasm file first"
-            )
+            + (f"available: {abbreviate_names(known)}" if known else "upload a Wasm file first")
         )
     return {**fields, "image": commands[name]}
 

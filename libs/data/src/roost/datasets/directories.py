@@ -10,7 +10,7 @@ from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
 from roost.datasets.writer import class_name
 from roost.tables.parsing.categories import CategoryLookup
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 _SYSTEM_NAMES: Final = frozenset(
     {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "__pycache__", "icon\r"}
@@ -169,14 +169,14 @@ class DirectoryLayout:
             split = held_out[0].relative_to(root).parts[0]
             raise DatasetError(
                 f"{split}/ shares no class with the training data: it has "
-                f"{format_names([path.name for path in held_out])}. Sort its files into the same "
+                f"{quote_names([path.name for path in held_out])}. Sort its files into the same "
                 f"class directories, or skip it with --leave-out {split!r}"
             )
         shared = self._shared_subdirectories(training)
         if sum(not _DATED.match(name) for name in shared) > 1:
             self.notes.append(
-                f"warning: the classes {format_names([path.name for path in training])} all "
-                f"contain {format_names(shared)}. If those are the classes or the splits, arrange "
+                f"warning: the classes {quote_names([path.name for path in training])} all "
+                f"contain {quote_names(shared)}. If those are the classes or the splits, arrange "
                 "the files as CLASS/, or as train/CLASS/ and val/CLASS/"
             )
 

@@ -23,7 +23,8 @@ from roost.datasets.series_rows import Series
 from roost.datasets.series_table import NO_TIME, read_series
 from roost.datasets.writer import ImportedDataset, check_size, open_dataset
 from roost.tables import ReadOptions
-from roost.tables.stored_checks import StoredSummary, ValueRange, format_names
+from roost.tables.stored_checks import StoredSummary, ValueRange
+from roost.wire.name_lists import quote_names
 
 DEFAULT_HOLDOUT: Final = 0.1
 DEFAULT_MAX_GAP: Final = 1.5
@@ -105,7 +106,7 @@ class WindowLayout(NamedTuple):
             return cls(tuple(columns), shape, size // count, time_last)
         raise DatasetError(
             f"the model's shape {shape} does not hold rows of the {count} columns "
-            f"{format_names(columns)}; select the columns with --columns or --targets"
+            f"{quote_names(columns)}; select the columns with --columns or --targets"
         )
 
     def cut(self, series: Series, start: int) -> array[float]:
@@ -137,7 +138,7 @@ def forecast_layout(
 def _check_targets(targets: Sequence[str], columns: Sequence[str]) -> Sequence[str]:
     if unknown := [name for name in targets if name not in columns]:
         raise DatasetError(
-            f"the target {unknown[0]!r} is not among the input columns {format_names(columns)}"
+            f"the target {unknown[0]!r} is not among the input columns {quote_names(columns)}"
         )
     return targets or columns
 
@@ -163,7 +164,7 @@ def load_series(
                 raise DatasetError(f"the model defines its {name}; omit --{name}")
     columns = (model.columns if model else ()) or options.columns
     if len(set(columns)) < len(columns):
-        raise DatasetError(f"--columns names a column twice: {format_names(columns)}")
+        raise DatasetError(f"--columns names a column twice: {quote_names(columns)}")
     series = read_series(path, read_options, columns, options.time, options.source, mapping)
     _check_units(series, model.units if model else (), path.name)
     for at, (name, values) in enumerate(series.columns.items()):
@@ -363,7 +364,7 @@ def _require_time(series: Series, length: int, file: str) -> None:
     """Ask for the time column if the order of the rows matters, and a column may determine it."""
     if length > 1 and series.time_candidates:
         raise DatasetError(
-            f"{file}: no time column was recognized among {format_names(series.time_candidates)}. "
+            f"{file}: no time column was recognized among {quote_names(series.time_candidates)}. "
             "Specify it with --time-column COLUMN, or use --time-column none if the rows run from "
             "oldest to newest. If they come from several sensors or subjects, add --source COLUMN"
         )

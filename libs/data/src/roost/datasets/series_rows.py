@@ -12,7 +12,7 @@ from itertools import accumulate, chain, pairwise
 from typing import Final
 
 from roost.datasets import recordings
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 NO_SOURCE: Final = "none"
 """The value of `--source` that treats all rows as one recording."""
@@ -118,7 +118,7 @@ def _find_sources(series: Series, source: str | None) -> tuple[list[str], list[S
     names, groups = recordings.split_by_source(keys, series.columns, rows)
     if names:
         series.notes.append(
-            f"warning: the table has {len(groups)} sources in {format_names(names)}, and each "
+            f"warning: the table has {len(groups)} sources in {quote_names(names)}, and each "
             "window stays within one. If they measure different quantities, give each its own "
             f"column or file (override with --source COLUMN or --source {NO_SOURCE})"
         )

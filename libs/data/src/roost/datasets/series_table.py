@@ -37,7 +37,7 @@ from roost.tables.mappings.stored_options import open_with_mapping
 from roost.tables.parsing.columns import CellReader, make_cell_parser
 from roost.tables.parsing.dates import is_month
 from roost.tables.parsing.numbers import is_missing
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 NO_TIME: Final = "none"
 """The value of `--time-column` that keeps the rows in file order."""
@@ -338,7 +338,7 @@ def _find_numeric_columns(
     if not numeric:
         raise DatasetError(f"{form.source.path.name} has no column of numbers besides its time")
     if others:
-        notes.append(f"left out, since they hold no readings: {format_names(others)}")
+        notes.append(f"left out, since they hold no readings: {quote_names(others)}")
     return numeric
 
 

@@ -3,7 +3,7 @@
 from roost.datasets.errors import DatasetError
 from roost.tables.inference.reader import TableFormat
 from roost.tables.parsing.categories import CategoryLookup, normalize_nfc
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def find_column(form: TableFormat, name: str) -> int:
@@ -18,7 +18,7 @@ def find_column(form: TableFormat, name: str) -> int:
         index = 0
     file = form.source.path.name
     if index is None:
-        raise DatasetError(f"{file} has no column {name!r}; it has {format_names(names)}")
+        raise DatasetError(f"{file} has no column {name!r}; it has {quote_names(names)}")
     if names.count(names[index]) > 1:
         raise DatasetError(f"{file} has several columns named {name!r}; rename all but one")
     return index

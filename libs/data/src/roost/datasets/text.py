@@ -26,7 +26,7 @@ from roost.tables.importing.quality_checks import marker_notes
 from roost.tables.inference.reader import TableFormat, apply_missing_markers, detect_format
 from roost.tables.mappings.stored_options import open_with_mapping
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 DEFAULT_WINDOW: Final = 64
 MAX_WINDOW: Final = 1 << 16
@@ -174,7 +174,7 @@ def _only_text_column(form: TableFormat, taken: set[int | None], options: ReadOp
         if column.name not in options.leave_out
     ]
     if len(candidates) != 1:
-        file, names = form.source.path.name, format_names(candidates or form.layout.names)
+        file, names = form.source.path.name, quote_names(candidates or form.layout.names)
         raise DatasetError(f"{file}: specify the text column with --text, one of {names}")
     return candidates[0]
 

@@ -19,7 +19,8 @@ from roost.datasets.model_input import ModelInput, Shape
 from roost.tables.folder import TABLE_FILES, history_directory, staging_directory
 from roost.tables.npy_writer import NpyWriter
 from roost.tables.parsing.categories import CategoryLookup, group_spellings, normalize_nfc
-from roost.tables.stored_checks import StoredSummary, format_names
+from roost.tables.stored_checks import StoredSummary
+from roost.wire.name_lists import quote_names
 
 DESCRIPTION_FILE: Final = "dataset.json"
 MAX_CLASSES: Final = 10_000
@@ -119,7 +120,7 @@ class DatasetWriter:
         if self._model and self._known and self._known.index_of(name) is None:
             fix = f"skip it with --leave-out {name!r}" if is_directory else "remove its rows"
             raise DatasetError(
-                f"the model has no class {name!r}, only {format_names(self._model.classes)}; "
+                f"the model has no class {name!r}, only {quote_names(self._model.classes)}; "
                 f"rename the class, or {fix}"
             )
 
@@ -160,7 +161,7 @@ class DatasetWriter:
         spellings = {name: min(group) for group in group_spellings(self._codes) for name in group}
         names = [spellings[name] for name in self._codes]
         if merged := [name for name, new in zip(self._codes, names, strict=True) if name != new]:
-            self.notes.append(f"merged into classes of similar spelling: {format_names(merged)}")
+            self.notes.append(f"merged into classes of similar spelling: {quote_names(merged)}")
         classes = order_classes(set(names))
         is_numbered = classes == tuple(map(str, range(len(classes))))
         index = {name: position for position, name in enumerate(classes)}
@@ -180,7 +181,7 @@ class DatasetWriter:
             self.summary.training_classes = {details["classes"][at] for at in labels[:split]}
             self.summary.held_out_classes = {details["classes"][at] for at in labels[split:]}
             if len(counts) == 1:
-                self.notes.append(f"all samples have the class {format_names(counts)}")
+                self.notes.append(f"all samples have the class {quote_names(counts)}")
         self.notes += map(str, self.summary.check())
         details["held_out"] = self._held_out
         description = {"v": 1, "kind": kind, "samples": self.samples, "shape": self._shape}

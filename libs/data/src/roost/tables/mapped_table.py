@@ -26,7 +26,7 @@ from roost.tables.mappings.changes import find_conflicts
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
 from roost.tables.mappings.stored_options import expect_headings, open_with_mapping
 from roost.tables.public_columns import DataDictionary
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 @dataclass(frozen=True)
@@ -164,9 +164,7 @@ def _check_types(
     form = detect_format(source.path, options, thorough=True, only=needed or None, known=needed)
     names = [form.name(at) for at in range(len(form.columns))]
     if absent := sorted(needed.difference(names)):
-        raise TableError(
-            f"{file} has no column {format_names(absent)}; it has {format_names(names)}"
-        )
+        raise TableError(f"{file} has no column {quote_names(absent)}; it has {quote_names(names)}")
     if form.questions:
         raise AmbiguousTableError(file, form.questions)
     if conflicts := "; ".join(find_conflicts(stored, form, needed)):

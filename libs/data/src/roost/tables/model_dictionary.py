@@ -10,7 +10,7 @@ from roost.tables.diagnostics import TableError
 from roost.tables.dictionary.table_schema import format_table_schema, parse_table_schema
 from roost.tables.public_columns import DataDictionary, PublicColumn, PublicColumns
 from roost.tables.schemas.schema import Schema
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 _METADATA_KEY: Final = "input_dictionary"
 _NATURAL_BOUNDS: Final = {"yes/no": (0.0, 1.0), "time": (0.0, 24.0)}
@@ -27,16 +27,16 @@ def columns_from_dictionary(
     keys = (dictionary.id, *dictionary.visit)
     usable = {c.name: c for c in dictionary.columns if c.kind != "text" and c.name not in keys}
     if label is None or label not in usable:
-        raise TableError(f"--label must name the column to predict: {format_names(list(usable))}")
+        raise TableError(f"--label must name the column to predict: {quote_names(list(usable))}")
     if unknown := sorted(set(leave_out) - {column.name for column in dictionary.columns}):
-        raise TableError(f"the dictionary has no column {format_names(unknown)}")
+        raise TableError(f"the dictionary has no column {quote_names(unknown)}")
     target = usable.pop(label)
     features = [usable[name] for name in sorted(usable) if name not in leave_out]
     if not features:
         raise TableError(f"the dictionary has no column to predict {label!r} from")
     if unbounded := [c.name for c in (*features, target) if not c.levels and not _find_range(c)]:
         raise TableError(
-            f"the dictionary gives no range for {format_names(unbounded)}; add a minimum and a "
+            f"the dictionary gives no range for {quote_names(unbounded)}; add a minimum and a "
             "maximum, or use --leave-out"
         )
     classes = ("no", "yes") if target.kind == "yes/no" else tuple(sorted(target.levels))

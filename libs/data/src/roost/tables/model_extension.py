@@ -20,6 +20,7 @@ from roost.tables.schemas.merge import (
     sort_categories,
 )
 from roost.tables.schemas.schema import InputColumn, Schema, schema_from_json
+from roost.wire.name_lists import abbreviate_names
 
 MAX_CLASSES: Final = 100
 """A label that grows beyond this is probably an id or a measurement."""
@@ -27,7 +28,6 @@ OUTGROWN_RATIO: Final = 3.0
 """An input has outgrown its scale if its typical scaled value is larger than this."""
 NEW_CLASSES_KEY: Final = "new_classes"
 """The metadata with the latest added classes and the extended version, as JSON (EXP-077)."""
-_MAX_NAMES_SHOWN: Final = 5
 _NODES: Final = "trees.nodes"
 _CATEGORIES: Final = "trees.categories"
 Tensors: TypeAlias = Mapping[str, NDArray[Any]]
@@ -57,7 +57,7 @@ class Extension:
         added = [f"adds the {noun} {', '.join(self.classes)}"] if self.classes else []
         for name, words in self.categories.items():
             noun = "category" if len(words) == 1 else "categories"
-            shown = ", ".join(words[:_MAX_NAMES_SHOWN]) + ", …" * (len(words) > _MAX_NAMES_SHOWN)
+            shown = abbreviate_names(words)
             added.append(f"adds the {noun} {shown} to {name}")
         rescaled = [f"rescales {', '.join(self.scalings)}"] if self.scalings else []
         return " and ".join((*added, *rescaled))

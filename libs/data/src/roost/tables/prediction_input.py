@@ -23,7 +23,7 @@ from roost.tables.public_columns import DataDictionary, PublicColumn
 from roost.tables.schemas.input_gaps import InputGaps
 from roost.tables.schemas.schema import Schema
 from roost.tables.schemas.table_encoding import encode_table
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 @dataclass(frozen=True)
@@ -185,8 +185,8 @@ def find_dataset(
             rules[folder.name] = repr((values, list(map(mapping.columns.get, sorted(inputs)))))
         elif converted := sorted(_converted_headings(mapping) & headings & present):
             doubt = (
-                f"the dataset {folder.name!r} converts {format_names(converted)}, but {table.name} "
-                f"lacks its column {format_names(sorted(headings - present))}; add --dataset "
+                f"the dataset {folder.name!r} converts {quote_names(converted)}, but {table.name} "
+                f"lacks its column {quote_names(sorted(headings - present))}; add --dataset "
                 f"{folder.name} for the device's units and codes, or else --no-mapping"
             )
         else:
@@ -195,7 +195,7 @@ def find_dataset(
         raise TableError(doubt)
     if model not in rules and len(set(rules.values())) > 1:
         raise TableError(
-            f"{table.name} fits the datasets {format_names(list(rules))}, which are read "
+            f"{table.name} fits the datasets {quote_names(list(rules))}, which are read "
             "differently; select one with --dataset, or use --no-mapping"
         )
     return data / (model if model in rules else next(iter(rules))) if rules else None

@@ -9,7 +9,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-_MAX_NAMES_SHOWN: Final = 10
+from roost.wire.name_lists import quote_names
+
 _MIN_ROWS: Final = 20
 _MANY_COLUMNS: Final = 32
 """Wider data, such as pixels or indicators, normally has some constant columns."""
@@ -31,13 +32,6 @@ _GARBLED: Final = re.compile(
 _NESTED: Final = re.compile(r"""\s*(?:(?:\[\s*)?\{\s*["'][^"']*["']\s*:|\[["'][^"']*["'][,\]])""")
 _UNSPACED: Final = re.compile(r"[\u0e00-\u0eff\u1000-\u109f\u1780-\u17ff]{20}")
 """Matches several words of Thai, Lao, Burmese or Khmer, which are written without spaces."""
-
-
-def format_names(names: Collection[str]) -> str:
-    """Format the first few of some names for a message."""
-    shown = ", ".join(map(repr, list(names)[:_MAX_NAMES_SHOWN]))
-    hidden = len(names) - _MAX_NAMES_SHOWN
-    return f"{shown} and {hidden} more" if hidden > 0 else shown
 
 
 class Finding(NamedTuple):
@@ -108,13 +102,13 @@ class StoredSummary:
         constant = [c.name for c in self.columns if c.low == c.high and c.rows >= _MIN_ROWS]
         constant = [name for name in constant if name.lower() not in _PERIODS]
         if constant and len(self.columns) <= max(_MANY_COLUMNS, len(constant)):
-            yield Finding("constant", f"every row has the same value in {format_names(constant)}")
+            yield Finding("constant", f"every row has the same value in {quote_names(constant)}")
         if extreme := [column for column in self.columns if self._is_extreme(column)]:
             peak = max((value for c in extreme for value in (c.low, c.high)), key=abs)
             unit = " standard deviations from the model's mean" if self.is_scaled else ""
             yield Finding(
                 "extreme",
-                f"values in {format_names([c.name for c in extreme])} reach {peak:.3g}{unit}; "
+                f"values in {quote_names([c.name for c in extreme])} reach {peak:.3g}{unit}; "
                 "check their unit, and name any missing-value marker with --missing",
             )
 
@@ -126,12 +120,12 @@ class StoredSummary:
 
     def _check_classes(self) -> Iterator[Finding]:
         training, held_out = set(self.training_classes), set(self.held_out_classes)
-        if names := format_names(sorted(held_out - training)):
+        if names := quote_names(sorted(held_out - training)):
             yield Finding(
                 "untrained",
                 f"all samples of {names} are held out, so none is trained on; add training samples",
             )
-        if held_out and (names := format_names(sorted(training - held_out))):
+        if held_out and (names := quote_names(sorted(training - held_out))):
             yield Finding(
                 "unevaluated",
                 f"no sample of {names} is held out, so the accuracy covers only the other classes",
@@ -144,7 +138,7 @@ class StoredSummary:
                 "flat", f"{flat.total()} of {images.total()} stored images have almost no contrast"
             )
         elif blank := [label for label in images if label and 2 * flat[label] > images[label]]:
-            yield Finding("flat", f"most images of {format_names(blank)} have almost no contrast")
+            yield Finding("flat", f"most images of {quote_names(blank)} have almost no contrast")
         if excerpt := self._excerpts.get("garbled"):
             yield Finding(
                 "garbled",

@@ -9,10 +9,10 @@ from roost.doctor import success_messages
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passed_finding
 from roost.protocol.task import protocol_versions
 from roost.protocol.task.presence import PresenceStatus
+from roost.wire.name_lists import abbreviate_names
 
 # An outage can affect a thousand devices, so list only the first few.
 _MAX_NAMES_SHOWN = 20
-_MAX_TASKS_SHOWN = 5
 # The broker detects a dead connection within this time.
 _OUTAGE_WINDOW_S = 90.0
 _RUN_DOCTOR_THERE = "Run `roost doctor` on that device for details"
@@ -167,8 +167,7 @@ def check_drained_devices(
 
 def _describe_waiting(tasks: Sequence[str]) -> str | None:
     """Describe the tasks that are waiting for a device, or return None if there are none."""
-    more = ", …" if len(tasks) > _MAX_TASKS_SHOWN else ""
-    named = ", ".join(tasks[:_MAX_TASKS_SHOWN]) + more
+    named = abbreviate_names(tasks)
     return f"it keeps {format_count(len(tasks), 'task')} waiting: {named}" if tasks else None
 
 

@@ -10,7 +10,6 @@ from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN = 5
 # Waiting this long behind other tasks is normal.
 _NORMAL_WAIT_S = 300.0
 
@@ -65,7 +64,7 @@ def check_saturated_devices(
         ]
         if missed:
             first = busy[0].task_id
-            running = abbreviate_names([other.task_id for other in busy], _MAX_NAMES_SHOWN)
+            running = abbreviate_names([other.task_id for other in busy])
             yield fault_finding(
                 f"proplet {name}",
                 "has no free slot",

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from roost.doctor.finding import WARNING, Finding, fault_finding
 from roost.protocol.task.presence import matches_labels
 from roost.protocol.task.schedule import ScheduleState
+from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN = 20
 
@@ -27,7 +28,7 @@ def check_schedules(
         unknown = [name for name in (schedule.proplet, *several) if name and name not in devices]
         if unknown:
             known = ", ".join([*devices][:_MAX_NAMES_SHOWN]) or "none"
-            why = f"{', '.join(unknown[:_MAX_NAMES_SHOWN])} was never seen; known: {known}"
+            why = f"{abbreviate_names(unknown, _MAX_NAMES_SHOWN)} was never seen; known: {known}"
             cause, remedy = "targets an unknown device", f"{replace} --on"
             yield fault_finding(what, cause, remedy, why=why, level=WARNING)
         if not selector_matches_any_device(schedule, devices):

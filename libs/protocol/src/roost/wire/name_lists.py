@@ -1,9 +1,15 @@
 """Abbreviated lists of names for user-facing messages."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 
 
-def abbreviate_names(names: Sequence[str], shown: int, total: int = 0) -> str:
+def abbreviate_names(names: Iterable[str], shown: int = 10, total: int = 0) -> str:
     """Join the first ``shown`` names and count the rest. Pass ``total`` if ``names`` is partial."""
-    more = max(total, len(names)) - shown
-    return ", ".join(names[:shown]) + (f" and {more} more" if more > 0 else "")
+    listed = list(names)
+    more = max(total, len(listed)) - shown
+    return ", ".join(listed[:shown]) + (f" and {more} more" if more > 0 else "")
+
+
+def quote_names(names: Iterable[str]) -> str:
+    """Abbreviate names that may contain spaces or commas, such as columns, with each in quotes."""
+    return abbreviate_names(map(repr, names))

@@ -32,7 +32,6 @@ from roost.train.tasks import DIAGNOSED_VARIABLE
 from roost.wire.ids import derive_id
 
 _CAPTURE_S: Final = 150.0
-_MAX_NAMES_SHOWN: Final = 10
 
 
 class DebugSession(TaskObserver):
@@ -180,7 +179,7 @@ def _find_target(
         sampled = sample_uniformly(devices, simulation.devices_per_round, round_id)
         if device is None or wanted in sampled:
             return candidate, sampled[0] if device is None else wanted
-    numbers = abbreviate_names([name.rpartition("-")[2] for name in sampled], _MAX_NAMES_SHOWN)
+    numbers = abbreviate_names([name.rpartition("-")[2] for name in sampled])
     where = f"round {number}" if number else f"any of the {simulation.rounds} rounds"
     raise UsageError(
         f"device {device} is not sampled in {where}; round {candidate} has devices {numbers}"

@@ -11,7 +11,6 @@ from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
 
-_MAX_NAMES_SHOWN = 5
 # Suffixes of environment variables that name cache folders. `_DATA` lists non-hidden ones in home.
 _CACHE_SUFFIXES = ("_HOME", "_CACHE", "_CACHE_DIR", "_DATA")
 _SYSTEM = {
@@ -99,7 +98,7 @@ def report_written_files(
         out.result(
             {"event": "written", "folder": str(links), "files": shown},
             f"Files that the script wrote are in {os.path.relpath(links)}, one folder per device: "
-            f"{abbreviate_names(shown, _MAX_NAMES_SHOWN)}",
+            f"{abbreviate_names(shown)}",
         )
 
 

@@ -18,7 +18,6 @@ OTHER: Final = "(other)"
 WORDS, YES_NO, NUMBER, EMPTY, UNKNOWN = "words", "yes/no", "number", "empty", "unknown"
 _DIGITS: Final = {"no": "0", "yes": "1"}
 _MAX_CODES: Final = 200
-_NAMES_SHOWN: Final = 8
 
 
 @dataclass(frozen=True)
@@ -108,7 +107,7 @@ class Column:
 def _quote_absent(levels: Sequence[str], known: Sequence[str]) -> str:
     lookup = CategoryLookup(known)
     absent = [repr(level) for level in levels if lookup.index_of(level) is None]
-    return abbreviate_names(absent, _NAMES_SHOWN)
+    return abbreviate_names(absent)
 
 
 def is_number(text: str) -> bool:

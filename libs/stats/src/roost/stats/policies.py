@@ -22,7 +22,6 @@ from roost.wire.name_lists import abbreviate_names
 
 NOISY_ANALYSES: Final = ("describe", "histogram", "crosstab")
 """The analyses that support differential privacy."""
-_NAMES_SHOWN: Final = 8
 _CELL_FIXES: Final = {
     "histogram": "use fewer --bins",
     "km": "use a longer --step, or an earlier --until",
@@ -33,7 +32,7 @@ _CELL_FIXES: Final = {
 
 def list_devices(names: Iterable[str]) -> str:
     """Join device names, abbreviating a long list."""
-    return abbreviate_names(list(names), _NAMES_SHOWN)
+    return abbreviate_names(list(names))
 
 
 def suggest_column(name: str, known: Iterable[str]) -> str:

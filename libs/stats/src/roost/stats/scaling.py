@@ -25,7 +25,7 @@ from roost.stats.transport import choose_guest, open_study
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 from roost.wire.requester import name_of
 
 ColumnT = TypeVar("ColumnT", InputColumn, OutputColumn)
@@ -63,7 +63,7 @@ def measure_scaling(
     with connect() as wire:
         presences, user = list_retained(wire, PRESENCE, Presence), name_of(wire.requester)
     if unknown := sorted({*devices} - {presence.proplet_id for presence in presences}):
-        raise UsageError(f"unknown device {format_names(unknown)}; see `roost device list`")
+        raise UsageError(f"unknown device {quote_names(unknown)}; see `roost device list`")
     try:
         options = select_tables(
             (p for p in presences if not devices or p.proplet_id in devices),
@@ -133,13 +133,13 @@ def _choose_dataset(holders: Collection[str], name: str, dataset: str | None) ->
     """Return the requested dataset, or else the only conforming one or that with the name."""
     if dataset is None and len(holders) > 1 and name not in holders:
         raise _SelectionError(
-            f"several datasets use this dictionary; select one of {format_names(sorted(holders))} "
+            f"several datasets use this dictionary; select one of {quote_names(sorted(holders))} "
             "with --dataset, or use --midpoints"
         )
     if dataset is not None and holders and dataset not in holders:
         raise _SelectionError(
             f"no online device has a dataset {dataset!r} that uses this dictionary; select one of "
-            f"{format_names(sorted(holders))}, or use --midpoints"
+            f"{quote_names(sorted(holders))}, or use --midpoints"
         )
     dataset = dataset or (name if name in holders else next(iter(holders), ""))
     if dataset not in holders:
@@ -158,7 +158,7 @@ def scale_schema(schema: Schema, start: Callable[[Sequence[str]], Study], tell: 
     allowed = study.policies.allowed_columns()
     names = [name for name in columns if allowed is None or name in allowed]
     if not names:
-        raise RoostError(f"the owners' terms do not allow {format_names([*columns])}")
+        raise RoostError(f"the owners' terms do not allow {quote_names([*columns])}")
     tell(
         f"computing means and scales with `describe`, in secure sums over {study.options.data!r} "
         f"on {list_devices(study.policies.devices)}; they become part of the model, without noise "
@@ -172,7 +172,7 @@ def scale_schema(schema: Schema, start: Callable[[Sequence[str]], Study], tell: 
         scales |= _read_scales(analysis, result, columns, tell)
     if unmeasured := [name for name in columns if name not in scales]:
         tell(
-            f"warning: there is no mean for {format_names(unmeasured)}, because it has too few "
+            f"warning: there is no mean for {quote_names(unmeasured)}, because it has too few "
             f"values or the owners' terms withhold it. A blank there counts as the middle of the "
             "allowed range; consider --leave-out"
         )

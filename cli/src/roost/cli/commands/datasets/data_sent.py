@@ -17,6 +17,7 @@ from roost.client.formatting.quantities import format_count
 from roost.client.ids import require_id
 from roost.client_wasm import released_stats_guests, stats_guest_digest
 from roost.site.device import local_proplets
+from roost.wire.name_lists import abbreviate_names
 from roost.wire.requester import SHARED_NAMES
 
 if TYPE_CHECKING:
@@ -240,9 +241,8 @@ def _describe_sum(record: "EgressRecord") -> str:
     if record.sum is not None:
         text += f"; masked for a sum planned with {record.devices} devices"
     if record.others:
-        unlisted = (record.devices or 0) - 1 - len(record.others)
-        more = f" and {unlisted} more" if unlisted > 0 else ""
-        text += f" (this one, {', '.join(record.others)}{more})"
+        others = abbreviate_names(record.others, len(record.others), (record.devices or 0) - 1)
+        text += f" (this one, {others})"
     if record.partners:
         text += f"; can be unmasked only together with {', '.join(record.partners)}"
     return text

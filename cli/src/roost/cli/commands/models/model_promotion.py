@@ -7,9 +7,9 @@ from roost.cli.options import CommandContext, with_broker_options
 from roost.client.errors import UsageError
 from roost.client.model_storage import promote_version
 from roost.client.models import find_version, list_serving_devices, promotion_history
-from roost.client.requests.task_placement import format_names
 from roost.client.state.queries import model_index
 from roost.client.state.serving_status import ServingDevice
+from roost.wire.name_lists import abbreviate_names
 
 _MAX_MESSAGES = 10
 
@@ -52,7 +52,7 @@ def promotions(call: CommandContext, model: ModelSelection) -> None:
         if names := [
             _label(item) for item in devices if item.version == version and not item.fault
         ]:
-            row["serving"] = format_names(names)
+            row["serving"] = abbreviate_names(names)
     call.out.table(
         ("time", "version", "previous", "serving", "why"),
         rows,
@@ -62,7 +62,7 @@ def promotions(call: CommandContext, model: ModelSelection) -> None:
         call.out.note(f"warning: the devices rolled back their last update: {reason}")
     for message in sorted(set(filter(None, map(_warning, devices))))[:_MAX_MESSAGES]:
         names = [item.device for item in devices if _warning(item) == message]
-        call.out.note(f"warning: {format_names(names)}: {message}")
+        call.out.note(f"warning: {abbreviate_names(names)}: {message}")
 
 
 def _warning(item: ServingDevice) -> str | None:

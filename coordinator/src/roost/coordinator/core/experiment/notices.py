@@ -26,7 +26,6 @@ from roost.protocol.round.topics import model_name
 from roost.protocol.task.state import TaskStatus
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN: Final = 5
 _MIN_THRESHOLD: Final = 0.001
 _NOT_FAILURES: Final = (TaskStatus.EXPIRED, TaskStatus.CANCELLED, LATE.name)
 """The causes of a missing update that only mean that other devices were faster."""
@@ -104,7 +103,7 @@ def list_notices(experiment: Experiment) -> Iterator[Notice]:
     if absent := sorted(
         name for name, has_update in experiment.diagnostics.contributed.items() if not has_update
     ):
-        names = abbreviate_names(absent, _MAX_NAMES_SHOWN)
+        names = abbreviate_names(absent)
         text = f"the experiment used no update from {names}; see the failures of its rounds"
         yield Notice.of(NoticeCode.NO_CONTRIBUTION, text, absent)
     if isinstance(experiment.phase, Ended) and not experiment.diagnostics.has_metrics:

@@ -37,7 +37,6 @@ from roost.wire.name_lists import abbreviate_names
 
 MAX_PAIRED_DEVICES: Final = 100
 """The largest fleet whose scores are compared device by device."""
-_MAX_NAMES_SHOWN: Final = 8
 
 
 def initial_results(request: ExperimentStart) -> Results:
@@ -236,7 +235,7 @@ def _note(results: Results) -> str | None:
             "versions that were evaluated on other devices than the best one were not ranked, "
             f"such as {results.skipped}"
         )
-    names = abbreviate_names(results.reported, _MAX_NAMES_SHOWN)
+    names = abbreviate_names(results.reported)
     if results.objective:
         return (
             f"no best version: the objective is {results.objective}, but the devices evaluated "

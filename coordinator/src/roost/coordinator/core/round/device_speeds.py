@@ -28,7 +28,6 @@ from roost.wire.name_lists import abbreviate_names
 
 KIND: Final[Kind["PublishedDeviceSpeeds"]] = Kind("speeds")
 MAX_SPEED_RECORDS: Final = 20
-_MAX_NAMES_SHOWN: Final = 5
 _OVERRUN_FACTOR: Final = 1.5
 
 
@@ -102,7 +101,7 @@ def step_budget_warning(context: RoundContext) -> str | None:
     ignoring = [name for name, record in assigned if _steps_taken(context, name, record) == 0]
     if ignoring:
         return (
-            f"{abbreviate_names(ignoring, _MAX_NAMES_SHOWN)} ignored the assigned steps. "
+            f"{abbreviate_names(ignoring)} ignored the assigned steps. "
             "A script must call "
             "`fl.batches(loader)` or `fl.steps(n)`; otherwise upgrade the guest, roost.train or "
             "the manager's federated-learning.toml"
@@ -116,7 +115,7 @@ def step_budget_warning(context: RoundContext) -> str | None:
     ]
     if slow:
         return (
-            f"a single step on {abbreviate_names(slow, _MAX_NAMES_SHOWN)} took far longer than "
+            f"a single step on {abbreviate_names(slow)} took far longer than "
             f"{work_s:g} s, including task overhead; increase --work"
         )
     return None

@@ -27,7 +27,6 @@ from roost.wire.name_lists import abbreviate_names
 
 _Values: TypeAlias = Mapping[str, PooledValues]
 _MIN_DEVICES: Final = 2
-_MAX_NAMES_SHOWN: Final = 12
 _NOT_ADDITIVE: Final = re.compile(
     r"(?<![a-z])(f1|f_?score|auc|auroc|auprc|rocauc|rmse|r2|recall|precision|sensitivity"
     r"|specificity|mcc|kappa|m?ap|m?iou|perplexity|ppl|[tf][pn]r?)(?![a-z])",
@@ -191,4 +190,4 @@ def _sum_notices(context: RoundContext) -> Iterator[Notice]:
 
 
 def _list(names: Sequence[str]) -> str:
-    return abbreviate_names(names, _MAX_NAMES_SHOWN)
+    return abbreviate_names(names)

@@ -55,7 +55,6 @@ _NOT_LOADED: Final = re.compile(
     r"\..*|.*\.index\.json|trainer_state\.json|.*_results\.json|checkpoint-\d+"
     r"|onnx|openvino|coreml|original"
 )
-_MAX_NAMES_SHOWN: Final = 8
 _DOWNLOAD_AGAIN: Final = "download the checkpoint again, for example with `hf download`"
 _CONVERT: Final = (
     "load the model with `from_pretrained` and write it to a new directory with `save_pretrained`"
@@ -133,7 +132,7 @@ def _read_directory(folder: Path, warn: Callable[[str], None]) -> Checkpoint:
     if omitted := _find_omitted_configuration(folder, {*files, *skipped}):
         warn(
             "left out files that may affect how the model loads: "
-            f"{abbreviate_names(omitted, _MAX_NAMES_SHOWN)}; copy them into any directory that "
+            f"{abbreviate_names(omitted)}; copy them into any directory that "
             "you pull"
         )
     tensors, metadata = _read_shards(shards)

@@ -30,7 +30,7 @@ from roost.datasets.text import DEFAULT_WINDOW, has_text_suffix, read_table_docu
 from roost.datasets.writer import class_name
 from roost.protocol.round.formats.model import Model
 from roost.tables import ReadOptions, TableError
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 _MAX_SAMPLES: Final = 8
 _MAX_SAMPLE_VALUES: Final = 1 << 20
@@ -311,11 +311,11 @@ def declare_input(
             )
         _check_declaration(declared)
     if declared.classes and not options.get("classes"):
-        notify(f"the model publishes the example's classes: {format_names(declared.classes)}")
+        notify(f"the model publishes the example's classes: {quote_names(declared.classes)}")
     if declared.mean:
         notify(
             f"the model publishes the example's means and standard deviations of "
-            f"{format_names(declared.columns)}, with which every device scales its data"
+            f"{quote_names(declared.columns)}, with which every device scales its data"
         )
     return replace(model, metadata={**model.metadata, **declared.to_metadata()})
 
@@ -342,7 +342,7 @@ def parse_names(
         clean(str(name)) for name in (values.split(",") if isinstance(values, str) else values)
     )
     if not all(names) or len(set(names)) < len(names):
-        raise UsageError(f"{option} must be distinct names, got {format_names(names)}")
+        raise UsageError(f"{option} must be distinct names, got {quote_names(names)}")
     return names
 
 
@@ -377,7 +377,7 @@ def _choose_classes(model: ModelInput, example: Example, options: InputOptions) 
     if classes and len(classes) != model.class_count:
         raise UsageError(
             f"the model has {model.class_count} classes, but there are {len(classes)} names: "
-            f"{format_names(classes)}. List one per output with --classes"
+            f"{quote_names(classes)}. List one per output with --classes"
             if model.class_count
             else "--classes needs the loss cross_entropy or nll, or one output with a binary loss"
         )

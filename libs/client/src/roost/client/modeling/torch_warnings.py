@@ -6,7 +6,7 @@ import torch
 from roost.client.modeling.torch_graph.converted import ConvertedModel
 from roost.datasets import ModelInput
 from roost.datasets.pretrained_tokenizer import PretrainedTokenizer
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def gradient_warnings(module: torch.nn.Module, converted: ConvertedModel) -> Iterator[str]:
@@ -24,7 +24,7 @@ def gradient_warnings(module: torch.nn.Module, converted: ConvertedModel) -> Ite
             f"the module returns {converted.output_count} outputs, and the loss uses only output "
             f"0, of shape {converted.output_shape}. Select another with --output-index N"
         )
-    yield f"warning: {format_names(unreached)} will not be trained: {cause}"
+    yield f"warning: {quote_names(unreached)} will not be trained: {cause}"
 
 
 def tokenizer_warnings(

@@ -39,7 +39,6 @@ _USES_STATE_OR_POOLING: Final = re.compile(
 _CALLS_DATA_FOLDER: Final = re.compile(rb"^[^#\n]*\bdata_folder\(", re.MULTILINE)
 _NO_ENTRY: Final = re.compile(r"(.*/)?(setup|conftest|__init__|test_[^/]*)\.py|tests?/.*")
 _MAX_NAMES_SHOWN: Final = 20
-_MAX_NAMES_WARNED: Final = 8
 
 
 class ProjectSettings(BaseModel):
@@ -113,7 +112,7 @@ class ProjectFolder:
         if not paths:
             return None
         return (
-            f"project {self.name} runs without {abbreviate_names(paths, _MAX_NAMES_WARNED)}, which "
+            f"project {self.name} runs without {abbreviate_names(paths)}, which "
             "Roost 0.3.0 packed. If a file is configuration, add it to `include` under "
             "[tool.roost] in pyproject.toml; otherwise add it to .gitignore"
         )

@@ -18,7 +18,6 @@ from roost.client.projects.delivery import deliver_project, require_possible, se
 from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
 from roost.client.requests.readiness_rule import has_readiness_rule
-from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, RoundStart
@@ -28,6 +27,7 @@ from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME, PROJECTS
+from roost.wire.name_lists import abbreviate_names
 
 UNPACKED_IMAGE: Final = f"{PROGRAM_SCHEME}project"
 """The image with which a request is validated before its project has a digest."""
@@ -101,7 +101,7 @@ def deliver_for_training(
     deliver_project(wire, delivery.project, delivery.progress, note)
     fields, ready = dict(delivery.fields), set(delivery.progress.ready)
     if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(fields):
-        note.warn(describe_late_devices(format_names(late)))
+        note.warn(describe_late_devices(abbreviate_names(late)))
         if names := fields.get("participants"):
             fields["participants"] = [name for name in names if name in ready]
     return fields
@@ -142,7 +142,7 @@ def plan_training_delivery(
         _warn_older_devices(note, devices)
     if packed.uses_state_or_pooling and (older := _list_releases(devices, "0.3.", "0.4.")):
         note.warn(
-            f"`fl.metrics` and objects in `keep` will fail on {format_names(older)}: they "
+            f"`fl.metrics` and objects in `keep` will fail on {abbreviate_names(older)}: they "
             "need Roost 0.5.0. Upgrade with `roost device update`"
         )
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
@@ -190,11 +190,11 @@ def _warn_missing_dataset(
     example = f" {','.join(holders)}" if 0 < len(holders) <= _MAX_NAMES_SUGGESTED else ""
     offered = sorted({mount for device in online.values() for mount in device.mounts} - {dataset})
     note.warn(
-        f"there is no dataset {dataset!r} on {format_names(lacking)}, so "
+        f"there is no dataset {dataset!r} on {abbreviate_names(lacking)}, so "
         "fl.data_folder will fail there. Ask the owners to run `roost data add FOLDER "
         f"--dataset {dataset}`, select devices with --on{example}, or select another dataset with "
         "--dataset (in Python, `participants` and `data`)"
-        + (f"; available: {format_names(offered)}" if offered else "")
+        + (f"; available: {abbreviate_names(offered)}" if offered else "")
     )
 
 
@@ -206,7 +206,7 @@ def _warn_older_devices(note: NoticeReporter, devices: Mapping[str, Presence]) -
     """Warn before the review. It is not an error yet, because they can be upgraded meanwhile."""
     if older := _list_releases(devices, "0.3."):
         note.warn(
-            f"fl.evaluate(objective=…) will fail on {format_names(older)}: "
+            f"fl.evaluate(objective=…) will fail on {abbreviate_names(older)}: "
             "it needs Roost 0.4.0. Upgrade with `roost device update`, or remove the argument and "
             "pass --objective"
         )

@@ -1,7 +1,7 @@
 """Notes about offline devices and about how many devices secure aggregation needs."""
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Any
 
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection
@@ -13,8 +13,6 @@ from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.sums.plan import MAX_COMMITTEE_SIZE, unmask_threshold
-
-_MAX_NAMES_SHOWN: Final = 5
 
 
 def warn_offline_devices(
@@ -40,13 +38,12 @@ def warn_offline_devices(
     ]
     if spare := [name for name in offline if name in reserve]:
         NoticeReporter.of(tell).report_devices(
-            f"reserve devices offline: {abbreviate_names(spare, _MAX_NAMES_SHOWN)}. They are used "
-            "only while online",
+            f"reserve devices offline: {abbreviate_names(spare)}. They are used only while online",
             spare,
         )
     if invites_all and (away := [name for name in offline if name not in reserve]):
         NoticeReporter.of(tell).report_devices(
-            f"not invited because offline: {abbreviate_names(away, _MAX_NAMES_SHOWN)}. Name a "
+            f"not invited because offline: {abbreviate_names(away)}. Name a "
             "device in --on to wait for it, use --at-least to let devices join and "
             "leave an experiment, or remove it with `roost device remove`",
             away,

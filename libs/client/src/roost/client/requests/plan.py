@@ -9,7 +9,6 @@ from roost.protocol.round.messages import MAX_PARTICIPANTS
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN: Final = 10
 _HOUR_S: Final = 3600
 _BASES: Final = {
     "named": "as specified",
@@ -96,7 +95,7 @@ class ExperimentPlan(BaseModel):
 
     def _describe_participants(self) -> str:
         if self.labels is None:
-            devices = abbreviate_names(self.participants, _MAX_NAMES_SHOWN)
+            devices = abbreviate_names(self.participants)
         else:
             selector = ", ".join(f"{name}={value}" for name, value in self.labels.items())
             devices = f"the devices {f'with {selector} ' * bool(selector)}that are ready each round"

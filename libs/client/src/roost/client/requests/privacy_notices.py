@@ -26,7 +26,6 @@ from roost.tables import Schema, TableError, schema_from_json
 from roost.tables.schemas.schema import MIN_CATEGORY_ROWS, SchemaSource
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN: Final = 5
 _FETCH_TIMEOUT_S: Final = 120.0
 _HELD_OUT_METRICS: Final = (
     "only devices with at least 200 rows hold out validation rows, so the held-out metrics may "
@@ -211,7 +210,7 @@ def evaluation_notices(request: Mapping[str, Any], schema: Schema | None) -> lis
 
 def _sample_category_notices(schema: Schema, *, has_noise: bool) -> list[str]:
     columns = [
-        f"{column.name!r} ({abbreviate_names([*map(repr, column.words)], _MAX_NAMES_SHOWN)})"
+        f"{column.name!r} ({abbreviate_names([*map(repr, column.words)])})"
         for column in schema.inputs
         if column.words
     ]
@@ -221,7 +220,7 @@ def _sample_category_notices(schema: Schema, *, has_noise: bool) -> list[str]:
         else "A round warns only of categories that no device has"
     )
     notice = (
-        f"the model has the sample's categories for {abbreviate_names(columns, _MAX_NAMES_SHOWN)}. "
+        f"the model has the sample's categories for {abbreviate_names(columns)}. "
         f"Devices treat any other spelling as missing. {detection}, so confirm the spellings with "
         "the owners, or have them import with --dictionary"
     )
@@ -232,7 +231,7 @@ def rare_class_notice(schema: Schema) -> str:
     """Return a notice that devices skip rows whose class is rare and missing from the model."""
     classes = [repr(name) for name in schema.output.classes]
     return (
-        f"the model's classes are {abbreviate_names(classes, _MAX_NAMES_SHOWN)}; rows of any "
+        f"the model's classes are {abbreviate_names(classes)}; rows of any "
         f"other class that has fewer than {MIN_CATEGORY_ROWS} rows (people, with --id) on a device "
         "are skipped"
     )

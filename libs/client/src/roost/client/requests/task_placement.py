@@ -14,8 +14,6 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.script_names import SCRIPT
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN = 10
-
 
 def devices_by_name(connection: BrokerConnection, named: Iterable[str]) -> dict[str, Proplet]:
     """Return all known devices by name.
@@ -42,7 +40,7 @@ def skipped_devices_warning(presences: Iterable[Presence], request: TaskRequest)
     if not unable or len(unable) == len(wanted):
         return None
     return (
-        f"skipped: {format_names(unable)} cannot run "
+        f"skipped: {abbreviate_names(unable)} cannot run "
         f"{shorten_digests(request.image)}{_fix_hint(request)}"
     )
 
@@ -53,7 +51,7 @@ def unknown_devices_warning(presences: Sequence[Presence], request: TaskRequest)
     unknown = [name for name in _names(request) if name not in known]
     if not unknown:
         return None
-    return f"{format_names(unknown)} was never seen; known: {format_names(known) or 'none'}"
+    return f"{abbreviate_names(unknown)} was never seen; known: {abbreviate_names(known) or 'none'}"
 
 
 def selected_devices(presences: Iterable[Presence], request: TaskRequest) -> list[Presence]:
@@ -83,8 +81,8 @@ def explain_no_eligible_device(presences: Sequence[Presence], request: TaskReque
     if any(can_run_image(card, request.image) for card in wanted):
         return None
     programs = sorted({f"{PROGRAM_SCHEME}{name}" for card in wanted for name in card.programs})
-    available = f"; available: {format_names(programs)}" if programs else ""
-    subject = f"{format_names(names)} cannot" if names else "no device can"
+    available = f"; available: {abbreviate_names(programs)}" if programs else ""
+    subject = f"{abbreviate_names(names)} cannot" if names else "no device can"
     return f"{subject} run {image} yet{available}{_fix_hint(request)}"
 
 
@@ -97,8 +95,3 @@ def _fix_hint(request: TaskRequest) -> str:
         allow = f"roost program allow {SCRIPT} --script -- sh"
         return f"; the device owner can allow scripts with `{allow}`"
     return "; run `roost program allow` on a device to allow it"
-
-
-def format_names(names: Sequence[str]) -> str:
-    """Format the first ten names and a count of the rest."""
-    return abbreviate_names(names, _MAX_NAMES_SHOWN)

@@ -7,13 +7,14 @@ from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.partners import check_partners
-from roost.client.requests.task_placement import format_names, selected_devices
+from roost.client.requests.task_placement import selected_devices
 from roost.client.state.queries import can_run_image
 from roost.client.state.service_faults import Notify
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.request import TaskOutput, TaskRequest
 from roost.protocol.task.secure_sum.sums import PrivateSum
 from roost.protocol.task.topics import SUM_SERVER
+from roost.wire.name_lists import abbreviate_names
 
 _SUM_RETENTION_S = 7 * 86_400.0
 
@@ -60,7 +61,7 @@ def use_secure_sum_if_required(
     rejecting = sorted(name for name, minimum in minimums.items() if minimum > requested)
     if not prefer_sum and len(rejecting) < len(minimums):
         NoticeReporter.of(tell).warn(
-            f"{format_names(rejecting)} would reject the task, because the data may leave "
+            f"{abbreviate_names(rejecting)} would reject the task, because the data may leave "
             f'only in a secure sum; to request one, give its output "sum": {{"at_least": {needed}}}'
         )
         return request

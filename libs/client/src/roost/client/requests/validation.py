@@ -30,7 +30,6 @@ from roost.wire.name_lists import abbreviate_names
 
 TrainingRequest = RoundStart | ExperimentStart
 
-_MAX_NAMES_SHOWN: Final = 5
 _SUM: Final = Feature.SECURE_AGGREGATION
 _COMPRESSION: Final = frozenset({Feature.QUANTIZED_UPDATES, Feature.TOP_K})
 _EXCLUDE: Final = "choose other devices with --on (`participants`)"
@@ -246,9 +245,7 @@ def _unmet_requirement(
 
 def _describe(names: list[str], obstacle: _Obstacle, exclude: str, action: str) -> str:
     fixes = ", or ".join(filter(None, (obstacle.fix, exclude)))
-    return (
-        f"{abbreviate_names(names, _MAX_NAMES_SHOWN)} cannot {action}: {obstacle.reason}; {fixes}"
-    )
+    return f"{abbreviate_names(names)} cannot {action}: {obstacle.reason}; {fixes}"
 
 
 def _error_type(conflict: FeatureConflict | None) -> type[RoostError]:

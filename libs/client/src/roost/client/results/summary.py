@@ -9,7 +9,6 @@ from roost.protocol.round.objective import sign_of
 from roost.protocol.round.result_table import Effect, Verdict
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN = 8
 _PHRASES: dict[str, str] = {
     Verdict.BETTER: "is better than",
     Verdict.WORSE: "is worse than",
@@ -35,7 +34,7 @@ def describe_effects(record: ExperimentRecord) -> Iterator[str]:
         if names := [s.device for s in record.sites if (s.verdict or s.effect) == outcome]:
             yield (
                 f"Version {version} {phrase} training alone on {len(names)} of "
-                f"{len(record.sites)} devices: {abbreviate_names(names, _MAX_NAMES_SHOWN)}."
+                f"{len(record.sites)} devices: {abbreviate_names(names)}."
             )
     if record.metric is None or result is None:
         yield f"No version is ranked, so the last one, version {version}, is compared."
@@ -46,7 +45,7 @@ def describe_effects(record: ExperimentRecord) -> Iterator[str]:
         if site.best_alone is not None
         if sign_of(result.objective or "") * (site.best_alone - site.federated[record.metric]) > 0
     ]:
-        devices = abbreviate_names(names, _MAX_NAMES_SHOWN)
+        devices = abbreviate_names(names)
         yield f"With another number of rounds, training alone was better on {devices}."
     if record.state.continues:
         yield (

@@ -12,7 +12,6 @@ from roost.wire.name_lists import abbreviate_names
 Row = dict[str, object]
 
 _NEWER_KEYS = ("device_model", "os", "owner_labels", "operator_labels", "limitations")
-_MAX_NAMES = 5
 _NO_OUTAGE_S = 1.0
 """After a server restart, a device's last will and its presence arrive within this many seconds."""
 _RECENT_S = 86_400.0
@@ -44,7 +43,7 @@ def format_limitations(rows: Iterable[Row]) -> list[str]:
     for row in rows:
         for text in cast("Mapping[str, str]", row["limitations"]).values():
             devices.setdefault(text, []).append(str(row["proplet"]))
-    return [f"{abbreviate_names(names, _MAX_NAMES)}: {text}" for text, names in devices.items()]
+    return [f"{abbreviate_names(names)}: {text}" for text, names in devices.items()]
 
 
 def format_pause_reason(row: Row) -> str | None:

@@ -18,7 +18,6 @@ from roost.wire.name_lists import abbreviate_names as abbreviate_names  # noqa: 
 _NON_FAILURE_VERDICTS = ("accepted", "missing", "masked", "not_asked")
 _MAX_LOOKUPS = 20
 """The maximum number of participants' tasks to look up; a round may invite thousands."""
-_MAX_NAMES_SHOWN = 8
 _TIMEOUT_REASONS = (FailureReason.TIME_LIMIT, TaskStatus.EXPIRED, None)
 """The reasons of a task that timed out, or None for one that is still running."""
 _PRINTED = "printed"
@@ -52,7 +51,7 @@ def describe_failures(wire: BrokerConnection, report: RoundComplete | RoundState
         by_reason.setdefault((reason, *details), []).append(device)
     lines = []
     for (reason, *details), names in by_reason.items():
-        line = f"{abbreviate_names(names, _MAX_NAMES_SHOWN)}: {reason}"
+        line = f"{abbreviate_names(names)}: {reason}"
         if details or line not in (report.message or ""):
             lines += [f"  {line}", *(f"    {text}" for text in details)]
     if _is_private_guest_round(report) and any(map(_failed_without_details, states.values())):

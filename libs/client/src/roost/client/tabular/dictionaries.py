@@ -27,7 +27,6 @@ _SUFFIX: Final = "_dictionary"
 _KEY: Final = "dictionary"
 _MAX_BYTES: Final = 700_000
 _LENGTH_BYTES: Final = 8
-_NAMES_SHOWN: Final = 8
 
 
 def is_dictionary_model(name: str) -> bool:
@@ -121,8 +120,7 @@ def describe_conformance(presences: Iterable[Presence], mount: str) -> list[str]
     if not any(devices):
         return []
     groups = "; ".join(
-        f"{tag or 'none'} on {abbreviate_names(names, _NAMES_SHOWN)}"
-        for tag, names in devices.items()
+        f"{tag or 'none'} on {abbreviate_names(names)}" for tag, names in devices.items()
     )
     if len({tag.rpartition(" ")[2] for tag in devices}) == 1:
         return [f"All tables conform to the data dictionary: {groups}."]

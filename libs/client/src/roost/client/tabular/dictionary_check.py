@@ -21,8 +21,6 @@ from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn
 from roost.wire.name_lists import abbreviate_names
 
-_NAMES_SHOWN = 8
-
 
 def check_model_columns(
     context: QueryContext, presences: Iterable[Presence], mount: str, schema: Schema
@@ -160,4 +158,4 @@ def _compare_categories(
 
 
 def _quote(names: Iterable[str]) -> str:
-    return abbreviate_names([repr(name) for name in names], _NAMES_SHOWN)
+    return abbreviate_names([repr(name) for name in names])

@@ -32,7 +32,6 @@ from roost.client.requests.defaults import check_test_device, default_image, sel
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
-from roost.client.requests.task_placement import format_names
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.tabular.device_queries import (
@@ -59,6 +58,7 @@ from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
 from roost.tables.schemas.column_statistics import schema_for_devices
 from roost.tables.series_rows import forecast_of, is_anomaly_label
+from roost.wire.name_lists import abbreviate_names
 
 __all__ = [
     "HIDDEN_SIZES",
@@ -227,7 +227,7 @@ def require_online_table(wire: BrokerConnection, given: dict[str, Any]) -> None:
     check_model_name(name)
     if {require_id("proplet", device) for device in named}.isdisjoint(online_proplets(wire)):
         raise UsageError(
-            f"cannot get the columns of {mount}: none of {format_names(named)} is online"
+            f"cannot get the columns of {mount}: none of {abbreviate_names(named)} is online"
         )
 
 

@@ -11,7 +11,6 @@ from roost.wire.name_lists import abbreviate_names
 
 _Tables: TypeAlias = Mapping[str, Mapping[str, Any]]
 
-_MAX_COLUMNS_SHOWN: Final = 8
 _MAX_DEVICES_SHOWN: Final = 3
 _MIN_VALUES: Final = 10
 _MAGNITUDE_RATIO: Final = 8.0
@@ -37,7 +36,7 @@ def describe_disagreements(schema: Schema, tables: _Tables) -> Iterator[Notice]:
     ]:
         yield Notice.info(
             "the model does not use these columns, because too few devices have them: "
-            f"{abbreviate_names(unused, _MAX_COLUMNS_SHOWN)}. If the names differ between devices, "
+            f"{abbreviate_names(unused)}. If the names differ between devices, "
             "rename the columns and import the files again"
         )
     if outliers := [
@@ -47,7 +46,7 @@ def describe_disagreements(schema: Schema, tables: _Tables) -> Iterator[Notice]:
     ]:
         yield Notice.warning(
             "the magnitudes of these columns differ between devices: "
-            f"{abbreviate_names(outliers, _MAX_COLUMNS_SHOWN)}. Unless the populations differ that "
+            f"{abbreviate_names(outliers)}. Unless the populations differ that "
             "much, import them with the same units, decimal separators and missing-value codes"
         )
 

@@ -9,7 +9,6 @@ from roost.client.mqtt.connection import BrokerConnection, image_reference, list
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import default_image
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
-from roost.client.requests.task_placement import format_names
 from roost.client.tabular.device_queries import find_devices_without_mount
 from roost.client.tabular.schema_builder import QueryContext
 from roost.client_wasm import stats_guest_digest
@@ -17,6 +16,7 @@ from roost.protocol.round.planning.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
+from roost.wire.name_lists import abbreviate_names
 
 
 def histogram_image() -> str:
@@ -88,7 +88,7 @@ def choose_sum_size(
         )
     raise UsageError(
         f"boosted trees need at least {needed} devices with {dataset!r}, but only {count} can take "
-        f"part ({format_names(devices)}). Add devices, or {fix}"
+        f"part ({abbreviate_names(devices)}). Add devices, or {fix}"
     )
 
 

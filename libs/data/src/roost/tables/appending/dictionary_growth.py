@@ -17,7 +17,7 @@ from roost.tables.mapped_table import stored_dictionary
 from roost.tables.mappings.stored_mapping import TableMapping
 from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.public_columns import DataDictionary
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def adopt_dictionary(
@@ -65,7 +65,7 @@ def _update_rules(
             rules.definition = coding_digest(after)
         added = [level for level in after.levels if level not in before.levels]
         yield ImportNote(
-            f"the dictionary adds {format_names(added) or 'codes'} to {after.name!r}; models "
+            f"the dictionary adds {quote_names(added) or 'codes'} to {after.name!r}; models "
             "built from an earlier version do not know the new categories"
         )
         meanings = {code: level for code, level in after.codes if level in added}

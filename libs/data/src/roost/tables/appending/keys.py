@@ -9,7 +9,7 @@ from roost.tables.appending.columns import Values, is_present
 from roost.tables.appending.new_rows import NewRows
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.diagnostics import TableError
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 _KEY_ADVICE: Final = "declare all columns that identify a row, each with --key"
 _STORED_ADVICE: Final = (
@@ -27,7 +27,7 @@ def check_key(stored: StoredRows, key: Sequence[str], id_column: str) -> None:
     del counts[(None,) * len(key)]
     if repeats := counts.total() - len(counts):
         raise TableError(
-            f"cannot use the key {format_names(key)}: it repeats in {repeats:,} of the stored "
+            f"cannot use the key {quote_names(key)}: it repeats in {repeats:,} of the stored "
             f"rows; {_STORED_ADVICE}"
         )
 
@@ -43,7 +43,7 @@ def drop_repeats(
         TableError: If the key is missing in a new row, or is not unique.
     """
     values = new.values | ({id_column: new.people} if id_column else {})
-    names = format_names(key)
+    names = quote_names(key)
     rows: dict[tuple[object, ...], int] = {}
     is_kept = []
     for row, cells in enumerate(_keys(values, key)):

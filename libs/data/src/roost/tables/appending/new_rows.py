@@ -15,7 +15,7 @@ from roost.tables.history import TableHistory
 from roost.tables.importing.person_ids import PersonIds
 from roost.tables.inference.reader import ColumnNeed, ReadOptions, TableFormat
 from roost.tables.parsing.columns import TYPE_FAMILIES, Column
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 _F32_MAX: Final = 3.4028234663852886e38
 _MIN_ROWS_FOR_TOTALS: Final = 3
@@ -52,7 +52,7 @@ class NewRows:
         names = [form.name(at) for at in range(len(form.columns))]
         needed = [*self._stored.columns, *filter(None, [id_])]
         if wrong := [name for name in needed if names.count(name) != 1]:
-            raise TableError(f"{self._file} must have exactly one column {format_names(wrong)}")
+            raise TableError(f"{self._file} must have exactly one column {quote_names(wrong)}")
         self._positions = {name: names.index(name) for name in needed}
         self._parsed = {name: array("d") for name in needed}
         self.columns = {name: form.columns[self._positions[name]] for name in self._stored.columns}

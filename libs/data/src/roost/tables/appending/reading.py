@@ -10,7 +10,7 @@ from roost.tables.mapped_table import MappedTable
 from roost.tables.mappings.stored_mapping import TableMapping
 from roost.tables.mappings.stored_options import record_options
 from roost.tables.public_columns import DataDictionary
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 _FILE_ANSWERS = ("decimal", "century", "missing_ids", "footnotes", "value_labels")
 _CELL_ANSWERS = (
@@ -34,7 +34,7 @@ def check_roles(stored: StoredRows, mapping: TableMapping, options: ReadOptions)
         changed |= {options.id or mapping.id}
     if changed:
         raise TableError(
-            f"--append cannot change the role of {format_names(sorted(changed))}; import all rows "
+            f"--append cannot change the role of {quote_names(sorted(changed))}; import all rows "
             "with --replace"
         )
 
@@ -45,7 +45,7 @@ def file_notes(mapped: MappedTable, stored: StoredRows) -> list[ImportNote]:
     known = {"", *mapping.types, *stored.columns, *mapped.options.leave_out}
     extra = [name for name in mapped.form.layout.names if name not in known]
     if extra:
-        notes.append(ImportNote(f"left out, because the table lacks them: {format_names(extra)}"))
+        notes.append(ImportNote(f"left out, because the table lacks them: {quote_names(extra)}"))
     if not (mapping.checksum or mapping.reference):
         text = "an earlier release imported this table without storing options such as --missing"
         notes.append(ImportNote(f"{text}; appends use only those that you give from now on"))

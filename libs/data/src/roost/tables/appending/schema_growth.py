@@ -20,7 +20,7 @@ from roost.tables.importing.identifier_detection import is_identifier
 from roost.tables.inference.reader import ReadOptions
 from roost.tables.npy_writer import pack_array
 from roost.tables.parsing.columns import F32_MAX_INTEGER, Column
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def add_categories(stored: StoredRows, new: NewRows, options: ReadOptions) -> Iterator[ImportNote]:
@@ -37,7 +37,7 @@ def add_categories(stored: StoredRows, new: NewRows, options: ReadOptions) -> It
             continue
         known = len(entry["words"])
         new.values[name] = decode(entry, encode(entry, new.values[name], exact=options.exact_words))
-        if name == stored.label or not (added := format_names(entry["words"][known:])):
+        if name == stored.label or not (added := quote_names(entry["words"][known:])):
             continue
         count = column.count + (stored.rows if known else 0)
         whole = replace(column, words=dict.fromkeys(entry["words"], 1), count=count)
@@ -148,4 +148,4 @@ def add_features(
         entry = copy_schema(stored.columns[name] | {"words": []})
         table["inputs"].append(entry | {"count": 0, "missing": old.rows})
         table["empty"].remove(name)
-    yield ImportNote(f"new features, which were empty until now: {format_names(filled)}")
+    yield ImportNote(f"new features, which were empty until now: {quote_names(filled)}")

@@ -7,7 +7,7 @@ from typing import Any, Self
 from roost.tables.appending.stored_rows import StoredRows
 from roost.tables.diagnostics import TableError
 from roost.tables.parsing.categories import CategoryLookup
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 @dataclass(frozen=True)
@@ -60,6 +60,6 @@ class AppendSettings:
 def _find_column(option: str, name: str, choices: Sequence[str]) -> str:
     index = CategoryLookup(choices).index_of(name)
     if index is None:
-        suitable = format_names(choices) if choices else "there are none"
+        suitable = quote_names(choices) if choices else "there are none"
         raise TableError(f"{option} must be a suitable stored column ({suitable}), got {name!r}")
     return choices[index]

@@ -11,7 +11,7 @@ from roost.tables.importing.quality_checks import sentinel_notes, stored_notes
 from roost.tables.input_ranges import MAX_DEVIATIONS
 from roost.tables.parsing.columns import Column
 from roost.tables.schemas.merge import mean_and_scale
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def check_values(stored: StoredRows, new: NewRows, exempt: Collection[str]) -> list[ImportNote]:
@@ -29,7 +29,7 @@ def check_values(stored: StoredRows, new: NewRows, exempt: Collection[str]) -> l
     filled = (n for n, entry in stored.columns.items() if entry["kind"] != "empty")
     blank = [name for name in filled if not any(map(is_present, new.values[name]))]
     if blank and len(new) - new.restated > 1:
-        notes.append(ImportNote(f"warning: blank in every new row: {format_names(blank)}"))
+        notes.append(ImportNote(f"warning: blank in every new row: {quote_names(blank)}"))
     return notes
 
 

@@ -16,7 +16,7 @@ from roost.tables.diagnostics import ImportNote
 from roost.tables.history import TableHistory
 from roost.tables.importing.label_column import collect_classes
 from roost.tables.parsing.columns import Column
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 class VersionWriter:
@@ -107,7 +107,7 @@ class VersionWriter:
         if not (stored.people or gaps):
             (self.folder / files.FEATURES).rename(self.folder / plain)
         elif (stored.folder / plain).exists():
-            text = f"warning: {format_names(gaps)} now has missing values, so {files.FEATURES}"
+            text = f"warning: {quote_names(gaps)} now has missing values, so {files.FEATURES}"
             self.notes.append(ImportNote(f"{text} replaces {plain}, and models need a schema"))
 
     def _encode_classes(self, values: Values) -> Sequence[int]:
@@ -134,6 +134,6 @@ class VersionWriter:
         known = set(output["classes"])
         output.pop("numbers", None)
         output |= collect_classes(column, Counter(values)).description()
-        added = format_names([word for word in output["classes"] if word not in known])
+        added = quote_names([word for word in output["classes"] if word not in known])
         text = f"warning: new classes in {name!r}: {added}"
         self.notes.append(ImportNote(f"{text}; a model without them may refuse to train here"))

@@ -12,7 +12,7 @@ from roost.tables.collecting.sample_declaration import SampleDeclaration
 from roost.tables.diagnostics import TableError
 from roost.tables.history import copy_owner
 from roost.tables.mappings.stored_mapping import SAMPLES_KEY, load_mapping, mapping_file
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def _read(file: Path) -> dict[str, Any]:
@@ -74,7 +74,7 @@ def check_table(folder: Path, declaration: SampleDeclaration) -> None:
         f"has the label {stored.label!r}, not {label!r}" * (stored.label != label),
         f"predicts {stored_predict}, not {predict}" * (stored_predict != predict),
         *(
-            f"{verb} {format_names(sorted(names))}"
+            f"{verb} {quote_names(sorted(names))}"
             for verb, names in (
                 ("also has the input", kinds.keys() - declared.keys()),
                 ("lacks the input", declared.keys() - kinds.keys()),

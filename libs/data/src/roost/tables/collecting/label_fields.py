@@ -12,7 +12,7 @@ from roost.tables.collecting.field_roles import (
 )
 from roost.tables.collecting.input_names import last_component, resolve_input, shorten_topic
 from roost.tables.diagnostics import TableError
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 from roost.wire.topic_syntax import matches
 
 VALUE_KEYS: Final = ("", "value", "val", "v", "state", "label")
@@ -42,7 +42,7 @@ def find_label(topics: dict[str, Columns], name: str) -> tuple[str, str] | None:
             return max(known, key=lambda found: len(topics[found[0]][found[1]]))
     names = sorted({path or topic for topic, path in fields})
     raise TableError(
-        f"no message has the label {name!r} yet; check --label. They have {format_names(names)}"
+        f"no message has the label {name!r} yet; check --label. They have {quote_names(names)}"
     )
 
 

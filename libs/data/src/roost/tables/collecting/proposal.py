@@ -47,7 +47,7 @@ from roost.tables.collecting.sample_declaration import (
 )
 from roost.tables.diagnostics import TableError
 from roost.tables.series_rows import DEFAULT_ANOMALY_WINDOW, DEFAULT_FORECAST_WINDOW
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 from roost.wire.topic_syntax import matches
 
 MIN_MESSAGES: Final = 30
@@ -181,7 +181,7 @@ def apply_options(declaration: SampleDeclaration, request: ProposalRequest) -> S
         if unknown := sorted({*names} - {"", *inputs}):
             raise TableError(
                 f"{option} names {unknown[0]!r}, which is not an input; the inputs are "
-                f"{format_names([*inputs])}"
+                f"{quote_names([*inputs])}"
             )
     changed = replace(
         declaration, inputs=inputs, label=label, window=request.window or declaration.window

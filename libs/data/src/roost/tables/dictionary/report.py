@@ -6,8 +6,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from roost.tables.diagnostics import ImportNote, TableError
-from roost.tables.stored_checks import format_names
-from roost.wire.name_lists import abbreviate_names
+from roost.wire.name_lists import abbreviate_names, quote_names
 
 MAX_MISMATCHES_PER_COLUMN: Final = 1000
 _MAX_SHOWN: Final = 10
@@ -35,7 +34,7 @@ class SkippedRows:
     values: dict[str, set[str]] = field(default_factory=dict)
 
     def __str__(self) -> str:
-        columns = (f"{format_names(sorted(values))} in {n!r}" for n, values in self.values.items())
+        columns = (f"{quote_names(sorted(values))} in {n!r}" for n, values in self.values.items())
         count, lines = len(self.lines), [*map(str, self.lines.values())]
         plural = "s" * (count != 1)
         return (

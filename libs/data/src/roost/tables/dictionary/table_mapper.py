@@ -25,7 +25,6 @@ from roost.tables.public_columns import DataDictionary, PublicColumn
 from roost.wire.name_lists import abbreviate_names
 
 _REDCAP_METADATA: Final = re.compile(r"^redcap_|_complete$|_timestamp$|___")
-_NAMES_SHOWN: Final = 8
 
 
 class TableMapper:
@@ -218,7 +217,7 @@ class TableMapper:
             self.report.proposals += mapper.proposals
             self.report.questions += mapper.questions
             self.report.notes += mapper.notes
-        if absent := abbreviate_names(self._absent, _NAMES_SHOWN):
+        if absent := abbreviate_names(self._absent):
             self.report.notes.append(ImportNote(f"warning: the export lacks the fields {absent}"))
         rows = StudyRows(
             self._form,

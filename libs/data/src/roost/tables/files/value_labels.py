@@ -7,7 +7,7 @@ from typing import Any
 from roost.tables.diagnostics import ImportNote
 from roost.tables.files.layout_detection import is_number
 from roost.tables.parsing.categories import respell
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 @dataclass
@@ -54,7 +54,7 @@ class ValueLabels:
         findings, self._findings = self._findings, {}
         for finding, codes in findings.items():
             first, *others = codes
-            more = f". The same applies to {format_names(others)}" if others else ""
+            more = f". The same applies to {quote_names(others)}" if others else ""
             yield ImportNote(
                 f"warning: {first} {finding} ({codes[first]:.200}); declare any missing-value "
                 f"code with --missing{more}"

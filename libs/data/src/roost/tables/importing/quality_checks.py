@@ -18,7 +18,8 @@ from roost.tables.parsing.categories import group_spellings
 from roost.tables.parsing.columns import Column
 from roost.tables.parsing.dates import default_century_note
 from roost.tables.parsing.numbers import explain_non_numeric, split_unit
-from roost.tables.stored_checks import StoredSummary, ValueRange, format_names
+from roost.tables.stored_checks import StoredSummary, ValueRange
+from roost.wire.name_lists import quote_names
 
 _UNNAMED: Final = re.compile(r"column \d+")
 """Matches the placeholder that `TableFormat.name` gives an unnamed column."""
@@ -166,7 +167,7 @@ def _unparsed_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
     if unparsed := [c for c in columns if not c.is_declared and _mostly_digits(c.words)]:
         first, *others = unparsed
         examples = ", ".join(map(repr, islice(first.words, 2)))
-        more = f", as are the values in {format_names([c.name for c in others])}" if others else ""
+        more = f", as are the values in {quote_names([c.name for c in others])}" if others else ""
         yield ImportNote(f"in column {first.name!r}, {examples} are treated as categories{more}")
 
 

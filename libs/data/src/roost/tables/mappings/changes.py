@@ -7,7 +7,7 @@ from roost.tables.diagnostics import ImportNote
 from roost.tables.inference.reader import ReadOptions, TableFormat
 from roost.tables.mappings.stored_mapping import TableMapping
 from roost.tables.parsing.columns import TYPE_FAMILIES
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 
 
 def find_conflicts(
@@ -42,7 +42,7 @@ def change_notes(
     used = names.difference(unused)
     changes = [] if new.reference else [*find_conflicts(stored, form, used)]
     for verb, columns in (("added", used - old_names), ("removed", old_names - names)):
-        changes += [f"{verb} {format_names(sorted(columns))}"] if columns else []
+        changes += [f"{verb} {quote_names(sorted(columns))}"] if columns else []
     old_label, label = stored.options.get("label"), new.options.get("label")
     if old_label and old_label != label:
         changes.append(f"the label is {repr(label) if label else 'unset'} instead of {old_label!r}")
@@ -51,7 +51,7 @@ def change_notes(
         *(stored.options.get("leave_out") or ()),
     }
     if features := (withheld & used) - {label, *new.options.get("analysis_only", ())}:
-        changes.append(f"no longer excluded from training: {format_names(sorted(features))}")
+        changes.append(f"no longer excluded from training: {quote_names(sorted(features))}")
     if stored.reference and not new.reference:
         changes.append("its dictionary's codes and units no longer apply")
     if changes:
@@ -59,7 +59,7 @@ def change_notes(
     if kept := [
         c.name for c in form.columns if c.kind == "words" and c.inferred_kind and c.name in used
     ]:
-        text = f"the values in {format_names(kept)} are read as categories, as before"
+        text = f"the values in {quote_names(kept)} are read as categories, as before"
         yield ImportNote(text, "--reset-mapping")
 
 

@@ -11,6 +11,7 @@ from roost.tables.parsing.categories import CategoryLookup, canonical_spellings
 from roost.tables.parsing.columns import TYPE_FAMILIES
 from roost.tables.parsing.numbers import parse_number
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema
+from roost.wire.name_lists import abbreviate_names
 
 _MAX_NAMES_SHOWN: Final = 5
 _EQUAL_TOLERANCE: Final = 1e-11
@@ -95,7 +96,7 @@ def _class_coding_mismatch(table: Mapping[str, Any], other: Mapping[str, Any]) -
     if not has_other_class_coding(own, others):
         return ""
     name = table["output"]["name"]
-    shown = (", ".join(classes[:_MAX_NAMES_SHOWN]) for classes in (own, others))
+    shown = (abbreviate_names(classes, _MAX_NAMES_SHOWN) for classes in (own, others))
     return f"has {name} = {next(shown)}, others have {next(shown)}: use the same class names"
 
 

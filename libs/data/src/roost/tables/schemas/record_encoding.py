@@ -14,7 +14,6 @@ from roost.tables.parsing.numbers import is_missing, parse_number, split_unit
 from roost.tables.schemas.schema import InputColumn, Schema
 from roost.wire.name_lists import abbreviate_names
 
-_CATEGORIES_SHOWN: Final = 8
 _INTEGER: Final = re.compile(r"(-?\d+)[.,]0{1,2}")
 
 
@@ -47,7 +46,7 @@ def encode_record(
             if code is None and feature.required:
                 raise TableError(
                     f"{feature.name} must be one of the model's categories: "
-                    + abbreviate_names(list(feature.words), _CATEGORIES_SHOWN)
+                    + abbreviate_names(list(feature.words))
                 )
             if code is None and unknown is not None and not is_missing(str(value)):
                 unknown[feature.name] = str(value)

@@ -13,6 +13,7 @@ from roost.model_server.core.states import file_name
 from roost.site.state_dir import StateDir
 from roost.site.store.location import state_file
 from roost.site.store.stored_files import FileIndex
+from roost.wire.name_lists import abbreviate_names
 
 SERVICE: Final = "model-server"
 _READ_BYTES: Final = 2**30
@@ -32,8 +33,7 @@ class LostModelFiles(NamedTuple):
     names: tuple[str, ...]
 
     def __str__(self) -> str:
-        more = len(self.names) - _MAX_NAMES_SHOWN
-        return ", ".join(self.names[:_MAX_NAMES_SHOWN]) + (f", and {more} more" if more > 0 else "")
+        return abbreviate_names(self.names, _MAX_NAMES_SHOWN)
 
 
 def find_lost_models(root: Path) -> LostModelFiles | None:

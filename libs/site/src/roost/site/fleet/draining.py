@@ -9,9 +9,9 @@ from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_requests import DrainProplet
 from roost.site.reporting import Reporter
+from roost.wire.name_lists import abbreviate_names
 
 _RETRY_S = 3.0
-_MAX_TASKS_SHOWN = 5
 
 
 def request_drain(
@@ -59,9 +59,7 @@ def format_drain_status(presence: Presence) -> str:
         count = format_count(len(presence.serving), "task")
         return f"{name} accepts no new tasks; the outputs of {count} have yet to be read from it"
     if unfinished := presence.unfinished:
-        task_ids = ", ".join(unfinished[:_MAX_TASKS_SHOWN]) + (
-            ", …" if len(unfinished) > _MAX_TASKS_SHOWN else ""
-        )
+        task_ids = abbreviate_names(unfinished)
         count = format_count(len(unfinished), "task")
         return (
             f"{name} accepts no new tasks; {count} still running: {task_ids}; "

@@ -64,6 +64,7 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import Readers, TaskRequest
 from roost.protocol.task.runtimes import GUEST_OPTIONS
 from roost.protocol.task.state import Launch, TaskStatus
+from roost.wire.name_lists import abbreviate_names
 
 MAX_STOPS_PER_PRESENCE: Final = 10
 """The maximum number of stop requests sent in response to one presence."""
@@ -304,7 +305,9 @@ def _no_proplet_reason(
             capacity.proplets_slow_to_fetch(changes, request.images),
         )
         if slow:
-            reason += f"; its image is slow to download on {', '.join(slow[:_MAX_NAMES_SHOWN])}"
+            reason += (
+                f"; its image is slow to download on {abbreviate_names(slow, _MAX_NAMES_SHOWN)}"
+            )
         cached = (at, changes.all_proplets(at).reason_code(request), reason)
         changes.put(WAIT_REASON, cache_key, cached)
     return cached[1], cached[2]

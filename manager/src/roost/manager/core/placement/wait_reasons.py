@@ -149,7 +149,7 @@ class FleetSnapshot:
         known = sorted(
             {f"{PROGRAM_SCHEME}{name}" for presence in presences for name in presence.programs}
         )
-        return f"; known programs: {', '.join(known[:_MAX_NAMES_SHOWN])}" if known else ""
+        return f"; known programs: {abbreviate_names(known, _MAX_NAMES_SHOWN)}" if known else ""
 
     @cached_property
     def names(self) -> str:
@@ -201,17 +201,18 @@ def _known_data(proplets: Iterable[Proplet]) -> str:
     """List the mounts that these proplets have, to help spot a typo."""
     presences = [proplet.presence for proplet in proplets if proplet.presence is not None]
     known = sorted({mount for presence in presences for mount in presence.mounts})
-    return f"known data: {', '.join(known[:_MAX_NAMES_SHOWN]) or 'none'}; {_NEW_DATA}"
+    return f"known data: {abbreviate_names(known, _MAX_NAMES_SHOWN) or 'none'}; {_NEW_DATA}"
 
 
 def _unavailable_hints(proplets: Sequence[Proplet], at: float) -> Iterator[str]:
     """Describe the otherwise suitable proplets that are draining, paused or incompatible."""
     drained = sorted(proplet.id for proplet in proplets if proplet.draining)
     if drained:
-        yield f"being drained: {', '.join(drained[:_MAX_NAMES_SHOWN])}"
+        yield f"being drained: {abbreviate_names(drained, _MAX_NAMES_SHOWN)}"
     paused = sorted(f"{p.id} ({p.rests})" for p in proplets if p.rests and p.online(at))
     if paused:
-        yield f"paused because of battery or temperature: {', '.join(paused[:_MAX_NAMES_SHOWN])}"
+        names = abbreviate_names(paused, _MAX_NAMES_SHOWN)
+        yield f"paused because of battery or temperature: {names}"
     incompatible = [p for p in proplets if not p.draining and not p.takes_tasks]
     if incompatible:
         yield min(incompatible, key=lambda proplet: proplet.id).unavailable_reason

@@ -17,7 +17,6 @@ from roost.wire.name_lists import abbreviate_names
 
 _MARGIN_S: Final = 80.0
 """The time after its tasks' deadline in which an attempt is unmasked or reported as failed."""
-_MAX_NAMES_SHOWN: Final = 5
 _UNBOUND: Final = (
     f"no workload binding handles {FIT_START.template}. Upgrade the manager, copy Roost's "
     "workloads/trees.toml into its folder of bindings, and run `roost workload reload`"
@@ -105,7 +104,7 @@ def describe_wait(context: RoundContext) -> str:
     ]
     if not (culprits or context.round.policy.is_summed or run.retry_at is not None):
         culprits = [f"{name} (answer not received)" for name in tasks if name not in run.answers]
-    whom = abbreviate_names(culprits, _MAX_NAMES_SHOWN)
+    whom = abbreviate_names(culprits)
     if not whom and run.retry_at is not None:
         return f"waiting to retry a sum after {run.last_error}"
     if run.checkpoint is None:

@@ -8,7 +8,7 @@ import torch
 from roost.client.errors import UsageError
 from roost.client.modeling.example_input import Example
 from roost.client.modeling.hugging_face import require_package
-from roost.tables.stored_checks import format_names
+from roost.wire.name_lists import quote_names
 from torch import nn
 
 _FEATURE_NORM: Final = 5.0
@@ -52,7 +52,7 @@ class Classifier(nn.Module):  # type: ignore[misc]  # mypy skips torch
         used = self.backbone.state_dict().keys() if class_count else source.missing
         if missing := sorted(source.missing & used):
             raise UsageError(
-                f"the checkpoint lacks the weights {format_names(missing)}; "
+                f"the checkpoint lacks the weights {quote_names(missing)}; "
                 + ("save the complete model" if class_count else "add a new head with --classes")
             )
         if class_count or head is None:

@@ -14,7 +14,6 @@ from roost.protocol.task.accounting import Renyi
 from roost.protocol.task.privacy_budgets import Budget
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN: Final = 5
 _STEPS: Final = 10_000
 """Spreading the estimate over many steps keeps its noise in the range that calibration searches."""
 _REDUCTION: Final = 0.99
@@ -65,7 +64,7 @@ class BudgetLimits:
         # A device may be sampled more often than the average.
         if at_risk := [name for name, budget in self.budgets.items() if not budget.allows(cost)]:
             warn(
-                f"the privacy budget on {abbreviate_names(at_risk, _MAX_NAMES_SHOWN)} may run out "
+                f"the privacy budget on {abbreviate_names(at_risk)} may run out "
                 "before the last round"
             )
         able = {name: budget for name, budget in self.budgets.items() if name not in short}
@@ -135,9 +134,7 @@ class BudgetLimits:
         self, target: dp_calibration.PrivacyTarget, short: set[str], largest: float | None
     ) -> str:
         names, mount = sorted(short), dataset_name(self.request)
-        spent = abbreviate_names(
-            [f"{name}: {self.budgets[name].describe()}" for name in names], _MAX_NAMES_SHOWN
-        )
+        spent = abbreviate_names([f"{name}: {self.budgets[name].describe()}" for name in names])
         advice = (
             "No epsilon fits: choose other devices with --on (`participants`)"
             if largest is None

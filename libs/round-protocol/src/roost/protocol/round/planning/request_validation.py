@@ -24,11 +24,11 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.secure_sum.sum_graph import find_early_close_error
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive_id
+from roost.wire.name_lists import abbreviate_names
 from roost.wire.refusal import RejectedError
 
 COMMON_HYPERPARAMS = ("dataset", DP_SGD)
 """The hyperparameters that decide a task's data and privacy spend, which no client can override."""
-_MAX_NAMES_SHOWN = 5
 _QUANTIZED_NEEDS_DELTAS = (
     "training from a quantized model requires delta updates, or its rounding errors would end up "
     "in the new version; set update_type to F16, I8 or topk:0.05"
@@ -139,7 +139,7 @@ def find_policy_error(
         return "participants is empty"
     duplicates = sorted(proplet_id for proplet_id, count in Counter(invited).items() if count > 1)
     if duplicates:
-        return f"participants lists {', '.join(duplicates[:_MAX_NAMES_SHOWN])} more than once"
+        return f"participants lists {abbreviate_names(duplicates)} more than once"
     if policy.k_of_n > len(invited) + stragglers + len(policy.reserve or ()):
         return f"k_of_n is {policy.k_of_n}, but only {len(invited)} are invited"
     for name, limit in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
