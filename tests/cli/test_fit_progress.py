@@ -2,10 +2,10 @@
 
 import pytest
 from roost.cli.rounds.progress import format_experiment
-from roost.client.trees.progress import describe_fit_result
 from roost.dashboard.core.experiment_results import _progress_text
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
+from roost.protocol.round.model_types.tree_progress import describe_fit_result
 
 
 @pytest.mark.parametrize(

@@ -121,7 +121,7 @@ def test_three_devices_use_secure_sums_and_one_round(start, built):
         ("--dataset t --until loss=1", {"data": "t", "until": {"loss": 1}}, 2, "--set patience=10"),
         ("--dataset t --epsilon 3", {"data": "t", "epsilon": 3}, 2, "histograms have no noise"),
         (f"{TREES} --program p", {**OPTIONS, "program": "p"}, 2, "built-in guests"),
-        (f"{TREES} -k 2", {**OPTIONS, "k": 2}, 2, "a quorum of 2 of 3"),
+        (f"{TREES} -k 2", {**OPTIONS, "k": 2}, 2, "a quorum below the number of devices"),
         ("--dataset t --objective max:auc", {"data": "t", "objective": "max:auc"}, 0, "AUC"),
         ("--dataset t --at 02:00 --zone UTC", {"data": "t", "at": "02:00", "zone": "UTC"}, 0,
          "'at_least': 3"),
@@ -201,7 +201,7 @@ def test_an_owner_who_requires_secure_sums_gets_no_unmasked_check(start, monkeyp
 def test_tuning_is_refused(start, front_ends):
     start("--dataset t", {"data": "t"})
     fields, tuning = {"experiment_id": "y", "data": "t"}, frozenset({Feature.TUNING})
-    with front_ends.sdk.wire() as connection, pytest.raises(UsageError, match="cannot tune"):
+    with front_ends.sdk.wire() as connection, pytest.raises(UsageError, match="trees with tuning"):
         complete_fields(connection, fields, 1, None, tuning)
 
 

@@ -6,14 +6,16 @@ import numpy as np
 import pytest
 from roost.boosting.model import TreeModel, untrained_tensors
 from roost.client.modeling.architectures import init_mlp
+from roost.protocol.round.model_types.mlp import MLP
+from roost.protocol.round.model_types.trees import TREES
 from roost.tables import PublicColumns, Schema, TableError, schema_from_json
 from roost.tables.decision_rule import DecisionRule
 from roost.tables.model_extension import (
     Extension,
     extend_model,
-    may_survey,
     plan_extension,
     require_two_classes,
+    schema_origin,
 )
 from roost.tables.public_columns import PublicColumn
 from roost.tables.schemas.schema import InputColumn, OutputColumn, SchemaSource
@@ -130,4 +132,5 @@ def test_impossible_extensions_name_the_fix():
 def test_a_model_that_was_built_without_class_names_gets_no_survey(source, more, expected):
     """TABLE-071."""
     metadata = {"schema": replace(schema("a"), source=source).to_json(), **more}
-    assert (may_survey(metadata, is_trees=False), may_survey(metadata, is_trees=True)) == expected
+    origin = schema_origin(metadata)
+    assert tuple(origin in kind.extension.surveyed_origins for kind in (MLP, TREES)) == expected

@@ -11,6 +11,8 @@ from roost.client.requests.guest_compatibility import (
     table_query_images,
 )
 from roost.client_wasm import guest_digest, released_guests
+from roost.protocol.round.model_types.graph import GRAPH
+from roost.protocol.round.model_types.trees import TREES
 from roost.protocol.task.presence import Presence, PresenceStatus, image_reader_id
 
 *_, FOURTH, THIRD, SECOND, FIRST = EARLIER = list(earlier_guest_images())
@@ -109,10 +111,12 @@ def test_a_graph_model_lists_only_guests_that_support_graphs():
     offline = [card("a"), card("b", status=PresenceStatus.OFFLINE)]
     request = {**REQUEST, "hyperparams": {"optimizer": "adamw", "max_grad_norm": 1}}
     for cards in (offline, [card("a"), card("b", FOURTH)]):
-        completed = add_fallback_guest_images(request, cards, is_graph=True)
+        completed = add_fallback_guest_images(request, cards, model_feature=GRAPH.guest_feature)
         assert completed["task_wasm_image"].split() == [default_image(), *EARLIER[:-3]]
     with pytest.raises(UsageError, match=r"b lets only .* models converted from PyTorch"):
-        add_fallback_guest_images(REQUEST, [card("a"), card("b", THIRD)], is_graph=True)
+        add_fallback_guest_images(
+            REQUEST, [card("a"), card("b", THIRD)], model_feature=GRAPH.guest_feature
+        )
 
 
 def test_no_released_guest_is_listed_for_a_collected_series():
@@ -126,4 +130,6 @@ def test_no_released_guest_is_listed_for_boosted_trees():
         default_image()
     ]
     with pytest.raises(UsageError, match=r"b lets only .* boosted trees"):
-        add_fallback_guest_images(REQUEST, [card("a"), card("b", EARLIER[0])], is_trees=True)
+        add_fallback_guest_images(
+            REQUEST, [card("a"), card("b", EARLIER[0])], model_feature=TREES.guest_feature
+        )

@@ -12,7 +12,7 @@ from roost.client_wasm import (
     stats_guest_digest,
 )
 from roost.proplet.core.data_guard import MountRules, announce_policies
-from roost.protocol.round.planning.tree_terms import find_tree_refusal
+from roost.protocol.round.model_types.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.site.device.mount_rules import read_rules
 from roost.stats.options import Options

@@ -467,7 +467,7 @@ def test_updates_and_totals_of_ordinary_rounds_do_not_count(fleet):
     ("fields", "problem"),
     [
         ({"hyperparams": {"epochs": 2}}, "boosted trees have no hyperparameter 'epochs'"),
-        ({"k_of_n": 2}, "with a quorum of 2 of 3"),
+        ({"k_of_n": 2}, "with a quorum below the number of devices"),
         ({"strategy": "fedadam"}, "with an aggregation strategy"),
         ({"participants_per_round": 3}, "with client sampling"),
         ({"on_timeout": "aggregate"}, "with partial aggregation"),

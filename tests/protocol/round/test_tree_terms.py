@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from roost.protocol.round.planning.tree_terms import (
+from roost.protocol.round.model_types.tree_terms import (
     extract_owner_terms,
     find_tree_refusal,
     only_allows_trees,

@@ -63,7 +63,7 @@ def test_trees_and_an_mlp_share_a_dataset(clinics):
     assert "patients_v2" in clinics(GUIDE["settings"])
     start = "roost experiment start --dataset patients"
     assert "--arch trees" in clinics("roost round start --dataset patients", 2)
-    assert "cannot tune" in clinics("roost tune --dataset patients --vary lr=0.1,0.2", 2)
+    assert "trees with tuning" in clinics("roost tune --dataset patients --vary lr=0.1,0.2", 2)
     output = clinics(f"{start} --arch mlp --rounds 1")
     assert "patients-mlp_v1" in output
     assert f"`{start} --arch trees`" in output

@@ -120,7 +120,7 @@ def test_both_loops_match_scikit_learn_on_the_following_days(learner):
         secure = "roost experiment start --dataset health --model secure --rounds 1 --sum-of 3"
         assert "anomaly_rate" in learner.run(secure)
         refusal = learner.run("roost experiment start --dataset health --epsilon 3", code=None)
-        assert "anomaly detection cannot use differential privacy" in refusal
+        assert "an anomaly detector with differential privacy" in refusal
 
         logs = {}
         for name in ("air", "health"):

@@ -61,15 +61,15 @@ from roost.client.training_requests import (
     prepare_experiment,
     publish_request,
 )
-from roost.client.trees.progress import describe_fit_progress, running_fit
 from roost.protocol.round.messages import (
-    TREES,
     ExperimentState,
     ExperimentStatus,
     MeasureOn,
     ModelLine,
     RoundComplete,
 )
+from roost.protocol.round.model_types.registry import find_model_type
+from roost.protocol.round.model_types.tree_progress import describe_fit_progress, running_fit
 from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL
 from roost.wire.ids import DERIVED_SEPARATOR
@@ -456,10 +456,7 @@ def _report_start(
     """
     has_new_base = before is None or (before.waiting and before.continues != state.continues)
     if is_new and has_new_base and (base := describe_base_version(state)) is not None:
-        if (state.order or {}).get("architecture") == TREES:
-            action = "fits new trees to the current rows; it does not add to the earlier trees"
-        else:
-            action = f"continues {base}; use `--fresh` to start over"
+        action = find_model_type((state.order or {}).get("architecture")).describe_start(base)
         call.out.note(f"{state.experiment_id} {action}")
     for warning in () if before or state.state.final else format_ignored_fields(state):
         call.out.note(warning)

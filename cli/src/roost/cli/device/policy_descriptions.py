@@ -11,7 +11,7 @@ from roost.proplet.core.data_grants import (
     min_sum_size_by_program,
     privacy_budgets_by_mount,
 )
-from roost.protocol.round.planning.tree_terms import only_allows_trees
+from roost.protocol.round.model_types.tree_terms import only_allows_trees
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 

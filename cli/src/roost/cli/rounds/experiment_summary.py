@@ -10,8 +10,8 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.dp_calibration import privacy_cost
 from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.results.verdict import ScoredVersion, resolve_result
-from roost.client.trees.progress import describe_fit_error, describe_fit_result
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine, ModelVersion
+from roost.protocol.round.model_types.tree_progress import describe_fit_error, describe_fit_result
 from roost.protocol.round.objective import Split
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
 from roost.protocol.round.topics import model_name

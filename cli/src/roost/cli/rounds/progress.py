@@ -16,7 +16,6 @@ from roost.client.state.device_metrics import Metrics
 from roost.client.state.participant_failures import abbreviate_names, rejection_reason_name
 from roost.client.state.reserve_devices import describe_reserve_calls
 from roost.client.state.time_left import append_time_left, estimate_time_left
-from roost.client.trees.progress import describe_fit_progress, running_fit
 from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import (
@@ -37,6 +36,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
+from roost.protocol.round.model_types.tree_progress import describe_fit_progress, running_fit
 from roost.protocol.round.objective import applicable_objective, metric_of, sign_of
 from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.publish_ids import is_rollback_publish_id

@@ -68,10 +68,10 @@ from roost.protocol.round.messages import (
     RoundStart,
     UpdateType,
 )
+from roost.protocol.round.model_types.tree_terms import extract_owner_terms
 from roost.protocol.round.notices import MAX_PER_CODE, MAX_TEXT_CHARS
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.planning.model_fit import DeviceLimits, binding_limits
-from roost.protocol.round.planning.tree_terms import extract_owner_terms
 from roost.protocol.round.provenance import Provenance
 from roost.protocol.round.refusals import BAD_SOURCE
 from roost.protocol.round.request_notices import decode_notices

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from roost.boosting.model import is_tree_model, untrained_tensors
 from roost.chassis.errors import ChassisError
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.adapters.model_cache import ModelCache
@@ -13,7 +12,7 @@ from roost.coordinator.core.events import TableModelChecked, TableSurveyAnswered
 from roost.coordinator.core.experiment.table_checks import CHECK_PREFIX
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.formats.model_label import without_label
-from roost.protocol.round.messages import TREES
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.blob import MANIFEST_CONTENT_TYPE
 from roost.wire.ids import DERIVED_SEPARATOR
@@ -70,33 +69,36 @@ class ModelExtender:
     def _check(self, effect: ExtendModel) -> dict[str, Any]:
         self.ensure_cached(effect.check_id, effect.model_uri, effect.digest, effect.sha256)
         stored = self.models.layout(effect.digest).metadata
-        if (text := stored.get("schema")) is None:
+        rules = find_model_type(stored.get("architecture")).extension
+        if rules is None or (text := stored.get("schema")) is None:
             return {}
         # Only sites that train table models on a schedule load the table library.
         from roost.tables import TableError, schema_from_json  # noqa: PLC0415
         from roost.tables.model_extension import (  # noqa: PLC0415
+            categorical_inputs,
             extend_model,
-            extensible_inputs,
-            may_survey,
             needs_statistics,
             plan_extension,
             require_two_classes,
+            schema_origin,
         )
 
         try:
             schema = schema_from_json(text)
             if effect.surveys is None:
-                is_trees = stored.get("architecture") == TREES
                 return {
                     "classes": len(schema.output.classes),
-                    "needs_statistics": needs_statistics(schema, is_scaled=not is_trees),
-                    "extensible_inputs": extensible_inputs(schema, is_trees=is_trees),
+                    "needs_statistics": needs_statistics(schema, is_scaled=rules.scales_inputs),
+                    "extensible_inputs": categorical_inputs(schema)
+                    if rules.gains_categories
+                    else (),
                     "is_extended": schema.is_extended,
-                    "is_private": not may_survey(stored, is_trees=is_trees),
+                    "is_private": schema_origin(stored) not in rules.surveyed_origins,
                 }
             model = parse_model(self.models.path(effect.digest).read_bytes())
-            is_trees = is_tree_model(model.tensors)
-            extension = plan_extension(schema, _parse(effect.surveys), is_scaled=not is_trees)
+            extension = plan_extension(
+                schema, _parse(effect.surveys), is_scaled=rules.scales_inputs
+            )
             if not extension:
                 return {}
             if effect.needs_two_classes:
@@ -105,7 +107,7 @@ class ModelExtender:
                 model.tensors,
                 without_label(model.metadata),
                 extension,
-                untrained_tensors if is_trees else None,
+                rules.untrained_tensors,
                 parent=effect.version,
             )
         except TableError as error:

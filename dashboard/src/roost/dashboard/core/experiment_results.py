@@ -16,7 +16,6 @@ from roost.client.state.accuracy_trend import (
 )
 from roost.client.state.read_model import ReadModel, format_topic
 from roost.client.state.time_left import TimeEstimate, append_time_left, estimate_time_left
-from roost.client.trees.progress import describe_fit_progress, describe_fit_result, running_fit
 from roost.dashboard.core.failure_text import explain_failures, final_failures
 from roost.dashboard.core.majority_class_baseline import describe_baseline_accuracy
 from roost.dashboard.core.model_version_history import (
@@ -29,6 +28,11 @@ from roost.dashboard.core.model_version_history import (
 from roost.dashboard.core.rankings import Ranking, experiment_ranking, index_ranking
 from roost.dashboard.core.response_models import BestVersion, Verdict
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
+from roost.protocol.round.model_types.tree_progress import (
+    describe_fit_progress,
+    describe_fit_result,
+    running_fit,
+)
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline

@@ -37,8 +37,10 @@ from roost.client.tabular.model_builder import QueryContext, prepare_tabular_req
 from roost.client.tabular.model_extension import extend_for_training
 from roost.client.trees.architecture import check_masked_sum_size, resolve_architecture
 from roost.client.trees.request import check_tree_options, complete_tree_fields
-from roost.protocol.round.feature_compatibility import Feature, Features
+from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import TREES, EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.round.model_types.base import DEFAULT_ROUNDS
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.promotion import PRODUCTION
 from roost.protocol.round.request_notices import encode_notices
@@ -50,7 +52,6 @@ from roost.wire.message import summarize_validation_error
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import flat_fields
 
-DEFAULT_ROUNDS: Final = 10
 _TOPICS: Final = {
     RoundStart: ROUND_START,
     EvaluationStart: ROUND_EVALUATE,
@@ -152,13 +153,9 @@ def complete_fields(
 def _complete_fit(
     context: QueryContext, given: RequestFields, extra: Features, is_dry_run: bool
 ) -> RequestFields:
-    if Feature.TUNING in extra:
-        raise UsageError(
-            "cannot tune boosted trees; start an experiment for each setting with `roost "
-            "experiment start --set`, and then run `roost experiment compare`"
-        )
+    check_tree_options(given, extra)
     warn_offline_devices(context.tell, context.wire, given)
-    fields = {"rounds": DEFAULT_ROUNDS if given.get("cron") else 1, **given}
+    fields = {"rounds": find_model_type(given["architecture"]).default_rounds(given), **given}
     return complete_tree_fields(context, fields, is_dry_run=is_dry_run)
 
 

@@ -4,7 +4,7 @@ import json
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -81,9 +81,9 @@ def find_new_categories(
     }
 
 
-def extensible_inputs(schema: Schema, *, is_trees: bool) -> tuple[str, ...]:
-    """Return the names of the inputs that can get new categories: the categorical ones of trees."""
-    return tuple(column.name for column in schema.inputs if is_trees and column.kind == "words")
+def categorical_inputs(schema: Schema) -> tuple[str, ...]:
+    """Return the names of the inputs that have categories."""
+    return tuple(column.name for column in schema.inputs if column.kind == "words")
 
 
 def _find_new_names(present: Sequence[str], names: Iterable[Sequence[str]]) -> tuple[str, ...]:
@@ -94,14 +94,16 @@ def _find_new_names(present: Sequence[str], names: Iterable[Sequence[str]]) -> t
     return sort_categories(new.difference(present))
 
 
-def may_survey(metadata: Mapping[str, Any], *, is_trees: bool) -> bool:
-    """Return whether devices release their classes for a table model.
+def schema_origin(metadata: Mapping[str, Any]) -> Literal["plain", "private", "public"]:
+    """Return how a table model got its columns, on which its type bases the right to survey.
 
-    They do not for one that was built from public columns or by a private request, except for
-    trees, whose requests are all secure sums.
+    Returns:
+        `plain` for a query without privacy protection, `private` for a query with it, and `public`
+        for a dictionary or a sample.
     """
-    is_plain = schema_from_json(metadata["schema"]).source is None
-    return is_plain or (is_trees and COLUMNS_KEY not in metadata)
+    if schema_from_json(metadata["schema"]).source is None:
+        return "plain"
+    return "public" if COLUMNS_KEY in metadata else "private"
 
 
 def needs_statistics(schema: Schema, *, is_scaled: bool) -> bool:

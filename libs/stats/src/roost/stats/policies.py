@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from roost.client.errors import NotFound, RoostError, UsageError
-from roost.protocol.round.planning.tree_terms import only_allows_trees
+from roost.protocol.round.model_types.tree_terms import only_allows_trees
 from roost.protocol.task.accounting import Renyi
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.privacy_budgets import Budget, format_epsilon

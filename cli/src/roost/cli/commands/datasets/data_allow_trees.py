@@ -32,7 +32,7 @@ from roost.client_wasm import (
     stats_guest_digest,
 )
 from roost.proplet.core.data_grants import ANY, DataAccessGrant
-from roost.protocol.round.planning.tree_terms import TREES_ANALYSIS
+from roost.protocol.round.model_types.tree_terms import TREES_ANALYSIS
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.site.device import mount_rules

@@ -36,7 +36,7 @@ from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_digest
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
-from roost.protocol.round.planning.tree_terms import TREES_ANALYSIS
+from roost.protocol.round.model_types.tree_terms import TREES_ANALYSIS
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device import mount_rules

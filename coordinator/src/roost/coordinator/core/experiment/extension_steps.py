@@ -12,7 +12,8 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.start_requests import round_id_of
 from roost.coordinator.core.experiment.state import Experiment, Training
 from roost.coordinator.core.state_changes import StateChanges
-from roost.protocol.round.messages import MAX_PARTICIPANTS, TREES, RoundComplete
+from roost.protocol.round.messages import MAX_PARTICIPANTS, RoundComplete
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
@@ -26,7 +27,7 @@ def choose_default_steps(changes: StateChanges, experiment: Experiment) -> int:
     """Return the next round's steps; 0 if the request sets its length or one epoch is longer."""
     request = experiment.request
     if (
-        request.architecture == TREES
+        find_model_type(request.architecture).is_fitted
         or request.work_s is not None
         or PROGRAM_SCHEME in request.task_wasm_image
         or not _USER_SETTINGS.isdisjoint(request.hyperparams)

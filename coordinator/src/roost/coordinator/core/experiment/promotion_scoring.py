@@ -26,8 +26,8 @@ from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.majority_baseline import BASELINE, POSITIVE_SHARE, class_shares
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundStatus
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import applicable_objective, metric_of
-from roost.protocol.round.planning.detector_requests import GAUSSIAN
 from roost.protocol.round.planning.evaluation_rounds import (
     EvaluationKind,
     build_request,
@@ -122,7 +122,7 @@ def find_forgotten_devices(
 ) -> list[str]:
     """Return the devices that an incumbent detector describes and its candidate lacks (EXP-076)."""
     incumbent = line.production
-    if incumbent is None or incumbent.architecture != GAUSSIAN:
+    if incumbent is None or not type_of_version(incumbent).describes_participants:
         return []
     earlier = {name for name, was_used in experiment.diagnostics.contributed.items() if was_used}
     if round_ := training.changes.get(kinds.ROUND, incumbent.publish_id):

@@ -28,7 +28,6 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.formats.model_label import has_same_content
 from roost.protocol.round.messages import (
-    TREES,
     ExperimentResume,
     ExperimentStart,
     ExperimentStatus,
@@ -37,6 +36,7 @@ from roost.protocol.round.messages import (
     ResumeOutcome,
     Until,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning.request_validation import find_experiment_error
 from roost.protocol.round.promotion import PromotionOutcome
@@ -155,11 +155,9 @@ def _require_idle_model(changes: StateChanges, experiment: Experiment) -> None:
 def _count_remaining(experiment: Experiment, total: int) -> int:
     """Return the number of rounds still to run, so that `total` are completed."""
     request = experiment.request
-    if request.architecture == TREES and not request.cron and (experiment.completed or total > 1):
-        raise ResumeError(
-            "one round fits all the trees, and another would fit the same ones; for more trees, "
-            "start a new experiment with a larger hyperparameter `trees`"
-        )
+    model_type = find_model_type(request.architecture)
+    if problem := model_type.find_resume_error(request, experiment.completed, total):
+        raise ResumeError(problem)
     if (done := experiment.completed) >= total:
         raise ResumeError(
             f"it has already completed {done} round{'s' * (done != 1)}; extend it with a larger "

@@ -21,7 +21,8 @@ from roost.coordinator.core.experiment.state import (
 from roost.coordinator.core.experiment.sum_encoding import all_support_wide, appendix_hyperparams
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.round.state import Round
-from roost.protocol.round.messages import TREES, ExperimentStart, RoundPolicy, RoundStart
+from roost.protocol.round.messages import ExperimentStart, RoundPolicy, RoundStart
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.device_speeds import update_scale_factors
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind
@@ -75,8 +76,9 @@ def idle_participants(experiment: Experiment, request: ExperimentStart) -> tuple
 
 
 def awaits_fit(experiment: Experiment) -> bool:
-    """Return whether an experiment's current round is a fit of boosted trees."""
-    return isinstance(experiment.phase, Training) and experiment.request.architecture == TREES
+    """Return whether an experiment's current round is a fit, such as one of boosted trees."""
+    model_type = find_model_type(experiment.request.architecture)
+    return isinstance(experiment.phase, Training) and model_type.is_fitted
 
 
 def publish_round_start(experiment: Experiment, at: float) -> tuple[Effect, ...]:
@@ -143,7 +145,7 @@ def _build_training(experiment: Experiment, training: Training) -> bytes:
         request.participants_per_round,
         client_sampling.sampling_id(round_id, experiment.devices.sampling_seed),
     )
-    if request.architecture == TREES:
+    if awaits_fit(experiment):
         policy |= {"k_of_n": len(policy["participants"]), "at_least": None}
         return RoundStart(round_id=round_id, model_uri=experiment.model_uri, **policy).encode()
     policy["k_of_n"] = training.quorum or request.k_of_n

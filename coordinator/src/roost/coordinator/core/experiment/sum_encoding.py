@@ -5,16 +5,11 @@ See UPDATE-028 and UPDATE-031.
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Final
 
 from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.context import RoundContext
 from roost.protocol.round.formats.secure_aggregation_extension import SUM_VALUES
-from roost.protocol.round.messages import TREES
-from roost.protocol.round.pooled_metrics import AUC
-
-_GUEST_AUC_VALUES: Final = 2 * 3 * 8192
-"""The size of the training guest's histogram for the AUC: classes, moments and bins."""
+from roost.protocol.round.model_types.registry import find_model_type
 
 
 def record_wide_support(experiment: Experiment, context: RoundContext) -> Experiment:
@@ -58,8 +53,10 @@ def appendix_hyperparams(
     experiment: Experiment, round_id: str, participants: Iterable[str]
 ) -> dict[str, int]:
     """Return the request for the appendix; empty unless earlier rounds confirmed everyone."""
-    if (request := experiment.request).architecture == TREES:  # Every guest for trees supports it.
-        return {SUM_VALUES: _GUEST_AUC_VALUES} if request.hyperparams.get(AUC) else {}
+    request = experiment.request
+    fixed = find_model_type(request.architecture).fixed_sum_hyperparams(request.hyperparams)
+    if fixed is not None:
+        return fixed
     known = [experiment.devices.sum_appendix.get(name, (round_id, 0)) for name in participants]
     # An owner may have fixed the length of a compatible input.
     if request.sum_encoding == "compatible" or any(at == round_id for at, _ in known):

@@ -25,15 +25,17 @@ from roost.coordinator.core.model.state import ModelPublication
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.initial_model import build_creation_request
-from roost.protocol.round.messages import TREES, ModelIndex, ModelVersion, UpdateType
+from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.model_types.registry import type_of_version
+from roost.protocol.round.model_types.survey import (
+    CATEGORIES_HYPERPARAM,
+    describe_unreported_categories,
+    may_survey,
+)
 from roost.protocol.round.notices import INFO, Notice, NoticeCode
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
-from roost.protocol.round.planning.tree_terms import (
-    CATEGORIES_HYPERPARAM,
-    describe_unreported_categories,
-)
-from roost.protocol.round.privacy import DP_SGD, subtract_mechanisms
+from roost.protocol.round.privacy import subtract_mechanisms
 from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.topics import INITIAL_MODEL_START, model_name
 from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
@@ -44,7 +46,6 @@ CHECK_PREFIX: Final = f"{EXTEND}-"
 """The start of a check's id, which is also that of its survey and of the version it publishes."""
 _SURVEY_HYPERPARAM: Final = "roost.survey"
 _STATISTICS_HYPERPARAM: Final = "roost.statistics"
-_ARCHITECTURES: Final = ("mlp", TREES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +97,7 @@ def _check_of(experiment: Experiment) -> TableCheck:
 def _begin(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
     experiment = _adopt_extension(changes, next_round.continue_from_rollback(experiment), at)
     base = _index(changes).find(experiment.model_uri)
-    if base is None or base.architecture not in _ARCHITECTURES:
+    if base is None or type_of_version(base).extension is None:
         return _start_round(changes, experiment, at)
     identity = f"{experiment.current_round} {base.topic} {at}".encode()
     check_id = CHECK_PREFIX + hashlib.sha256(identity).hexdigest()[:16]
@@ -171,7 +172,11 @@ def on_model_checked(
     experiment = phases.update(
         experiment, Waiting(table_check=replace(check, is_extended=event.is_extended))
     )
-    is_private = event.is_private or _is_private(changes, experiment)
+    is_private = not may_survey(
+        dict(experiment.request),
+        model_allows=not event.is_private,
+        has_owner_terms=_has_owner_terms(changes, experiment),
+    )
     name = model_name(experiment.model_uri)
     advice = (
         "Devices do not report new classes to this experiment; if the label has one, add it with "
@@ -187,18 +192,13 @@ def on_model_checked(
     return _start_round(changes, experiment, at)
 
 
-def _is_private(changes: StateChanges, experiment: Experiment) -> bool:
-    """Return whether the request or an owner's terms keep class names on the devices."""
-    request = experiment.request
-    mount, is_trained_by_sgd = dataset_name(request), request.architecture != TREES
+def _has_owner_terms(changes: StateChanges, experiment: Experiment) -> bool:
+    """Return whether an owner requires secure sums, or has a privacy budget, for the dataset."""
+    mount = dataset_name(experiment.request)
     devices = (changes.get(kinds.PROPLET, name) for name in _check_of(experiment).training.invited)
-    return (
-        DP_SGD in request.hyperparams
-        or (request.update_type is UpdateType.SUM and (is_trained_by_sgd or bool(request.sum_of)))
-        or any(
-            mount in info.capabilities.min_sum_devices or mount in info.capabilities.budgets
-            for info in filter(None, devices)
-        )
+    return any(
+        mount in info.capabilities.min_sum_devices or mount in info.capabilities.budgets
+        for info in filter(None, devices)
     )
 
 

@@ -3,7 +3,7 @@
 from roost.coordinator.core import kinds
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStart
-from roost.protocol.round.planning.detector_requests import GAUSSIAN, find_detector_error
+from roost.protocol.round.model_types.registry import find_base_conflict
 from roost.protocol.round.topics import unquantized_topic
 
 
@@ -11,4 +11,4 @@ def find_model_error(changes: StateChanges, request: RoundStart | ExperimentStar
     """Return why a request cannot train its model; None if it can, or the model is not listed."""
     index = changes.get(kinds.MODEL_INDEX, "") or ModelIndex()
     base = index.find(unquantized_topic(request.model_uri))
-    return find_detector_error(dict(request)) if base and base.architecture == GAUSSIAN else None
+    return find_base_conflict(base, dict(request))

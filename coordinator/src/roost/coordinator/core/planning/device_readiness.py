@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import chain
 from math import isinf
 from typing import Final
 
@@ -13,7 +14,6 @@ from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_P
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import (
-    TREES,
     Choose,
     EvaluationStart,
     ExperimentStart,
@@ -22,15 +22,14 @@ from roost.protocol.round.messages import (
     RoundStart,
     UpdateType,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.protocol.round.planning.quorum import dataset_name, exclude_spare_devices
-from roost.protocol.round.planning.tree_terms import find_tree_refusal
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.labels import merge_labels
-from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits
-from roost.protocol.task.runtimes import INT32_SUMS, SUMS, can_run_image
+from roost.protocol.task.runtimes import SUMS, can_run_image
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
@@ -163,43 +162,34 @@ def _individual_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str
     """Return why a device is not ready even if all its partners are, or None."""
     return (
         _unable_reason(request, fleet, name)
-        or _tree_terms_reason(request, fleet, name)
+        or _owner_terms_reason(request, fleet, name)
         or _excluded_reason(request, fleet, name)
     )
 
 
 def _absent_partner_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> str | None:
-    """Return which partners of a device cannot join a fit of boosted trees, or None."""
-    partners = _tree_partners(request, fleet, name)
+    """Return which partners of a device cannot join a round, or None."""
+    partners = _required_partners(request, fleet, name)
     selected = selected_devices(request, fleet) if partners else []
     absent = [p for p in partners if p not in selected or _individual_reason(request, fleet, p)]
     return f"its owner requires {', '.join(absent)} in every sum" if absent else None
 
 
-def _tree_partners(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> list[str]:
-    """Return the devices that an owner requires in a fit's sums; none for other experiments."""
+def _required_partners(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> list[str]:
+    """Return the devices that an owner requires in every round of this type of model."""
     terms = fleet.proplets[name].capabilities.owner_terms
-    if request.architecture != TREES or terms is None:
-        return []
-    images = (request.histogram_image or "", request.task_wasm_image)
-    policies = (p for image in images for p in terms.policies_for(dataset_name(request), image))
-    return sorted({partner_name(partner) for policy in policies for partner in policy.partners})
+    model_type = find_model_type(request.architecture)
+    return model_type.required_partners(request, dataset_name(request), terms) if terms else []
 
 
-def _tree_terms_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> str | None:
-    """Return why an owner's terms rule out a fit even with all its partners, or None."""
+def _owner_terms_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> str | None:
+    """Return why an owner's terms rule out the type of model even with all partners, or None."""
     terms = fleet.proplets[name].capabilities.owner_terms
-    if request.architecture != TREES or terms is None:
+    if terms is None:
         return None
-    is_summed = request.update_type is UpdateType.SUM
-    refusal = find_tree_refusal(
-        terms,
-        dataset_name(request),
-        statistics_image=request.histogram_image or "",
-        training_image=request.task_wasm_image,
-        devices=[*fleet.proplets, *_tree_partners(request, fleet, name)],
-        sum_of=(request.sum_of or MIN_SUM_DEVICES) if is_summed else 1,
-    )
+    devices = chain(fleet.proplets, _required_partners(request, fleet, name))
+    model_type = find_model_type(request.architecture)
+    refusal = model_type.find_owner_refusal(request, dataset_name(request), terms, devices)
     return refusal and refusal.removeprefix(f"{name} ")
 
 
@@ -264,8 +254,9 @@ def unmet_requirements(
     is_summed = request.update_type is UpdateType.SUM
     if is_summed and SUMS not in capabilities.runtimes:
         yield "does not support secure aggregation"
-    if request.architecture == TREES and INT32_SUMS not in capabilities.runtimes:
-        yield "does not support boosted trees"
+    model_type = find_model_type(request.architecture)
+    if model_type.required_runtime not in (None, *capabilities.runtimes):
+        yield f"does not support {model_type.title}"
     dataset = dataset_name(request)
     min_devices = capabilities.min_sum_devices.get(dataset, 0)
     if min_devices > ((request.sum_of or MIN_SUM_DEVICES) if is_summed else 0):

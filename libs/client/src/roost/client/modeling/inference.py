@@ -21,7 +21,7 @@ from roost.client.modeling.series_models import compute_anomaly_scores
 from roost.client.modeling.trainable_models import dense_layers
 from roost.client.modeling.tree_models import compute_tree_scores, read_trained_trees
 from roost.protocol.round.formats.model import Model
-from roost.protocol.round.planning.detector_requests import GAUSSIAN
+from roost.protocol.round.model_types.detector import DETECTOR
 from roost.tables import (
     OutputColumn,
     ReadOptions,
@@ -261,7 +261,7 @@ def predict_one(
 
 def _score_rows(model: Model, x: NDArray[np.float64]) -> Floats:
     """Return the logits or standardized predictions for encoded rows."""
-    if model.metadata.get("architecture") == GAUSSIAN:
+    if model.metadata.get("architecture") == DETECTOR.name:
         output = require_schema(model).output
         return (compute_anomaly_scores(model.tensors, x) - output.mean) / output.scale
     if not is_tree_model(model.tensors):

@@ -11,10 +11,6 @@ from roost.protocol.round.formats.tensorfile import Array
 from roost.tables import Schema
 from roost.tables.series_rows import forecast_of, is_anomaly_label
 
-NO_PRIVATE_DETECTOR: Final = (
-    "anomaly detection cannot use differential privacy; train it with --sum-of instead of "
-    "--epsilon, on data without a privacy budget"
-)
 _MAX_DETECTOR_INPUTS: Final = 500
 _RIDGE: Final = 1e-3
 """The variance that is added to each scaled input, as in the guest's `gaussian.c`."""

@@ -14,11 +14,11 @@ from roost.client.state.queries import model_index
 from roost.protocol.round.formats.model import Model, ModelFormat
 from roost.protocol.round.formats.tensorfile import Array
 from roost.protocol.round.messages import TREES, ModelVersion
-from roost.protocol.round.planning.detector_requests import GAUSSIAN
+from roost.protocol.round.model_types.detector import DETECTOR
 from roost.protocol.round.timeouts import is_large_model
 from roost.wire.blob import INLINE_LIMIT
 
-RUNNABLE_ARCHITECTURES: Final = ("mlp", GRAPH, TREES, GAUSSIAN)
+RUNNABLE_ARCHITECTURES: Final = ("mlp", GRAPH, TREES, DETECTOR.name)
 """The kinds of safetensors models that run without a script."""
 _GUEST_TENSOR_NAME: Final = re.compile(r"layers\.\d+\.(weight|bias)")
 _FETCH_TIMEOUT_S: Final = 60.0
@@ -73,7 +73,7 @@ def dense_layers(model: Model) -> list[Layer]:
             "the model was converted from PyTorch: export it with `roost model export`, or run it "
             "with `roost model predict`"
         )
-    if model.metadata.get("architecture") == GAUSSIAN:
+    if model.metadata.get("architecture") == DETECTOR.name:
         raise RoostError(
             "an anomaly detector has no network: run it with `roost model predict` or "
             "`roost model serve`"

@@ -11,7 +11,6 @@ from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.modeling.graph_models import GRAPH, check_graph_allows_dp
-from roost.client.modeling.series_models import NO_PRIVATE_DETECTOR
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.requests.differential_privacy import calibrate_hyperparams, check_epsilon
@@ -54,14 +53,13 @@ from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     MAX_RESERVE,
-    TREES,
     EvaluationStart,
     ExperimentStart,
     ModelVersion,
     RoundStart,
 )
+from roost.protocol.round.model_types.registry import find_base_conflict, type_of_version
 from roost.protocol.round.planning.base_version import restarts_accounting, select_base_topic
-from roost.protocol.round.planning.detector_requests import GAUSSIAN, find_detector_error
 from roost.protocol.round.planning.device_speeds import find_step_budget_error
 from roost.protocol.round.planning.quorum import choose_quorum, exclude_spare_devices
 from roost.protocol.round.topics import quantized_topic, unquantized_topic
@@ -119,30 +117,28 @@ def apply_defaults(
         ensure_program_model(wire, chosen, tell)
     filled = request_objective_metric(fill_round_defaults(wire, chosen))
     base = find_base_version(wire, str(filled["model_uri"]))
+    model_type = type_of_version(base)
     is_graph = base is not None and base.architecture == GRAPH
-    is_trees = base is not None and base.architecture == TREES
     if "task_wasm_image" not in given:
         cards = list_retained(wire, PRESENCE, Presence)
         filled = add_fallback_guest_images(
             filled,
             cards,
             tell,
-            is_graph=is_graph,
-            is_trees=is_trees,
+            model_feature=model_type.guest_feature,
             is_series=base is not None and _is_for_series(wire, base, is_table=model_is_checked),
         )
     is_private = Feature.DP in feature_compatibility.request_features(filled)
-    is_detector = base is not None and base.architecture == GAUSSIAN
-    if is_detector and (
-        problem := NO_PRIVATE_DETECTOR if is_private else find_detector_error(filled)
-    ):
+    if problem := find_base_conflict(base, filled):
         raise UsageError(problem)
     guest_trains = given.get("task_wasm_image", default_image()) == default_image()
     if base is not None and is_graph:
         filled = apply_model_defaults(wire, filled, base)
         if is_private:
             check_graph_allows_dp(check_guest_can_train(wire, base.topic) or {}, base.topic)
-    elif guest_trains and not (model_is_checked or (is_trees and "measure_on" in filled)):
+    elif guest_trains and not (
+        model_is_checked or (model_type.is_fitted and "measure_on" in filled)
+    ):
         check_guest_can_train(wire, unquantized_topic(str(filled["model_uri"])))
     filled = apply_time_budget(wire, filled)
     image = str(filled["task_wasm_image"])
@@ -523,4 +519,4 @@ def _is_for_series(wire: BrokerConnection, base: ModelVersion, *, is_table: bool
     """Return whether a version is for a collected series. An untrained one's schema is read."""
     if is_table and not base.metrics and (schema := model_schema(wire, base.topic)):
         return is_series_label(schema.output.name)
-    return base.architecture == GAUSSIAN or is_forecast(base.metrics)
+    return is_forecast(base.metrics)

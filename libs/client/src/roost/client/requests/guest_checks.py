@@ -14,6 +14,7 @@ from roost.client.requests.validation import TrainingRequest
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
 from roost.protocol.round.messages import ExperimentStart, ModelVersion
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.privacy import DP_SGD
@@ -86,7 +87,7 @@ def _check_class_settings(
             f"AUC needs two classes, but {base.topic} has {len(classes) or 'none'}; use "
             "--objective min:loss"
         )
-    if weights is not None and (base.architecture == GRAPH or classes == ()):
+    if weights is not None and (classes == () or not type_of_version(base).supports_class_weight):
         raise UsageError(
             f"class_weight needs a linear, MLP or table model that predicts classes, which "
             f"{base.topic} is not; leave it out"

@@ -17,7 +17,8 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import image_reference
 from roost.client.requests.readiness_rule import AMONG_FIELD, has_readiness_rule
 from roost.client_wasm import guest_digest, released_guests
-from roost.protocol.round.messages import TREES, UpdateType
+from roost.protocol.round.messages import UpdateType
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.field_types import MAX_IMAGES
@@ -35,7 +36,6 @@ class GuestFeature(StrEnum):
     STEPS = "--work"
     GRAPHS = "models converted from PyTorch"
     PRIVATE_QUERIES = "private table summaries"
-    TREES = "boosted trees"
     SERIES = "collected time series"
 
 
@@ -108,7 +108,7 @@ def add_fallback_guest_images(
     tell: Callable[[str], object] | None = None,
     *,
     is_graph: bool = False,
-    is_trees: bool = False,
+    model_feature: str | None = None,
     is_series: bool = False,
 ) -> dict[str, Any]:
     """Add training guests of earlier releases as fallbacks if a device may refuse the default one.
@@ -117,8 +117,8 @@ def add_fallback_guest_images(
         request: With its image, model, participants and quorum filled in.
         cards: The presences of all proplets.
         tell: Receives a warning if the request can succeed without a device that lacks a feature.
-        is_graph: Whether the model is a graph.
-        is_trees: Whether the model is boosted trees, even if the request does not fit new ones.
+        is_graph: The released way to pass a graph's `model_feature`.
+        model_feature: The `guest_feature` of the model's type.
         is_series: Whether the model is known to be for a collected series.
 
     Raises:
@@ -134,14 +134,15 @@ def add_fallback_guest_images(
     ):
         return request  # Validation reports this.
     mount, current = str(hyperparams.get("dataset", "train")), image_reference(guest_digest())
-    needed = [*([GuestFeature.GRAPHS] if is_graph else []), *_features(request)]
-    if is_trees or request.get("architecture") == TREES:
-        needed.insert(0, GuestFeature.TREES)
+    named = find_model_type(request.get("architecture")).guest_feature
+    own = GuestFeature.GRAPHS if is_graph else model_feature or named
+    needed = [*filter(None, [own]), *_features(request)]
     names = [*participants, *reserve, request.get("test_on")]
     devices = [card for card in cards if card.proplet_id in names]
     is_open = has_readiness_rule(request) or len(devices) < len({*map(str, participants)})
     needs_fallback = is_open or any(_might_refuse(card, mount, current) for card in devices)
-    if is_series:  # An earlier guest would hold out random windows.
+    if is_series and GuestFeature.SERIES not in needed:
+        # An earlier guest would hold out random windows.
         needed.insert(0, GuestFeature.SERIES)
     lacking = {
         image: _unsupported(needed, hyperparams, can)
@@ -181,7 +182,7 @@ def _join_images(images: list[str]) -> str:
 
 
 def _unsupported(
-    needed: Iterable[GuestFeature], hyperparams: Mapping[str, Any], abilities: GuestCapabilities
+    needed: Iterable[str], hyperparams: Mapping[str, Any], abilities: GuestCapabilities
 ) -> list[str]:
     """Return the names of everything in a request that a guest does not support."""
     features = [str(feature) for feature in needed if feature not in abilities.features]

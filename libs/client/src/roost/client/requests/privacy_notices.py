@@ -13,6 +13,7 @@ from roost.client.requests.tree_notices import histogram_notice
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelVersion
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.pooled_metrics import AUC
@@ -241,7 +242,7 @@ def model_schema(wire: BrokerConnection, model_uri: str) -> Schema | None:
     """Return the schema of a model version; None if it has none, or does not exist."""
     index = model_index(wire)
     version = index.find(unquantized_topic(model_uri)) if index else None
-    if version is None or version.architecture not in ("mlp", TREES):
+    if version is None or type_of_version(version).extension is None:
         return None
     text = fetch_header(wire, version, _FETCH_TIMEOUT_S).metadata.get("schema")
     try:

@@ -12,9 +12,9 @@ from roost.client.privacy_protection import PrivacyProtection
 from roost.client.results.record import ExperimentRecord
 from roost.client.results.summary import describe_effects
 from roost.client.results.verdict import may_recommend
-from roost.client.trees.progress import convert_loss, describe_fit_error
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
+from roost.protocol.round.model_types.tree_progress import convert_loss, describe_fit_error
 from roost.protocol.round.objective import Split, sign_of
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.result_table import MAX_LISTED_DEVICES

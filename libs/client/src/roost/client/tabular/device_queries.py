@@ -17,7 +17,7 @@ from roost.client.requests.guest_compatibility import (
     table_query_images,
 )
 from roost.client.state.table_queries import TABLE_QUERY_PREFIX
-from roost.protocol.round.planning.tree_terms import CATEGORIES_HYPERPARAM
+from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM
 from roost.protocol.round.topics import TABLE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED

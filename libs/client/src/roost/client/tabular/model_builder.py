@@ -13,12 +13,7 @@ from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
 from roost.client.modeling.architectures import init_mlp
 from roost.client.modeling.graph_models import GRAPH
-from roost.client.modeling.series_models import (
-    NO_PRIVATE_DETECTOR,
-    describe_task,
-    init_detector,
-    init_forecaster,
-)
+from roost.client.modeling.series_models import describe_task, init_detector, init_forecaster
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.models import (
     check_model_name,
@@ -43,11 +38,11 @@ from roost.client.tabular.device_queries import (
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
-from roost.protocol.round.feature_compatibility import Features
+from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.formats.model import Model, ModelFormat
 from roost.protocol.round.formats.tensorfile import Array
 from roost.protocol.round.messages import TREES, ModelVersion
-from roost.protocol.round.planning.detector_requests import GAUSSIAN
+from roost.protocol.round.model_types.detector import DETECTOR
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -115,7 +110,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     builder = SchemaBuilder(survey, name, mount, protection, min_category_rows, architecture)
     schema, fitting = builder.build(names, test_on)
     if protection.has_noise and is_anomaly_label(schema.output.name):
-        raise UsageError(NO_PRIVATE_DETECTOR)
+        raise UsageError(str(DETECTOR.find_conflict({}, {Feature.DP})))
     survey.tell(f"{name} {describe_task(schema)}")
     used = set(fitting)
     presences = (p for p in list_retained(survey.wire, PRESENCE, Presence) if p.proplet_id in used)
@@ -367,7 +362,7 @@ def model_from_schema(
     if architecture == TREES:
         tensors = _init_trees(schema)
     elif is_anomaly_label(schema.output.name):
-        architecture, tensors = GAUSSIAN, init_detector(schema)
+        architecture, tensors = DETECTOR.name, init_detector(schema)
     elif forecast_of(schema.output.name) and not schema.output.classes:
         tensors = init_forecaster(schema, hidden, seed)
     else:

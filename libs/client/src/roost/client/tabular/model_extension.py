@@ -4,16 +4,14 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
-from typing import Any, Final
+from typing import Any
 
-from roost.boosting.model import is_tree_model, untrained_tensors
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header, open_version
 from roost.client.models import find_version, inherit_spend, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import apply_defaults, select_trainers
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.requests.validation import check_feature_conflicts
@@ -22,9 +20,11 @@ from roost.client.tabular.device_queries import TableQuery, find_incompatible_de
 from roost.client.tabular.dictionary_check import fetch_common_dictionary
 from roost.client.tabular.schema_builder import QueryContext
 from roost.protocol.round.formats.model_label import read_label, without_label
-from roost.protocol.round.messages import TREES, ModelIndex, ModelVersion
+from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.model_types.base import ExtensionRules
+from roost.protocol.round.model_types.registry import type_of_version
+from roost.protocol.round.model_types.survey import describe_unreported_categories, may_survey
 from roost.protocol.round.planning.base_version import follow_extensions, select_base_topic
-from roost.protocol.round.planning.tree_terms import describe_unreported_categories
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.topics import model_name, quantized_topic, unquantized_topic
@@ -34,18 +34,16 @@ from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema, TableError, schema_from_json
 from roost.tables.model_extension import (
     Extension,
+    categorical_inputs,
     extend_model,
-    extensible_inputs,
     find_new_categories,
     find_new_classes,
-    may_survey,
     needs_statistics,
     plan_extension,
     require_two_classes,
+    schema_origin,
 )
 from roost.tables.schemas.column_statistics import schema_for_devices
-
-_ARCHITECTURES: Final = ("mlp", TREES)
 
 
 def extend_for_training(context: QueryContext, mount: str, given: dict[str, Any]) -> dict[str, Any]:
@@ -59,12 +57,9 @@ def extend_for_training(context: QueryContext, mount: str, given: dict[str, Any]
     if index is None or not ("/" in model or model in index.models):
         return given
     request = {**given, "model_uri": model, "hyperparams": hyperparams}
-    is_private = PrivacyProtection.of(request).is_private
     devices = given.get("participants") or None
     validate = partial(_validate_for_training, context.wire)
-    extended = extend_base_model(
-        context, index, request, devices, validate=validate, is_private=is_private
-    )
+    extended = extend_base_model(context, index, request, devices, validate=validate)
     return given if extended == request else extended
 
 
@@ -97,7 +92,6 @@ def extend_base_model(
     devices: Sequence[str] | None,
     *,
     validate: Callable[[dict[str, Any]], None],
-    is_private: bool,
 ) -> dict[str, Any]:
     """Return a training request whose base version knows the devices' classes (TABLE-071).
 
@@ -109,7 +103,6 @@ def extend_base_model(
         request: The request, with its model and dataset.
         devices: The devices that train; None for all that are online.
         validate: Raises an error if a request is invalid. It runs before a version is published.
-        is_private: Whether the request forbids a survey. Only a dictionary then adds classes.
     """
     model = request["model_uri"]
     topic = unquantized_topic(model)
@@ -117,14 +110,15 @@ def extend_base_model(
         is_fresh, promote = bool(request.get("fresh")), bool(request.get("promote"))
         topic = select_base_topic(model, index.models[model], is_fresh=is_fresh, promote=promote)
     named = index.find(topic)
-    if named is None or named.architecture not in _ARCHITECTURES:
+    rules = type_of_version(named).extension
+    if named is None or rules is None:
         return dict(request)
     base = index.find(follow_extensions(index, topic)) or named
     is_pinned = "/" in model or bool(request.get("fresh"))
     tell_once = cache(context.tell)
-    plan = partial(_plan, context, request, devices, tell_once, is_private=is_private)
+    plan = partial(_plan, context, request, devices, tell_once, rules)
     try:
-        if is_pinned and base != named and not (is_private or plan(named)):
+        if is_pinned and base != named and may_survey(request) and not plan(named):
             return dict(request)
         if _find_running_base(context.wire, model_name(topic)) is None and (
             extension := plan(base)
@@ -147,9 +141,8 @@ def _plan(
     request: Mapping[str, Any],
     devices: Sequence[str] | None,
     tell: Callable[[str], object],
+    rules: ExtensionRules,
     base: ModelVersion,
-    *,
-    is_private: bool,
 ) -> Extension:
     """Return the extension that a version needs for the tables of a request's devices.
 
@@ -159,11 +152,10 @@ def _plan(
     metadata = fetch_header(context.wire, base, context.timeout_s).metadata
     if "schema" not in metadata:
         return Extension()
-    schema, is_trees = schema_from_json(metadata["schema"]), base.architecture == TREES
-    has_categories = bool(extensible_inputs(schema, is_trees=is_trees))
-    if not (schema.output.classes or has_categories):
+    schema = schema_from_json(metadata["schema"])
+    inputs = categorical_inputs(schema) if rules.gains_categories else ()
+    if not (schema.output.classes or inputs):
         return Extension()
-    is_private |= not may_survey(metadata, is_trees=is_trees)
     wire, mount = context.wire, request["hyperparams"]["dataset"]
     online = {*online_proplets(wire, draining=False)} - {request.get("test_on")}
     presences = [
@@ -173,18 +165,24 @@ def _plan(
         if devices is None or presence.proplet_id in devices
     ]
     has_budget = any(mount in presence.budgets for presence in presences)
-    if is_private or has_budget or required_secure_sum_devices(presences, [mount]):
+    if not may_survey(
+        request,
+        model_allows=schema_origin(metadata) in rules.surveyed_origins,
+        has_owner_terms=has_budget or bool(required_secure_sum_devices(presences, [mount])),
+    ):
         dictionary = fetch_common_dictionary(context, presences, mount)
         columns = dictionary.columns if dictionary else ()
         label = schema.output
         levels = (c.levels for c in columns if c.name == label.name and label.classes)
-        categories = find_new_categories(schema, ((c.name, c.levels) for c in columns if is_trees))
+        categories = find_new_categories(schema, ((c.name, c.levels) for c in columns if inputs))
         extension = Extension(find_new_classes(schema, levels), categories=categories)
         is_complete = dictionary is not None
     else:
         names = [presence.proplet_id for presence in presences]
-        extension, is_complete = _survey(context, mount, names, schema, is_scaled=not is_trees)
-    if has_categories and not is_complete:
+        extension, is_complete = _survey(
+            context, mount, names, schema, inputs, is_scaled=rules.scales_inputs
+        )
+    if inputs and not is_complete:
         tell(describe_unreported_categories(model_name(base.topic)))
     if request["hyperparams"].get(AUC) or request.get("objective") == f"max:{AUC}":
         require_two_classes(schema, extension)
@@ -192,9 +190,15 @@ def _plan(
 
 
 def _survey(
-    context: QueryContext, mount: str, devices: Sequence[str], schema: Schema, *, is_scaled: bool
+    context: QueryContext,
+    mount: str,
+    devices: Sequence[str],
+    schema: Schema,
+    inputs: Sequence[str],
+    *,
+    is_scaled: bool,
 ) -> tuple[Extension, bool]:
-    """Survey the tables whose columns fit, if one has an unknown class or trees have categories.
+    """Survey the tables whose columns fit, for an unknown class or the categories of `inputs`.
 
     Returns:
         The extension, and whether every surveyed device replied.
@@ -203,7 +207,6 @@ def _survey(
     check = partial(find_incompatible_devices, wire, TableQuery.PRIVATE_CHECK, mount)
     unfit = [*check(devices, timeout_s, text)]
     left_out = check(unfit, timeout_s, text, evaluators=unfit)  # Any class fits an evaluator.
-    inputs = extensible_inputs(schema, is_trees=not is_scaled)
     if len(left_out) == len(unfit) and not inputs:
         return Extension(), True
     has_statistics = needs_statistics(schema, is_scaled=is_scaled)
@@ -295,11 +298,11 @@ def _parse_categories(
     source: ModelVersion, schema: Schema, categories: Sequence[tuple[str, str]]
 ) -> dict[str, tuple[str, ...]]:
     """Validate a user's pairs of an input and a category, and return the new ones by input."""
-    if categories and not extensible_inputs(schema, is_trees=source.architecture == TREES):
+    rules, names = type_of_version(source).extension, categorical_inputs(schema)
+    if categories and not (rules and rules.gains_categories and names):
         raise UsageError(
             f"{source.topic} cannot get a category; only boosted trees with a categorical input can"
         )
-    names = [column.name for column in schema.inputs if column.kind == "words"]
     for column, category in categories:
         if column not in names:
             raise UsageError(f"--category must name one of {', '.join(names)}, got {column!r}")
@@ -316,7 +319,7 @@ def _find_running_base(wire: BrokerConnection, name: str) -> str | None:
 
 def _read_schema(wire: BrokerConnection, version: ModelVersion, timeout_s: float) -> Schema | None:
     """Return a version's schema, or None unless it is an MLP or trees with one."""
-    if version.architecture not in _ARCHITECTURES:
+    if type_of_version(version).extension is None:
         return None
     text = fetch_header(wire, version, timeout_s).metadata.get("schema")
     return None if text is None else schema_from_json(text)
@@ -326,9 +329,10 @@ def _publish(
     wire: BrokerConnection, source: ModelVersion, extension: Extension, timeout_s: float
 ) -> ModelVersion:
     model = open_version(wire, source, timeout_s)
-    trees = untrained_tensors if is_tree_model(model.tensors) else None
+    rules = type_of_version(source).extension
+    untrained = rules.untrained_tensors if rules else None
     tensors, metadata = extend_model(
-        model.tensors, without_label(model.metadata), extension, trees, parent=source.version
+        model.tensors, without_label(model.metadata), extension, untrained, parent=source.version
     )
     label = read_label(model.form, model.metadata).model_copy(
         update={

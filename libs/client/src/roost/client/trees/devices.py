@@ -12,7 +12,7 @@ from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.tabular.device_queries import find_devices_without_mount
 from roost.client.tabular.schema_builder import QueryContext
 from roost.client_wasm import stats_guest_digest
-from roost.protocol.round.planning.tree_terms import find_tree_refusal
+from roost.protocol.round.model_types.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
-from roost.boosting.settings import BoostingSettings
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import check_model_name, find_version
@@ -48,8 +47,9 @@ from roost.client.trees.devices import (
     select_capable_devices,
     setup_protection,
 )
-from roost.protocol.round.messages import TREES, ExperimentStart, ModelVersion, UpdateType
-from roost.protocol.round.planning.tree_requests import find_tree_option_error, fit_hyperparams
+from roost.protocol.round.feature_compatibility import Features
+from roost.protocol.round.messages import ExperimentStart, ModelVersion, UpdateType
+from roost.protocol.round.model_types.trees import TREES, find_hyperparams_error
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
 from roost.protocol.round.topics import MODEL
@@ -62,16 +62,12 @@ from roost.tables.schemas.column_statistics import schema_for_devices
 _ONE_FIT: Final = "one round fits all the trees, and stops early by itself"
 
 
-def check_tree_options(given: Mapping[str, Any]) -> None:
+def check_tree_options(given: Mapping[str, Any], extra: Features = frozenset()) -> None:
     """Raise `UsageError` if an option or hyperparameter does not apply to boosted trees."""
-    problem = _find_client_option_error(given) or find_tree_option_error(given)
-    if problem := problem or _find_repetition_error(given):
+    problem = _find_client_option_error(given) or TREES.find_conflict(given, extra)
+    hyperparams = given.get("hyperparams") or {}
+    if problem := problem or _find_repetition_error(given) or find_hyperparams_error(hyperparams):
         raise UsageError(problem)
-    hyperparams = fit_hyperparams(given.get("hyperparams") or {})
-    try:
-        BoostingSettings.from_hyperparams(hyperparams)
-    except BoostingError as error:
-        raise UsageError(str(error)) from None
     if (data := given.get("data")) and hyperparams.get("dataset", data) != data:
         raise UsageError(
             f"--dataset is {data!r}, but the hyperparams name the dataset "
@@ -133,15 +129,15 @@ def complete_tree_fields(
     capable, unable = select_capable_devices(context, dataset, [*dict.fromkeys(names)])
     check_tree_options({**fields, "participants": capable})  # The quorum depends on them.
     size = choose_sum_size(wire, dataset, capable, sum_of)
-    has_own_sum_of = sum_of is not None and size >= MIN_SUM_DEVICES
+    is_asked = TREES.asks_for_secure_aggregation({**fields, "sum_of": sum_of})
+    own_size = size if is_asked and size >= MIN_SUM_DEVICES else None
     check_owner_terms(wire, dataset, capable, size)
     if (base := _find_model(context, model)) is not None:
         if not is_dry_run and (index := model_index(wire)) is not None:
-            request = {**fields, "model_uri": model, "hyperparams": hyperparams}
+            request = {**fields, "model_uri": model, "hyperparams": hyperparams, "sum_of": own_size}
             validate = partial(_validate_for_fit, context, capable, size)
-            fields = extend_base_model(
-                context, index, request, capable, validate=validate, is_private=has_own_sum_of
-            )
+            fields = extend_base_model(context, index, request, capable, validate=validate)
+            del fields["sum_of"]
             model = fields["model_uri"]
             base = _find_model(context, model) or base
         devices = capable if is_dry_run else _find_fitting_devices(context, dataset, base, capable)
@@ -150,7 +146,8 @@ def complete_tree_fields(
     else:
         base, devices = publish_tabular_model(
             context, model, dataset, capable, (), 0,
-            test_on=fields.get("test_on"), protection=setup_protection(size), architecture=TREES,
+            test_on=fields.get("test_on"), protection=setup_protection(size),
+            architecture=TREES.name,
         )  # fmt: skip
     size = choose_sum_size(wire, dataset, devices, sum_of)
     schema = None if base is None else _require_schema(context, base)
@@ -163,8 +160,8 @@ def complete_tree_fields(
         context.tell(f"because {reason}, devices that join later do not take part")
     fields |= {"model_uri": model, "hyperparams": hyperparams, "participants": devices}
     filled = _fill_defaults(context, fields, size)
-    if size == MIN_SUM_DEVICES and not has_own_sum_of:
-        del filled["sum_of"]  # The default. The coordinator surveys no fit that specifies it.
+    if size == MIN_SUM_DEVICES and own_size is None:
+        del filled["sum_of"]  # The default; see `Trees.asks_for_secure_aggregation`.
     _check_request(context, filled)
     NoticeReporter.of(context.tell).report(histogram_notice(filled))
     for notice in evaluation_notices(filled, schema):

@@ -2,10 +2,10 @@
 
 Two features combine unless ``CONFLICTS`` lists them, or ``REQUIREMENTS`` makes one of them depend
 on a feature that conflicts with the other. The clients, the coordinator and the manual's
-compatibility page all read these declarations.
+compatibility page all read these declarations. Each model type adds its own (`model_types`).
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sized
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from enum import Enum
@@ -50,6 +50,25 @@ class Feature(Enum):
     SITE = "a child site", ""
     PHONE = "a phone", ""
     RESTORE = "a restore from backup", ""
+
+    def __init__(self, title: str, option: str) -> None:
+        self.title, self.option = title, option
+
+
+class RoundOption(Enum):
+    """An option of rounds that conflicts with no feature as such, but may with a model type.
+
+    Attributes:
+        title: Its name in messages and in the manual.
+        option: How a request enables it.
+    """
+
+    STRATEGY = "an aggregation strategy", "--strategy (`strategy`, `strategy_settings`)"
+    SAMPLING = "client sampling", "--per-round (`participants_per_round`)"
+    CHOICE = "client selection", "--choose (`choose`)"
+    SUM_ENCODING = "another encoding of sums", "--sum-encoding (`sum_encoding`)"
+    PARTIAL_AGGREGATION = "partial aggregation", "--on-timeout aggregate (`on_timeout`)"
+    PARTIAL_QUORUM = "a quorum below the number of devices", "-k (`k_of_n`)"
 
     def __init__(self, title: str, option: str) -> None:
         self.title, self.option = title, option
@@ -202,6 +221,23 @@ def request_features(fields: Mapping[str, Any]) -> frozenset[Feature]:
         **{feature: fields.get("strategy") in names for feature, names in STRATEGIES.items()},
     }
     return frozenset(feature for feature, is_on in enabled.items() if is_on)
+
+
+def request_options(fields: Mapping[str, Any]) -> frozenset[RoundOption]:
+    """Return the options that a round or an experiment uses; see `request_features`."""
+    quorum, listed = fields.get("k_of_n"), fields.get("participants")
+    has_strategy = fields.get("strategy") not in (None, "fedavg")
+    enabled = {
+        RoundOption.STRATEGY: has_strategy or fields.get("strategy_settings"),
+        RoundOption.SAMPLING: fields.get("participants_per_round"),
+        RoundOption.CHOICE: fields.get("choose"),
+        RoundOption.SUM_ENCODING: fields.get("sum_encoding"),
+        RoundOption.PARTIAL_AGGREGATION: fields.get("on_timeout") == "aggregate",
+        RoundOption.PARTIAL_QUORUM: (
+            isinstance(quorum, int) and isinstance(listed, Sized) and quorum < len(listed)
+        ),
+    }
+    return frozenset(option for option, is_on in enabled.items() if is_on)
 
 
 def find_conflict(features: Features) -> FeatureConflict | None:

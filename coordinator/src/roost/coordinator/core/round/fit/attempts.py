@@ -16,7 +16,7 @@ from roost.coordinator.core.round.task_tracking import (
 )
 from roost.protocol.round.fit_sums import FitSumStart
 from roost.protocol.round.messages import ExperimentStart
-from roost.protocol.round.planning.tree_requests import fit_hyperparams
+from roost.protocol.round.model_types.trees import fit_hyperparams
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.topics import SUM_DISCARD, SUM_RESEND
 from roost.wire.backoff import backoff

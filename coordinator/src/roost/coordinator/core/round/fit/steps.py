@@ -32,9 +32,9 @@ from roost.coordinator.core.round.task_tracking import (
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.model_types.tree_terms import describe_missing_consent
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode, merge_notices
 from roost.protocol.round.planning.quorum import dataset_name
-from roost.protocol.round.planning.tree_terms import describe_missing_consent
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus

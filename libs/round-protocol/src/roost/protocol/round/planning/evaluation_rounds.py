@@ -7,20 +7,19 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from roost.protocol.round.messages import (
-    TREES,
     EvaluationStart,
     ExperimentStart,
     MeasureOn,
     OnTimeout,
     UpdateType,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 
 _SEPARATOR = "."
 _PROGRAM = "program:"
-_TREE_HYPERPARAMS = ("dataset", "holdout", "seed", "auc")
 """The hyperparameters of boosted trees that the training guest needs to evaluate them."""
 
 
@@ -136,9 +135,7 @@ def build_request(
         evaluators, k, on = (request.test_on,), 1, MeasureOn.ALL
     # A test set reveals nothing about the devices that train, so it needs no secure aggregation.
     summed = request.update_type is UpdateType.SUM and on is MeasureOn.HELD_OUT
-    own = request.hyperparams
-    if request.architecture == TREES:
-        own = {name: value for name, value in own.items() if name in _TREE_HYPERPARAMS}
+    own = find_model_type(request.architecture).evaluation_hyperparams(request.hyperparams)
     hyperparams = {**own, **((summed and sum_hyperparams) or {})}
     if on is MeasureOn.ALL and request.test_on not in request.participants:
         hyperparams.pop(DP_SGD, None)

@@ -6,10 +6,10 @@ from collections import Counter
 from roost.protocol.round.feature_compatibility import find_conflict, request_features
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
+from roost.protocol.round.model_types.registry import MODEL_TYPES
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.device_speeds import find_step_budget_error
 from roost.protocol.round.planning.dp_spelling import reject_misspelled_dp_settings
-from roost.protocol.round.planning.tree_requests import find_tree_request_error
 from roost.protocol.round.privacy import DP_SGD, DpSgd, dp_sgd_of
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
 from roost.protocol.round.result_table import MAX_LISTED_DEVICES
@@ -47,7 +47,8 @@ def find_experiment_error(request: ExperimentStart, lookup: StrategyLookup) -> s
     """Return why an experiment request is invalid, or None. `lookup` finds its strategy."""
     id_ = evaluation_rounds.longest_round_id(request)
     count, available = request.participants_per_round, len(request.participants)
-    problem = find_tree_request_error(dict(request)) or _selection_problem(request)
+    misuses = (model_type.find_experiment_error(request) for model_type in MODEL_TYPES)
+    problem = next(filter(None, misuses), None) or _selection_problem(request)
     problem = problem or find_schedule_error(request)
     if problem := problem or _baseline_problem(request) or find_promotion_error(request):
         return problem

@@ -10,8 +10,6 @@ from roost.protocol.task.owner_policy import MountPolicy, partner_name
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 
-CATEGORIES_HYPERPARAM: Final = "roost.categories"
-"""The names of the inputs whose common categories a survey reports (TABLE-078)."""
 TREES_ANALYSIS: Final = "trees"
 """The name by which an owner allows boosted trees, among the statistics guest's `analyses`."""
 
@@ -65,14 +63,6 @@ def describe_missing_consent(dataset: str) -> str:
     return (
         f"its owner's terms for {dataset!r} do not cover them; the owner can run "
         f"`roost data allow --dataset {dataset} --trees`"
-    )
-
-
-def describe_unreported_categories(model: str) -> str:
-    """Return the notice of a fit for which devices do not report their categories (TABLE-078)."""
-    return (
-        "not all devices report new categories to this fit, so any that the model lacks count as "
-        f"missing values; add one with `roost model extend {model} --category COLUMN=NAME`"
     )
 
 
