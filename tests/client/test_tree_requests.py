@@ -15,6 +15,7 @@ from roost.client.training_requests import complete_fields
 from roost.dashboard.core.data_egress import experiment_egress
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelIndex, ModelLine
+from roost.protocol.round.model_types.survey import may_survey
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.runtimes import INT32_SUMS, SUMS
@@ -134,6 +135,32 @@ def test_an_option_is_applied_or_refused_before_a_model_is_built(
 ):
     assert_same(start(flags, options), code, evidence)
     assert not (code and built)
+
+
+@pytest.mark.parametrize(
+    ("flags", "options", "is_surveyed"),
+    [
+        ("", {}, True),
+        ("--sum-of 3", {"sum_of": 3}, False),
+        ("--secure-aggregation", {"update_type": "sum"}, False),
+    ],
+)
+def test_either_spelling_of_secure_aggregation_stops_the_survey(
+    start, monkeypatch, flags, options, is_surveyed
+):
+    """The client and, from the published request, the coordinator agree (TABLE-071)."""
+    decisions = []
+
+    def record_decision(_context, _index, request, *_, **__):
+        decisions.append(may_survey(request))
+        return dict(request)
+
+    monkeypatch.setattr("roost.client.trees.request.extend_base_model", record_decision)
+    for outcome in start(f"--dataset t {flags}", {"data": "t", **options}):
+        (request,) = outcome.published
+        assert request["update_type"] == "sum"
+        decisions.append(may_survey(request))
+    assert set(decisions) == {is_surveyed}
 
 
 def test_a_scheduled_fit_waits_for_its_devices_by_default(start):

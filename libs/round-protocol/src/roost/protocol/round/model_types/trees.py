@@ -122,7 +122,9 @@ class Trees(ModelType):
         """
         if fields.get("unmasked_histograms"):
             return False
-        return fields.get("sum_of") is not None
+        if fields.get("histogram_image"):
+            return fields.get("sum_of") is not None
+        return super().asks_for_secure_aggregation(fields)
 
     def default_rounds(self, fields: Fields) -> int:
         """Return 1 without a schedule, because another fit would give the same trees."""
