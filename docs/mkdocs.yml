@@ -136,6 +136,7 @@ nav:
       - concepts/architecture.md
       - concepts/round-lifecycle.md
       - concepts/task-lifecycle.md
+      - concepts/code-walkthrough.md
       - concepts/fault-tolerance.md
       - concepts/threat-model.md
       - concepts/glossary.md

@@ -23,6 +23,8 @@ WORDS: Final = re.compile(
     r"|aggregat|(?<![a-z])fl/|fml/|\bfl\b|\bml\b|neural|weights|learning",
     re.IGNORECASE,
 )
+EXCEPTION_WORDS: Final = re.compile(r"(?i)hugging|\bHF_|torch|tensorflow|predict|coordinator")
+"""Words that only the files listed on the architecture page may use."""
 SUFFIXES: Final = frozenset({".py", ".toml", ".md", ".json", ".txt", ".cfg", ".typed", ".pyi"})
 SKIPPED: Final = frozenset({"__pycache__", "node_modules"})
 LEARNING_PACKAGES: Final = frozenset(
@@ -38,17 +40,17 @@ LEARNING_PACKAGES: Final = frozenset(
 )  # fmt: skip
 
 
-def find_learning_words(root: Path) -> Iterator[str]:
+def find_learning_words(root: Path, words: re.Pattern[str] = WORDS) -> Iterator[str]:
     """Yield ``file:line: text`` for each learning word in the task side's names and contents."""
     for folder in FOLDERS:
         for path in sorted((root / folder).rglob("*")):
             if SKIPPED & set(path.parts) or path.is_dir() or path.suffix not in SUFFIXES:
                 continue
             place = path.relative_to(root)
-            if WORDS.search(str(place)):
+            if words.search(str(place)):
                 yield f"{place}: its name"
             for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1):
-                if WORDS.search(line):
+                if words.search(line):
                     yield f"{place}:{number}: {line.strip()}"
 
 

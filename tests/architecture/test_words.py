@@ -1,16 +1,25 @@
 """Proof 4: the task side's names, strings and comments hold no learning word."""
 
+import re
 import shutil
 from pathlib import Path
 
 import pytest
 
-from .task_side import FOLDERS, ROOT, find_learning_words
+from .task_side import EXCEPTION_WORDS, FOLDERS, ROOT, find_learning_words
 
 
 def test_task_side_contains_no_ml_terms() -> None:
     assert list(find_learning_words(ROOT)) == []
     assert [folder for folder in FOLDERS if not any((ROOT / folder).rglob("*.py"))] == []
+
+
+def test_architecture_page_lists_every_exception_to_the_boundary() -> None:
+    page = (ROOT / "docs/concepts/architecture.md").read_text()
+    section = page.partition("| Files | Exception |")[2].partition("\n\n")[0]
+    files = {Path(found.partition(":")[0]) for found in find_learning_words(ROOT, EXCEPTION_WORDS)}
+    sources = [f"{file.parent.name}/{file.name}" for file in files if file.suffix == ".py"]
+    assert sorted(sources) == sorted(re.findall(r"`(\w+/\w+\.py)`", section))
 
 
 @pytest.mark.parametrize(

@@ -33,3 +33,12 @@ def test_standard_terms_occur_in_headings() -> None:
     prose = re.sub(r"```.*?```", "", text, flags=re.DOTALL)
     headings = "\n".join(re.findall(r"^#+ (.+)$", prose, re.MULTILINE)).lower()
     assert [term for term in TERMS if term.lower() not in headings] == []
+
+
+def test_code_walkthrough_names_files_that_define_what_it_describes() -> None:
+    page = (DOCS / "concepts/code-walkthrough.md").read_text(encoding="utf-8")
+    steps = re.findall(r"^\d+\. `(\w+)` in `([^`]+)`", page, re.MULTILINE)
+    assert len(steps) == 12
+    for name, file in steps:
+        source = (ROOT / file).read_text(encoding="utf-8")
+        assert re.search(rf"^(def |class |static void )?{name}\b", source, re.MULTILINE), file
