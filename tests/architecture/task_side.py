@@ -16,8 +16,8 @@ FOLDERS: Final = (
     "ios-bridge",
     "sum-server",
 )
-MEMBERS: Final = ("roost-protocol", "roost-chassis", "roost-tasks", "roost-manager", "roost-proplet",
-                  "roost-ios-bridge", "roost-sum-server")  # fmt: skip
+MEMBERS: Final = ("roost-protocol", "roost-chassis", "roost-tasks", "roost-manager",
+                  "roost-proplet", "roost-ios-bridge", "roost-sum-server")  # fmt: skip
 WORDS: Final = re.compile(
     r"federat|fed_?avg|quorum|gradient|epoch|participant|num_?samples|hyper_?param|training"
     r"|aggregat|(?<![a-z])fl/|fml/|\bfl\b|\bml\b|neural|weights|learning",
