@@ -373,7 +373,7 @@ class World:
             self._check_counters(round_, participants)
             round_before, participants_before = before.get(round_id, (None, {}))
             if round_before is not None and round_before.is_id_free:  # A new round may replace it.
-                assert round_before.updates == 0
+                assert round_before.tally.updates == 0
                 round_before, participants_before = None, {}
             self._check_round(round_before, participants_before, round_, participants)
             accepted = {
@@ -387,7 +387,7 @@ class World:
             assert not (accepted | held) & dropped, "what counts is never dropped"
             assert not accepted & self.bad
             if round_.base and round_.base.shapes:
-                waits = round_.max_staleness and round_.has_closed_or_reached_quorum
+                waits = round_.stragglers.max_staleness and round_.has_closed_or_reached_quorum
                 assert waits or not held, "what waited was judged once the base was read"
             kept += accepted | held
         assert len(kept) == len(set(kept)), "no update counts in two rounds"
@@ -404,12 +404,12 @@ class World:
         if not participants:
             return
         all_ = list(participants.values())
-        assert round_.invited >= len(all_)
-        assert round_.updates == sum(each.accepted is not None for each in all_)
-        assert round_.held == sum(each.held is not None for each in all_)
-        assert round_.failures == sum(each.failed is not None for each in all_)
-        assert round_.out == sum(each.cannot_contribute for each in all_)
-        assert set(round_.first_failed) <= {
+        assert round_.tally.invited >= len(all_)
+        assert round_.tally.updates == sum(each.accepted is not None for each in all_)
+        assert round_.tally.held == sum(each.held is not None for each in all_)
+        assert round_.tally.failures == sum(each.failed is not None for each in all_)
+        assert round_.tally.out == sum(each.cannot_contribute for each in all_)
+        assert set(round_.diagnostics.first_failed) <= {
             who for who, participant in participants.items() if participant.failed
         }
 
@@ -420,8 +420,8 @@ class World:
         after: Round,
         participants: Mapping[str, Participant],
     ) -> None:
-        assert after.updates <= max(after.policy.k, 0), "no more than k are accepted"
-        assert (after.ended_at is not None) == after.status.final
+        assert after.tally.updates <= max(after.policy.k, 0), "no more than k are accepted"
+        assert (after.outcome.ended_at is not None) == after.status.final
         if participants:
             for who, participant in participants_before.items():
                 if participant.accepted is not None:
@@ -429,7 +429,7 @@ class World:
                         "what was accepted stays"
                     )
         if before is not None and not before.is_collecting_updates:
-            assert after.updates == before.updates, "nothing counts after the close"
+            assert after.tally.updates == before.tally.updates, "nothing counts after the close"
             for who, participant in participants.items():
                 assert participant.accepted == participants_before[who].accepted
         if before is None or before.status is after.status:
@@ -469,9 +469,11 @@ class World:
             training = self.states.get(TRAINING, id_)
             round_id = training.counts_in if training else round_id
             round_ = rounds.get(round_id)
-            running = round_ and (not round_.status.final or round_.max_staleness)
+            running = round_ and (not round_.status.final or round_.stragglers.max_staleness)
             is_wanted = running and participant_key(round_id, who) in wanted
             assert stray or is_wanted, "tasks are forgotten with their round"
         for training in self.states.all(TRAINING).values():
             round_ = rounds[training.counts_in]
-            assert not round_.status.final or round_.max_staleness, "nobody trains for no round"
+            assert not round_.status.final or round_.stragglers.max_staleness, (
+                "nobody trains for no round"
+            )

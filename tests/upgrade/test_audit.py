@@ -83,6 +83,7 @@ def test_recorded_formats_are_read(file: Path, tmp_path: Path) -> None:
         for kind, body in recorded["states"].items()
     }
     assert states.pop("task").launch.requested_by == "ada"
+    assert states.pop("round").origin.requester == ADA
     assert {state.requester for state in states.values()} == {ADA}
     users = BrokerUsers.parse(json.dumps(recorded["users"]))
     assert users.names_with_role(Role.ANALYST) == ["analyst"]

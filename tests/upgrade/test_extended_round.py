@@ -13,6 +13,7 @@ from roost.coordinator.core.handle import CoordinatorCore
 
 from tests.coordinator.core.test_transfer_timeouts import MB, UP, open_round, transfer
 from tests.coordinator.fleet import Fleet
+from tests.upgrade.test_waiting_states import load
 
 FOLDER = Path(__file__).parent / "extended_round"
 SERIALIZER = Serializer(CoordinatorCore.kinds, ())
@@ -37,8 +38,8 @@ def test_the_extension_and_the_hard_limit_still_apply(recorded: Path) -> None:
     """Further progress extends the round up to its hard limit (ROUND-121, WIRE-045)."""
     recording = json.loads(recorded.read_text())
     fleet = Fleet(now=recording["now"], timers=recording["timers"])
-    for kind, id_, body in recording["states"]:
-        fleet.states.put((kind, id_), SERIALIZER.load_state(kind, json.dumps(body).encode()))
+    for kind, id_, state in load(CoordinatorCore, recording["states"]):
+        fleet.states.put((kind, id_), state)
     fleet.connect_and_sync("a", "b")
     fleet.advance_time(200.0)
     transfer(fleet, UP, 50 * MB, 100 * MB, MB)

@@ -23,7 +23,7 @@ from tests.system.faults.processes import PROPLETS, SERVICES
 from .shapes import FILE, STATES, WIDER, cores, incompatibilities, shapes
 from .snapshots import restore
 
-KEPT = sorted(STATES.iterdir())
+KEPT = sorted(STATES.iterdir(), key=lambda folder: int(folder.name))
 RELEASED = Path(__file__).with_name("released_shapes")
 SCHEMAS = {folder.name: folder / FILE for folder in KEPT} | {
     file.stem: file for file in sorted(RELEASED.glob("*.json"))
@@ -43,10 +43,11 @@ def test_recorded_schemas_are_compatible_or_migrated(file: Path) -> None:
     before, now = json.loads(file.read_text(encoding="utf-8")), shapes()
     for service, old in before.items():
         new = now[service]
-        if new["version"] != old["version"]:
-            continue  # its migrations are tried on the recorded site
+        migrations = migrations_of(cores()[service])[old["version"] - 1 :]
         for table in ("states", "effects"):
             for kind, schema in old[table].items():
+                if any(kind in getattr(migration, table) for migration in migrations):
+                    continue  # its migrations are tried on the recorded site
                 assert kind in new[table], f"{service}: {table} of kind {kind} would be damaged"
                 problems = list(incompatibilities(schema, new[table][kind]))
                 assert problems == [], f"{service}, {kind}"
@@ -69,6 +70,22 @@ def test_recorded_state_file_loads_and_is_migrated_once(
         store.close()
     assert found[0] == found[1]
     assert found[0][0]
+
+
+def test_round_migration_keeps_every_field_of_the_last_flat_round() -> None:
+    """Each field of a round of 0.5.0 moves to a field that today's `Round` has."""
+    released = json.loads((RELEASED / "f58996fd.json").read_text(encoding="utf-8"))
+    names = released["coordinator"]["states"]["round"]["properties"]
+    migrate = migrations_of(cores()["coordinator"])[1].states["round"]
+    today = shapes()["coordinator"]["states"]["round"]
+
+    found = []
+    for name, value in migrate({name: name for name in names}).items():
+        schema = today["properties"][name]
+        if isinstance(value, dict):
+            assert set(value) <= set(today["$defs"][schema["$ref"].split("/")[-1]]["properties"])
+        found += value.values() if isinstance(value, dict) else [value]
+    assert sorted(found) == sorted(names)
 
 
 def test_newest_recording_has_the_current_schema_versions() -> None:

@@ -28,8 +28,8 @@ def test_recorded_privacy_spend_is_consistent_and_recomputable(recorded: Path) -
         for kind, body in kept.items()
     }
     assert said is not None
-    assert said == states["round"].privacy == states["version"].privacy
+    assert said == states["round"].accounting.spent == states["version"].privacy
     assert said.epsilon == pytest.approx(compose_spend(said.gaussian, said.delta).epsilon)
     assert said.epsilon < states["experiment"].privacy.epsilon <= 3
-    assert states["round"].carried
+    assert states["round"].accounting.carried
     assert states["round"].policy.dp_sgd.epsilon == 3

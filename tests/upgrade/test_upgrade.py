@@ -26,7 +26,7 @@ pytestmark = [
     ),
 ]
 #: How each version that ever was left its site behind; none is ever removed.
-KEPT = sorted(STATES.iterdir())
+KEPT = sorted(STATES.iterdir(), key=lambda folder: int(folder.name))
 
 
 @pytest.fixture(params=KEPT, ids=lambda path: path.name)

@@ -154,7 +154,7 @@ def run_rounds(
                 else:
                     effects += world.task(who, TaskStatus.FAILED, start.round_id, "exit_code")
                     effects += world.advance_time(3.0)
-            elif world.round(start.round_id).updates < start.k_of_n:
+            elif world.round(start.round_id).tally.updates < start.k_of_n:
                 update = world.make_update(who, start.round_id)
                 found = {"accuracy": trainers[who], "num_samples": 10} if trainers else {}
                 update = replace(update, base_model_uri=start.model_uri, evaluation=found)

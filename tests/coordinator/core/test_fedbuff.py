@@ -144,7 +144,7 @@ def test_straggler_beyond_max_staleness_is_cancelled_and_reinvited() -> None:
     assert run.starts[-1].participants == FOUR
     assert run.cancelled() == ["e:0001:c", "e:0001:d"]
     run.send_update("d", 1)
-    assert run.world.round("e:0001").refusals == {"late": 1}
+    assert run.world.round("e:0001").rejections.by_reason == {"late": 1}
     run.send_update("d", 3)
     assert run.world.accepted("e:0003") == {"d"}
 
@@ -173,12 +173,12 @@ def test_duplicate_stale_update_counts_once() -> None:
     run.next_round()
     run.send_update("c", 1)
     run.send_update("c", 1)
-    assert run.world.round("e:0002").refusals == {"duplicate": 1}
+    assert run.world.round("e:0002").rejections.by_reason == {"duplicate": 1}
     run.send_update("a", 2)
     run.next_round()
     run.send_update("c", 1)
-    assert run.world.round("e:0001").refusals == {"late": 1}
-    assert run.world.round("e:0003").updates == 0
+    assert run.world.round("e:0001").rejections.by_reason == {"late": 1}
+    assert run.world.round("e:0003").tally.updates == 0
 
 
 def test_stale_update_is_validated_against_its_original_base() -> None:
@@ -189,7 +189,7 @@ def test_stale_update_is_validated_against_its_original_base() -> None:
     base = run.starts[-1].model_uri
     wrong = replace(run.world.make_update("c", "e:0001", num_samples=7), base_model_uri=base)
     run.world.deliver_update(wrong)
-    assert run.world.round("e:0002").refusals == {"wrong_base": 1}
+    assert run.world.round("e:0002").rejections.by_reason == {"wrong_base": 1}
     run.send_update("c", 1)
     assert run.world.accepted("e:0002") == {"c"}
 
@@ -318,7 +318,7 @@ def test_unrelated_round_with_the_next_id_inherits_no_stragglers() -> None:
     run.send_update("b", 1)
     run.world.start_round("e:0002", FOUR, 2)
     assert run.world.invited("e:0002") == FOUR
-    assert run.world.round("e:0002").earlier == ()
+    assert run.world.round("e:0002").stragglers.launches == ()
     run.send_update("c", 1)
     assert run.world.participants("e:0001")["c"].held
 

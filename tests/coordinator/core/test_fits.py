@@ -460,7 +460,7 @@ def test_updates_and_totals_of_ordinary_rounds_do_not_count(fleet):
     fleet.start_fit()
     fleet.handle(EvaluationArrived(fleet.now, "e:0001", "a", {"num_samples": 1}))
     fleet.handle(SecureTotalArrived(fleet.now, "e:0001", SecureSum("e:0001/total")))
-    assert (fleet.round("e:0001").updates, fleet.finish()) == (0, EXPECTED)
+    assert (fleet.round("e:0001").tally.updates, fleet.finish()) == (0, EXPECTED)
 
 
 @pytest.mark.parametrize(

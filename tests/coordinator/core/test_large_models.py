@@ -48,7 +48,7 @@ def test_a_large_model_is_not_resent_while_it_is_being_stored() -> None:
     world.server_away = True
     world.send_update("a")
     world.advance_time(21.0)
-    assert (len(world.effects_of(PublishModel)), world.round().message) == (1, None)
+    assert (len(world.effects_of(PublishModel)), world.round().outcome.message) == (1, None)
     world.advance_time(2.0)
     assert len(world.effects_of(PublishModel)) == 2
 

@@ -211,7 +211,7 @@ def test_experiment_continues_from_the_good_version_after_a_rollback() -> None:
     (second,) = deliver_starts(world, finish(world, first.round_id, BAD))
     assert second.model_uri == "fl/models/global_model_v1"
     (third,) = deliver_starts(world, finish(world, second.round_id, GOOD))
-    assert third.model_uri == world.round(second.round_id).model_topic
+    assert third.model_uri == world.round(second.round_id).outcome.model_topic
 
 
 def test_newer_version_from_another_publisher_is_not_rolled_back() -> None:

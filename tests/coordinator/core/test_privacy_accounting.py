@@ -171,10 +171,10 @@ def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
     measure(world, "m")
     world.handle(EvaluationArrived(world.now, "m", "a", GOOD))
     for round_id in ("r", "m"):
-        assert (world.round(round_id).updates, world.round(round_id).refusals) == (
-            0,
-            {"not_private": 1},
-        )
+        assert (
+            world.round(round_id).tally.updates,
+            world.round(round_id).rejections.by_reason,
+        ) == (0, {"not_private": 1})
 
 
 @pytest.mark.parametrize(

@@ -162,8 +162,8 @@ def test_every_update_is_accepted_or_refused_with_a_reason(
     round_ = world.round()
     dropped = [spool for each in world.effects_of(DropSpools) for spool in each.spools]
     assert len(dropped) == len(set(dropped))
-    assert len(dropped) + round_.updates == len(world.spools)
-    assert sum(round_.refusals.values()) == len(dropped)
+    assert len(dropped) + round_.tally.updates == len(world.spools)
+    assert sum(round_.rejections.by_reason.values()) == len(dropped)
 
 
 @given(st.permutations(INVITED), st.integers(2, 4))
@@ -195,7 +195,7 @@ def test_concurrent_rounds_are_independent(one: list[Any], two: list[Any]) -> No
             alone.send_update(sender, "s", **fault)
     finish(world)
     finish(alone)
-    assert world.round("s").refusals == alone.round("s").refusals
+    assert world.round("s").rejections.by_reason == alone.round("s").rejections.by_reason
     assert world.accepted("s") == alone.accepted("s")
     assert world.round("s").status is alone.round("s").status
     assert [each.version for each in world.versions] == list(range(len(world.versions)))

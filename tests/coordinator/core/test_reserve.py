@@ -118,7 +118,7 @@ def test_missing_presence_after_a_restart_does_not_trigger_the_reserve() -> None
     fleet.restart()
     fleet.connect_and_sync(*"abxy")
     fleet.advance_time(20.0)
-    assert not fleet.round().called
+    assert not fleet.round().reserve_calls
 
 
 def test_round_waits_for_reserve_presence_before_failing() -> None:

@@ -260,5 +260,5 @@ def test_last_published_state_matches_the_current_state(senders: list[str], k: i
     world.handle(Connected(world.now, 2))
     world.advance_time(PUBLISH_EVERY_S)
     round_, state = world.round(), world.state()
-    assert (state.state, state.updates) == (round_.status, round_.updates)
-    assert state.refusals == dict(round_.refusals)
+    assert (state.state, state.updates) == (round_.status, round_.tally.updates)
+    assert state.refusals == dict(round_.rejections.by_reason)

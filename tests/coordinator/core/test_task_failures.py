@@ -590,7 +590,7 @@ def test_single_diverged_device_does_not_fail_the_round(said: str) -> None:
     assert world.round().status is RoundStatus.OPEN
     world.send_update("c")
     assert world.round().status is not RoundStatus.OPEN
-    assert (world.round().updates, world.round().reason) == (2, None)
+    assert (world.round().tally.updates, world.round().outcome.reason) == (2, None)
 
 
 def test_round_fails_if_most_devices_diverge() -> None:

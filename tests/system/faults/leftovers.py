@@ -138,14 +138,16 @@ def _in_store(state: Path, name: str) -> Iterator[str]:
 def _coordinator(state: Path) -> Iterator[str]:
     rounds = entities(state, "round")
     yield from (f"start of {each}" for each in entities(state, "start"))
-    yield from (f"open round {id_}" for id_, each in rounds.items() if not each["ended_at"])
+    yield from (
+        f"open round {id_}" for id_, each in rounds.items() if not each["outcome"]["ended_at"]
+    )
     accepted = {
         name for (body,) in rows(state, "SELECT body FROM entities") for name in spools(body)
     }
     spool = state / "spool"
     files = {str(path.relative_to(spool)) for path in spool.rglob("*") if path.is_file()}
     yield from (f"spool file {each}" for each in sorted(files - accepted))
-    latest = sorted(rounds.values(), key=lambda each: each["ended_at"] or 0.0)
+    latest = sorted(rounds.values(), key=lambda each: each["outcome"]["ended_at"] or 0.0)
     last = tuple(f"{each['round_id']}/" for each in latest[-_ROUNDS_WITH_UPDATES:])
     kept = {each for each in accepted if each.startswith(last)}
     yield from (f"lacks spool file {each}" for each in sorted(kept - files))

@@ -104,7 +104,9 @@ def _request_entries(
 
 def _detail(state: Round | Experiment) -> str:
     """Return the version that a round produced and its code, or why it or an experiment ended."""
-    result = (state.reason or state.model_topic) if isinstance(state, Round) else None
-    if isinstance(state, Round) and state.publication and state.publication.code:
+    if isinstance(state, Experiment):
+        return sanitize_text(state.message or "")
+    result = state.outcome.reason or state.outcome.model_topic
+    if state.publication and state.publication.code:
         result = f"{result} (code {state.publication.code.describe()})"
-    return sanitize_text(": ".join(filter(None, (result, state.message))))
+    return sanitize_text(": ".join(filter(None, (result, state.outcome.message))))

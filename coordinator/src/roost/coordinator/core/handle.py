@@ -91,6 +91,7 @@ from roost.coordinator.core.round import (
     transfers,
 )
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.feature_state import DEFAULT_RETRY_PAUSE_S
 from roost.coordinator.core.round.fit import steps as fit_steps
 from roost.coordinator.core.round.fit.effects import (
     AnswerArrived,
@@ -113,7 +114,6 @@ from roost.coordinator.core.round.participants import (
     participant_key,
     target_round_id,
 )
-from roost.coordinator.core.round.retry_state import DEFAULT_RETRY_PAUSE_S
 from roost.coordinator.core.round.secure_aggregation import SUMMED, SecureSum
 from roost.coordinator.core.round.state import (
     PublishedRoundOutcome,
@@ -380,7 +380,7 @@ def _is_tracked(changes: StateChanges, round_: Round, proplet_id: str) -> bool:
     participant = changes.get(PARTICIPANT, participant_key(round_.round_id, proplet_id))
     if participant is None or not round_.status.final:
         return participant is not None
-    return round_.max_staleness > 0 and participant.accepted is None
+    return round_.stragglers.max_staleness > 0 and participant.accepted is None
 
 
 def _cancel_orphan_tasks(changes: StateChanges, round_id: str, at: float) -> None:

@@ -88,11 +88,46 @@ def _infer_final_phase(old: _Json, baseline_request: str) -> _Json:
     return {"name": "ended", "submission": old.get("submission")}
 
 
+_ROUND_GROUPS: Final = {
+    "tally": ("invited", "updates", "held", "failures", "out", "diverged", "unreachable_since"),
+    "timing": ("extension_s", "is_overtime", "wait_status", "checks", "check_at"),
+    "outcome": ("version", "model_topic", "worse_than", "reason", "message", "ended_at"),
+    "origin": ("requester", "ignored_fields", "frees_id", "short_copy"),
+    "rejections": ("refusals", "uninvited", "last_refusal"),
+    "diagnostics": (
+        "notices", "device_failures", "first_failed", "columns", "resumed", "non_trainable",
+        "lost_attribute", "category_warning",
+    ),
+    "metrics": ("objective", "pooled_scores", "totals"),
+    "stragglers": ("max_staleness", "earlier"),
+    "accounting": ("privacy", "carried"),
+}  # fmt: skip
+"""For each new group of a round's fields, the old names of its fields."""
+_RENAMED_IN_ROUND: Final = {
+    "refusals": "by_reason",
+    "last_refusal": "last",
+    "earlier": "launches",
+    "privacy": "spent",
+    "called": "reserve_calls",
+}
+
+
+def _group_round(old: _Json) -> _Json:
+    """Convert a round whose fields were not grouped. A release may lack any of them."""
+    group_of = {name: group for group, names in _ROUND_GROUPS.items() for name in names}
+    new: _Json = {}
+    for name, value in old.items():
+        target = new.setdefault(group_of[name], {}) if name in group_of else new
+        target[_RENAMED_IN_ROUND.get(name, name)] = value
+    return new
+
+
 MIGRATIONS: Final = (
     Migration(
         "An experiment stores its phase, and schedules no longer request a clock reading.",
         {"experiment": _with_phase},
         {"ReadClock": lambda _effect: None},
     ),
+    Migration("A round's fields are grouped by concern.", {"round": _group_round}),
 )
 """The first entry migrates version 1 to version 2, and so on."""

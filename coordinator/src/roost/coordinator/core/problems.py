@@ -178,7 +178,7 @@ def _long_round(state: TypedChanges, experiment: Experiment) -> Fault | None:
     if round_ is None or round_.status.final:
         return None
     name, durations = experiment.experiment_id, experiment.timing.durations
-    cause, culprits = round_.wait_status, "those devices"
+    cause, culprits = round_.timing.wait_status, "those devices"
     if not round_.is_collecting_updates:
         cause = f"round {round_.round_id} is still {round_.status}"
         culprits = "the services with `roost doctor`"

@@ -3,7 +3,7 @@
 from roost.chassis import pending_changes
 from roost.chassis.core import StateView
 from roost.coordinator.core.external_state import RetentionLimits
-from roost.coordinator.core.round.retry_state import DEFAULT_RETRY_PAUSE_S
+from roost.coordinator.core.round.feature_state import DEFAULT_RETRY_PAUSE_S
 
 
 class StateChanges(pending_changes.TypedChanges):

@@ -80,7 +80,10 @@ def dispatch_to_round(changes: StateChanges, round_id: str, event: Event) -> Non
         if context.round.fit != before.fit:
             _publish_fit_progress(context)
         commit_round(context, transitions)
-        if context.round.wait_status != before.wait_status and not context.round.status.final:
+        if (
+            context.round.timing.wait_status != before.timing.wait_status
+            and not context.round.status.final
+        ):
             timeouts.publish_wait_status(context)
 
 
@@ -115,7 +118,7 @@ def commit_round(context: RoundContext, transitions: Sequence[Transition] = ()) 
     if has_finished:
         for proplet_id in context.invited:  # A task's state may have preceded the round's request.
             record_script_warnings(context, proplet_id, context.task(proplet_id))
-        context.update_round(device_failures=final_device_failures(context))
+        context.update_group("diagnostics", device_failures=final_device_failures(context))
     context.changes.put(kinds.ROUND, context.round.round_id, context.round)
     _publish_state(context, now=bool(transitions))
     if has_finished:
@@ -125,10 +128,10 @@ def commit_round(context: RoundContext, transitions: Sequence[Transition] = ()) 
 def _publish_state(context: RoundContext, *, now: bool = False) -> None:
     """Publish a round's live state, throttled for large rounds unless `now` is set."""
     changes, round_id = context.changes, context.round.round_id
-    now = now or context.round.invited <= MAX_UNTHROTTLED_PARTICIPANTS
+    now = now or context.round.tally.invited <= MAX_UNTHROTTLED_PARTICIPANTS
     shown = changes.get(LAST_PUBLICATION, round_id)
     timer = f"{PUBLISH_TIMER}/{round_id}"
-    interval_s = max(PUBLISH_EVERY_S, context.round.invited * PUBLISH_S_PER_PARTICIPANT)
+    interval_s = max(PUBLISH_EVERY_S, context.round.tally.invited * PUBLISH_S_PER_PARTICIPANT)
     if now or shown is None or context.at >= shown.at + interval_s:
         changes.put(LAST_PUBLICATION, round_id, LastStatePublication(context.at))
         changes.emit(state_message(context, changes.retention.expiry_s))
@@ -201,7 +204,7 @@ def _finish(context: RoundContext) -> None:
     done = [
         proplet_id
         for proplet_id, participant in context.participants()
-        if participant.accepted or not context.round.max_staleness
+        if participant.accepted or not context.round.stragglers.max_staleness
     ]
     release_updates(context, done)
     for proplet_id in done:
@@ -219,7 +222,7 @@ def _ended(changes: StateChanges) -> list[Round]:
     """Return the finished rounds, most recent first."""
     ended = [round_ for round_ in changes.all(kinds.ROUND).values() if round_.status.final]
     ended.reverse()
-    return sorted(ended, key=lambda round_: round_.ended_at or 0.0, reverse=True)
+    return sorted(ended, key=lambda round_: round_.outcome.ended_at or 0.0, reverse=True)
 
 
 def _evict_old_rounds(changes: StateChanges) -> None:
@@ -233,7 +236,7 @@ def _evict_old_rounds(changes: StateChanges) -> None:
         for experiment in changes.all(kinds.EXPERIMENT).values()
         if not isinstance(experiment.phase, Ended)
     }
-    ended = [finished for finished in _ended(changes) if not finished.max_staleness]
+    ended = [finished for finished in _ended(changes) if not finished.stragglers.max_staleness]
     trained = [finished for finished in ended if not finished.is_evaluation]
     for round_ in (
         *trained[min(changes.retention.spools, changes.retention.rounds) :],
@@ -288,7 +291,7 @@ def clean_up_files(
         [round_ for round_ in _ended(changes) if not round_.is_evaluation],
         running_rounds(changes),
     )
-    open_ += [round_ for round_ in ended if round_.max_staleness]
+    open_ += [round_ for round_ in ended if round_.stragglers.max_staleness]
     if deleted:
         ended = deletion.rounds_with_listed_model(ended, changes.require(kinds.MODEL_INDEX, ""))
     models = [round_.base.digest for round_ in open_ if round_.base]
@@ -299,7 +302,9 @@ def clean_up_files(
     published = _newest_that_fit(changes, ended[:_MODELS_KEPT], _model_bytes)
     models += [round_.publication.digest for round_ in published if round_.publication]
     kept = (*open_, *_newest_that_fit(changes, ended[: changes.retention.spools], _update_bytes))
-    rounds = [round_id for round_ in kept for round_id in (round_.round_id, *round_.earlier)]
+    rounds = [
+        round_id for round_ in kept for round_id in (round_.round_id, *round_.stragglers.launches)
+    ]
     rounds += [spool.partition("/")[0] for spool in _fit_spools(changes)]
     unknown = any(round_.status is RoundStatus.AGGREGATING for round_ in open_)
     unknown = unknown or bool(changes.all(FETCHING))

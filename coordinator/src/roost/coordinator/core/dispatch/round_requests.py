@@ -11,6 +11,7 @@ from roost.coordinator.core.experiment import fedbuff
 from roost.coordinator.core.model.request_checks import find_model_error
 from roost.coordinator.core.round import admission, device_speeds, privacy_accounting, state_machine
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.feature_state import RoundDiagnostics, RoundOrigin
 from roost.coordinator.core.round.reports import describe_result, outcome_message
 from roost.coordinator.core.round.state import Policy, Round, RoundStartPayload
 from roost.coordinator.core.round.update_validation import count_refusal as count_round_refusal
@@ -37,8 +38,6 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
         return
     policy = replace(Policy.of(start), dp_sgd=dp_settings_of(start), is_fit=event.is_fit)
     status, base = RoundStatus.PREPARING, unquantized_topic(start.model_uri)
-    is_quantized = base != start.model_uri
-    round_ = Round(start.round_id, event.sha256, base, policy, status, at, short_copy=is_quantized)
     topic = (ROUND_EVALUATE if isinstance(start, EvaluationStart) else ROUND_START).template
     ignored, misspelling = _check_spelling(changes, topic, event.payload.encode())
     if ignored:
@@ -47,11 +46,9 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
         )
     frees_id = _frees_id(changes, topic, start.round_id)
     round_ = replace(
-        round_,
-        requester=event.requester,
-        ignored_fields=ignored,
-        frees_id=frees_id,
-        notices=start.notices,
+        Round(start.round_id, event.sha256, base, policy, status, at),
+        origin=RoundOrigin(event.requester, ignored, frees_id, short_copy=base != start.model_uri),
+        diagnostics=RoundDiagnostics(start.notices),
     )
     if event.requester is not None and not (event.requester.is_shared or event.is_fit):
         changes.emit(_copy_for_observers(event, topic, event.requester.name))
@@ -135,7 +132,8 @@ def on_invalid_request(changes: StateChanges, event: RoundRequestInvalid) -> Non
     except RejectedError:  # No manager launches invalid JSON.
         detail, frees_id = event.detail, True
     status = RoundStatus.PREPARING
-    round_ = Round(event.round_id, event.sha256, "", Policy(), status, event.at, frees_id=frees_id)
+    origin = RoundOrigin(frees_id=frees_id)
+    round_ = Round(event.round_id, event.sha256, "", Policy(), status, event.at, origin=origin)
     context = RoundContext(changes, round_, event.at)
     context.invite(())
     round_dispatch.commit_round(context, state_machine.reject(context, event.refusal, detail))

@@ -230,7 +230,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         outcome = changes.require(kinds.OUTCOME, round_.round_id)
         traffic, privacy = (
             experiment.traffic + outcome.traffic,
-            round_.privacy or experiment.privacy,
+            round_.accounting.spent or experiment.privacy,
         )
         experiment = replace(experiment, traffic=traffic, privacy=privacy)
         experiment = local_baselines.record_work(experiment, context)
@@ -250,9 +250,9 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
 def add_late_notices(changes: StateChanges, round_: Round) -> None:
     """Add the notices that a finished round has since received to its experiment, if it has one."""
     before = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
-    if before is None or name_of(before.requester) != name_of(round_.requester):
+    if before is None or name_of(before.requester) != name_of(round_.origin.requester):
         return
-    after = add_notices(before, round_.notices)
+    after = add_notices(before, round_.diagnostics.notices)
     if after.diagnostics.notices != before.diagnostics.notices:
         changes.put(kinds.EXPERIMENT, after.experiment_id, after)
         changes.emit(state_message(after, changes.retention.expiry_s))

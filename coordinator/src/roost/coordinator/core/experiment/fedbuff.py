@@ -33,15 +33,15 @@ def pending_stragglers(context: RoundContext) -> Mapping[str, TrainingAssignment
     rolled-back version. It also excludes the reserve, which the next round calls if needed.
     """
     round_ = context.round
-    if not round_.max_staleness:
+    if not round_.stragglers.max_staleness:
         return {}
-    newest = round_.worse_than if round_.needs_rollback else None
+    newest = round_.outcome.worse_than if round_.needs_rollback else None
     stragglers = {}
     for proplet_id, participant in context.participants_without_update():
         training = context.assignment(proplet_id)
         is_in_time = participant.held is not None or context.at < training.deadline
         is_good = newest is None or training.version <= newest
-        is_young = training.staleness < round_.max_staleness
+        is_young = training.staleness < round_.stragglers.max_staleness
         is_wanted = not participant.cannot_contribute and not context.is_reserve(proplet_id)
         if is_in_time and is_good and is_young and is_wanted:
             stragglers[proplet_id] = replace(training, staleness=training.staleness + 1)
@@ -71,7 +71,7 @@ def adopt_stragglers(context: RoundContext, invited: Collection[str]) -> Mapping
     if not (max_staleness and is_own_round(experiment, round_)):
         return {}
     if experiment.rounds_ended + 1 < experiment.rounds:
-        context.update_round(max_staleness=max_staleness)
+        context.update_group("stragglers", max_staleness=max_staleness)
     previous = last_training_round(changes, experiment, context.at)
     if previous is None:
         return {}
@@ -88,8 +88,8 @@ def adopt_stragglers(context: RoundContext, invited: Collection[str]) -> Mapping
         assert participant is not None
         stragglers[proplet_id] = replace(participant, since=training.round_id)
         previous.update_participant(proplet_id, held=None)
-    context.update_round(
-        earlier=tuple(sorted({straggler.round_id for straggler in taken.values()}))
+    context.update_group(
+        "stragglers", launches=tuple(sorted({straggler.round_id for straggler in taken.values()}))
     )
     cancel_stragglers(previous, taken)
     return stragglers
@@ -97,7 +97,7 @@ def adopt_stragglers(context: RoundContext, invited: Collection[str]) -> Mapping
 
 def cancel_stragglers(context: RoundContext, taken: Collection[str] = ()) -> None:
     """Cancel a closed round's running tasks, except stragglers carried into the next round."""
-    if not context.round.max_staleness:
+    if not context.round.stragglers.max_staleness:
         return
     cancel_running_tasks(context, taken)
     reject_held_updates(context)
@@ -105,5 +105,5 @@ def cancel_stragglers(context: RoundContext, taken: Collection[str] = ()) -> Non
         if proplet_id not in taken:
             discard_unneeded_update(context, proplet_id)
             context.forget_task(proplet_id)
-    context.update_round(max_staleness=0)
+    context.update_group("stragglers", max_staleness=0)
     context.changes.put(kinds.ROUND, context.round.round_id, context.round)

@@ -85,7 +85,7 @@ def advance_after_round(
             after = continue_from(after, _next_base(round_), is_evaluated=True)
         return _advance(after, at, metrics if is_measured else {}, fleet, last)
     after = _record_quorum(experiment)
-    if not is_own or round_.model_topic is None:
+    if not is_own or round_.outcome.model_topic is None:
         return _after_failed_round(after, round_, at, fleet, last, is_own=is_own)
     # The target of a rollback was already evaluated when it was created.
     after = continue_from(after, _next_base(round_), is_evaluated=round_.needs_rollback)
@@ -122,11 +122,11 @@ def _after_failed_round(
     *,
     is_own: bool,
 ) -> ExperimentChange:
-    if round_.reason == CANCELLED.name:
+    if round_.outcome.reason == CANCELLED.name:
         return _abort(experiment, f"{experiment.message} during round {round_.round_id}")
     reason = describe_result(round_) if is_own else "its id was used by a different request"
     reason = f"round {round_.round_id}: {reason}"
-    detail = f": {round_.message}" if is_own and round_.message else ""
+    detail = f": {round_.outcome.message}" if is_own and round_.outcome.message else ""
     if experiment.schedule is not None and not experiment.is_stopping:
         before = experiment.failed_rounds
         count, since = (before.count, before.since) if before else (0, at)
@@ -177,13 +177,13 @@ def _record_evaluation(
     experiment: Experiment, round_: Round, kind: EvaluationKind, *, is_measured: bool
 ) -> Experiment:
     """Record on an experiment that its latest model version was evaluated, or why it was not."""
-    reason, evaluations = round_.message or describe_result(round_), experiment.evaluations
+    reason, evaluations = round_.outcome.message or describe_result(round_), experiment.evaluations
     failure = None if is_measured else f"{experiment.model_uri} was not evaluated: {reason}"
     if experiment.status is not ExperimentStatus.RUNNING:
         experiment = replace(experiment, message=experiment.message or failure)
     elif failure or not evaluations.lacks_samples:
         experiment = replace(experiment, message=failure)
-    if kind is EvaluationKind.EVALUATION and round_.reason == NOT_MEASURED.name:
+    if kind is EvaluationKind.EVALUATION and round_.outcome.reason == NOT_MEASURED.name:
         evaluations = replace(evaluations, lacks_samples=True)
     return replace(experiment, evaluations=replace(evaluations, done=(*evaluations.done, kind)))
 
@@ -243,9 +243,9 @@ def _next_base(round_: Round) -> str:
 
     That is the version that the finished round produced, or its rollback target.
     """
-    if round_.worse_than is None or not round_.needs_rollback:
-        return round_.model_topic or ""
-    return MODEL.format(name=model_name(round_.model_uri), version=round_.worse_than)
+    if round_.outcome.worse_than is None or not round_.needs_rollback:
+        return round_.outcome.model_topic or ""
+    return MODEL.format(name=model_name(round_.model_uri), version=round_.outcome.worse_than)
 
 
 def fail_on_reused_round_id(experiment: Experiment, outcome: str) -> ExperimentChange:

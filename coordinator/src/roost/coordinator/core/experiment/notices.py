@@ -44,15 +44,15 @@ def add_notices(experiment: Experiment, notices: Iterable[Notice]) -> Experiment
 def record_round_notices(experiment: Experiment, context: RoundContext) -> Experiment:
     """Add the notices, failures and contributors of a round that has just finished."""
     round_ = context.round
-    repeated = {(failure.device, failure.cause) for failure in round_.device_failures}
+    repeated = {(failure.device, failure.cause) for failure in round_.diagnostics.device_failures}
     earlier = (
         failure
         for failure in experiment.diagnostics.device_failures
         if (failure.device, failure.cause) not in repeated
     )
-    failures = (*round_.device_failures, *earlier)[:MAX_DEVICES]
-    diagnostics = add_notices(experiment, round_.notices).diagnostics
-    has_metrics = bool(diagnostics.has_metrics or round_.privacy) or any(
+    failures = (*round_.diagnostics.device_failures, *earlier)[:MAX_DEVICES]
+    diagnostics = add_notices(experiment, round_.diagnostics.notices).diagnostics
+    has_metrics = bool(diagnostics.has_metrics or round_.accounting.spent) or any(
         update.metrics or update.evaluation for update in context.accepted_updates()
     )
     diagnostics = replace(diagnostics, device_failures=failures, has_metrics=has_metrics)
@@ -79,13 +79,13 @@ def _count_failures(
 ) -> dict[str, FailedRounds]:
     """Add a training round to each device's run of failures. Being offline is not a failure."""
     round_ = context.round
-    at = round_.ended_at or round_.started_at
+    at = round_.outcome.ended_at or round_.started_at
     failing = {
         name: rounds
         for name, rounds in before.items()
         if (participant := context.participant(name)) is None or not participant.accepted
     }
-    for failure in round_.device_failures:
+    for failure in round_.diagnostics.device_failures:
         if failure.kind != "missing" and failure.cause not in _NOT_FAILURES:
             earlier = failing.get(failure.device)
             count, since = (earlier.count, earlier.since) if earlier else (0, at)

@@ -103,7 +103,7 @@ def _find_objection(
     experiment: Experiment, training: RoundContext, line: ModelLine
 ) -> tuple[PromotionOutcome, str] | None:
     """Return the outcome and the reason if a candidate is ruled out without a comparison."""
-    if training.round.model_topic != experiment.model_uri:
+    if training.round.outcome.model_topic != experiment.model_uri:
         return PromotionOutcome.REJECTED, "it was rolled back"
     if promotion_scoring.is_single_class(experiment, training, line):
         return PromotionOutcome.SINGLE_CLASS, _SINGLE_CLASS
@@ -249,7 +249,7 @@ def _decide(
         fedbuff.last_training_round(changes, experiment, at),
     )
     assert comparison is not None
-    candidate = (training.round.model_topic if training else None) or experiment.model_uri
+    candidate = (training.round.outcome.model_topic if training else None) or experiment.model_uri
     verbs = {PromotionOutcome.PROMOTED: "was", PromotionOutcome.UNCONFIRMED: "may not have been"}
     decision = PromotionDecision(
         round=experiment.rounds_ended,

@@ -167,7 +167,7 @@ def request_round(
 def measure(context: RoundContext, declared: str | None) -> Measurement | None:
     """Return a finished round's score; None if a device is missing or has no finite value."""
     round_, total = context.round, context.secure_sum
-    if round_.status is not RoundStatus.COMPLETED or round_.updates < round_.invited:
+    if round_.status is not RoundStatus.COMPLETED or round_.tally.updates < round_.tally.invited:
         return None
     assert round_.base is not None
     mean = base_evaluation(context)
@@ -178,7 +178,7 @@ def measure(context: RoundContext, declared: str | None) -> Measurement | None:
     scores = [update.base_evaluation for update in context.accepted_updates()]
     is_excluded = total and total.extension and name in total.extension.excluded
     has_gaps = any(score.get(NUM_SAMPLES) and name not in score for score in scores)
-    if is_excluded or (has_gaps and name not in round_.pooled_scores):
+    if is_excluded or (has_gaps and name not in round_.metrics.pooled_scores):
         return None
     # Under differential privacy, the counts have new noise in every round.
     counts = [] if round_.policy.dp_sgd else [score.get(NUM_SAMPLES, 0) for score in scores]

@@ -50,12 +50,12 @@ def add_round(experiment: Experiment, context: RoundContext) -> Experiment:
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
     records: list[ScoreRecord] = []
     evaluations = (update.base_evaluation for update in context.accepted_updates())
-    if mean := with_pooled_scores(round_, mean_evaluation(evaluations, round_.objective)):
+    if mean := with_pooled_scores(round_, mean_evaluation(evaluations, round_.metrics.objective)):
         split = Split.TEST if round_.policy.measure_on is MeasureOn.ALL else Split.HELD_OUT
         number = producing_round(experiment, context) or 0
         key = ScoreRecord(version=round_.base.version, round=number, split=split)
         scores = {d: u.base_evaluation for d, u in accepted.items() if u.base_evaluation}
-        records += _records(key, mean, scores, tuple(round_.pooled_scores))
+        records += _records(key, mean, scores, tuple(round_.metrics.pooled_scores))
     if round_.publication is not None:
         number = experiment.rounds_ended + 1
         key = ScoreRecord(version=round_.publication.version, round=number, split=Split.TRAINING)

@@ -62,7 +62,7 @@ def record_round(
     if round_.status is not RoundStatus.COMPLETED:
         return experiment
     evaluation = base_evaluation(context)
-    objective = results.objective or round_.objective
+    objective = results.objective or round_.metrics.objective
     if results.may_prefer_loss and evaluation:  # EXP-028
         results = replace(results, may_prefer_loss=False)
         objective = objective or _rare_outcome_objective(evaluation)
@@ -161,7 +161,7 @@ def _score(
         return Score(topic, objective, Split.TRAINING, dict(metrics))
     kind = evaluation_kind_of(context.round.round_id)
     accepted = {device: p.accepted for device, p in context.participants() if p.accepted}
-    pooled = context.round.pooled_scores.get(name)
+    pooled = context.round.metrics.pooled_scores.get(name)
     devices = {
         device: DeviceScore(int(samples), update.base_evaluation.get(name, pooled))
         for device, update in accepted.items()
@@ -173,7 +173,7 @@ def _score(
     # A pooled score has no value per device, so it is ranked like a secure sum.
     is_summed = bool(total) or (pooled is not None and kind is not EvaluationKind.TEST)
     # A sum of the first k updates has other contributors in every round, by design.
-    awaits_all = context.round.policy.k >= context.round.invited
+    awaits_all = context.round.policy.k >= context.round.tally.invited
     return Score(
         topic,
         objective,

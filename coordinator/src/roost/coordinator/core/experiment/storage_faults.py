@@ -36,7 +36,7 @@ def record_service_fault(changes: StateChanges, event: ServiceFaultReported) -> 
 def find_causes(context: RoundContext) -> tuple[str, ...]:
     """Return the services and online devices whose storage faults may have failed a round."""
     round_, changes = context.round, context.changes
-    if round_.reason not in _MISSING_UPDATES:
+    if round_.outcome.reason not in _MISSING_UPDATES:
         return ()
     devices = (
         proplet_id

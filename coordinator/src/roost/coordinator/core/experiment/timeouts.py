@@ -46,7 +46,7 @@ def publish_wait_status(context: RoundContext) -> None:
     message = state_message(experiment, changes.retention.expiry_s)
     state = ExperimentState.decode(message.payload)
     if state.current_round == round_.round_id:
-        text = "; ".join(filter(None, (state.message, round_.wait_status)))
+        text = "; ".join(filter(None, (state.message, round_.timing.wait_status)))
         left_s = None if outlasts_recent_rounds(context) else state.time_left_s
         state = state.model_copy(update={"message": text, "time_left_s": left_s})
         changes.emit(replace(message, payload=state.encode()))

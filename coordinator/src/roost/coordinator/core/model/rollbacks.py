@@ -77,9 +77,11 @@ def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
     name = model_name(round_.model_uri)
     index = changes.get(kinds.MODEL_INDEX, "")
     line = index.models.get(name) if index else None
-    version = round_.base.version if round_.is_evaluation and round_.base else round_.version
-    if line is not None and line.latest == version and round_.worse_than is not None:
-        request = RollbackRequest(name=name, version=round_.worse_than)
+    version = (
+        round_.base.version if round_.is_evaluation and round_.base else round_.outcome.version
+    )
+    if line is not None and line.latest == version and round_.outcome.worse_than is not None:
+        request = RollbackRequest(name=name, version=round_.outcome.worse_than)
         on_rollback_requested(changes, RollbackRequested(at, request), is_automatic=True)
 
 

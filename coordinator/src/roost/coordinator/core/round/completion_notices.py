@@ -24,9 +24,12 @@ def record_warnings(context: RoundContext, decline: ModelDegradation | None) -> 
     warnings = [
         (code, text, devices) for code, text, devices in _run_checks(context, decline) if text
     ]
-    context.update_round(
-        message=". ".join(text for _, text, _ in warnings) or None,
-        notices=merge_notices(context.round.notices, (Notice.of(*warning) for warning in warnings)),
+    context.update_group("outcome", message=". ".join(text for _, text, _ in warnings) or None)
+    context.update_group(
+        "diagnostics",
+        notices=merge_notices(
+            context.round.diagnostics.notices, (Notice.of(*warning) for warning in warnings)
+        ),
     )
 
 
@@ -44,7 +47,7 @@ def _run_checks(context: RoundContext, decline: ModelDegradation | None) -> Iter
     ]
     yield NoticeCode.NOT_FINITE, non_finite_warning(context), not_finite
     yield NoticeCode.STRATEGY_STATE, lost_state_warning(context), ()
-    yield NoticeCode.UNTRAINED_CATEGORIES, round_.category_warning, ()
+    yield NoticeCode.UNTRAINED_CATEGORIES, round_.diagnostics.category_warning, ()
     for text in secure_aggregation_limits.warnings(context):
         yield NoticeCode.SECURE_AGGREGATION, text, ()
     if not round_.is_evaluation:

@@ -64,6 +64,12 @@ class RoundContext:
         if any(getattr(self.round, name) != value for name, value in fields.items()):
             self.round, self.changed = replace(self.round, **fields), True
 
+    def update_group(self, group: str, **fields: Any) -> None:
+        """Update fields in one of the round's groups, such as its "tally"."""
+        before = getattr(self.round, group)
+        if any(getattr(before, name) != value for name, value in fields.items()):
+            self.update_round(**{group: replace(before, **fields)})
+
     def emit(self, *effects: Effect) -> None:
         """Add effects to those that the coordinator performs after handling the current event."""
         self.changes.emit(*effects)
@@ -85,7 +91,8 @@ class RoundContext:
         for proplet_id, participant in everyone.items():
             self.changes.put(PARTICIPANT, self._id(proplet_id), participant)
         stragglers = tuple((carried_over or {}).values())
-        self.update_round(
+        self.update_group(
+            "tally",
             invited=len(names),
             held=sum(straggler.held is not None for straggler in stragglers),
             failures=sum(straggler.failed is not None for straggler in stragglers),
@@ -99,7 +106,7 @@ class RoundContext:
             INVITED, self.round.round_id, InvitedParticipants((*self.invited, proplet_id))
         )
         self.changes.put(PARTICIPANT, self._id(proplet_id), Participant(since=launch))
-        self.update_round(invited=self.round.invited + 1)
+        self.update_group("tally", invited=self.round.tally.invited + 1)
 
     def update_participant(self, proplet_id: str, **fields: Any) -> None:
         """Update fields of an invited participant, and adjust the round's counters."""
@@ -109,12 +116,17 @@ class RoundContext:
             return
         self.changes.put(PARTICIPANT, self._id(proplet_id), after)
         round_ = self.round
-        self.update_round(
-            updates=round_.updates + (after.accepted is not None) - (before.accepted is not None),
-            held=round_.held + (after.held is not None) - (before.held is not None),
-            failures=round_.failures + (after.failed is not None) - (before.failed is not None),
-            out=round_.out + after.cannot_contribute - before.cannot_contribute,
-            diverged=round_.diverged + after.diverged - before.diverged,
+        self.update_group(
+            "tally",
+            updates=round_.tally.updates
+            + (after.accepted is not None)
+            - (before.accepted is not None),
+            held=round_.tally.held + (after.held is not None) - (before.held is not None),
+            failures=round_.tally.failures
+            + (after.failed is not None)
+            - (before.failed is not None),
+            out=round_.tally.out + after.cannot_contribute - before.cannot_contribute,
+            diverged=round_.tally.diverged + after.diverged - before.diverged,
         )
 
     def store_base_tensor_shapes(
@@ -189,7 +201,7 @@ class RoundContext:
 
     def accepted_updates(self) -> Iterator[AcceptedUpdate]:
         """Yield the accepted updates in request order, or their secure sum as a single update."""
-        if (fit := self.round.fit) is not None and self.round.updates:
+        if (fit := self.round.fit) is not None and self.round.tally.updates:
             metrics = {"loss": fit.training_loss or 0.0}
             yield AcceptedUpdate("", fit.training_rows, metrics)
             return
@@ -252,7 +264,7 @@ class RoundContext:
 
     def is_reserve(self, proplet_id: str) -> bool:
         """Return whether a participant is a standby device that was called into the round."""
-        return any(call.who == proplet_id for call in self.round.called)
+        return any(call.who == proplet_id for call in self.round.reserve_calls)
 
     @property
     def start_request_rejection(self) -> RejectedRoundStartRequest | None:

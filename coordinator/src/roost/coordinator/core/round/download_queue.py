@@ -133,7 +133,7 @@ def _is_needed(changes: StateChanges, offer: FetchUpdate) -> bool:
     participant = changes.get(PARTICIPANT, key)
     return (
         round_ is not None
-        and (round_.is_collecting_updates or round_.max_staleness > 0)
+        and (round_.is_collecting_updates or round_.stragglers.max_staleness > 0)
         and participant is not None
         and participant.accepted is None
     )

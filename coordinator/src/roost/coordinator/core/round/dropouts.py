@@ -57,7 +57,7 @@ def stop_waiting_for_dropouts(context: RoundContext) -> None:
         if (task := context.task(proplet_id))
         and not (participant.succeeded and round_.policy.is_summed)
     }
-    if round_.invited - round_.out - len(departed) < min(
+    if round_.tally.possible - len(departed) < min(
         round_.policy.target_update_count, round_.quorum
     ):
         return

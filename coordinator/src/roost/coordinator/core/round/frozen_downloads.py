@@ -39,7 +39,7 @@ def record_downloads(context: RoundContext) -> int | None:
     if part is None:
         return None
     changes.put(ROUND_PART, round_.round_id, None)
-    if round_.short_copy or part.size > _MAX_BYTES:
+    if round_.origin.short_copy or part.size > _MAX_BYTES:
         return 0
     saved = 0
     for device, participant in context.participants():

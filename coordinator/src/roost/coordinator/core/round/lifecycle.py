@@ -191,7 +191,7 @@ def _check_can_open(context: RoundContext, *, all_seen: bool, is_listed: bool) -
 def _check_model_fits(context: RoundContext) -> Transition | None:
     """Return a failure if the model fits on too few devices for the round to complete."""
     round_, unfit = context.round, find_unfit_devices(context)
-    able = round_.invited + len(round_.policy.reserve) - len(unfit)
+    able = round_.tally.invited + len(round_.policy.reserve) - len(unfit)
     if not unfit or able >= round_.policy.sufficient_update_count:
         return None
     message = f"{round_.model_uri} does not fit on {'. '.join(_summarize_problems(unfit))}"
@@ -253,7 +253,7 @@ def _guard_open(context: RoundContext) -> Transition | None:
         return Transition(TransitionTrigger.QUORUM) if fit.is_done else None
     if context.round.policy.is_summed:
         return _guard_secure_aggregation(context)
-    if context.round.updates >= context.round.quorum:
+    if context.round.tally.updates >= context.round.quorum:
         return Transition(TransitionTrigger.QUORUM)
     return _not_launched(context) or _check_quorum_reachable(context) or _at_deadline(context)
 
@@ -300,19 +300,19 @@ def _check_total(context: RoundContext, total: SecureSum) -> Transition | None:
 
 def _check_contributor_count(context: RoundContext) -> Transition:
     round_ = context.round
-    if round_.updates >= round_.policy.sufficient_update_count:
+    if round_.tally.updates >= round_.policy.sufficient_update_count:
         return Transition(TransitionTrigger.QUORUM)
     reasons = "; ".join(
         _summarize_problems({**failure_reasons(context), **absence_reasons(context)})
     )
-    message = f"{round_.updates} of {round_.policy.k} updates are in the sum: {reasons}"
+    message = f"{round_.tally.updates} of {round_.policy.k} updates are in the sum: {reasons}"
     message += _dropout_hint(context) + _timeout_hint(context)
     return Transition(TransitionTrigger.UNREACHABLE, UNREACHABLE_QUORUM, message)
 
 
 def _check_quorum_reachable(context: RoundContext) -> Transition | None:
     round_ = context.round
-    count, policy, since = round_.updates, round_.policy, round_.unreachable_since
+    count, policy, since = round_.tally.updates, round_.policy, round_.tally.unreachable_since
     if since is None or context.at - since < GRACE_S:
         return None
     if count >= policy.sufficient_update_count:
@@ -336,7 +336,7 @@ def _progress(context: RoundContext) -> str:
     round_ = context.round
     if sent := len(participants_with_masked_updates(context)):
         return f"{sent} of {round_.policy.k} masked updates"
-    return f"{round_.updates} of {round_.policy.k} updates"
+    return f"{round_.tally.updates} of {round_.policy.k} updates"
 
 
 def _dropout_hint(context: RoundContext) -> str:
@@ -348,11 +348,11 @@ def _dropout_hint(context: RoundContext) -> str:
     if not round_.policy.is_summed:
         return ""
     # Before the deadline, devices that have neither sent nor failed may still be training.
-    is_early = context.at < round_.deadline and not round_.updates
+    is_early = context.at < round_.deadline and not round_.tally.updates
     left = (
-        round_.invited - round_.out
+        round_.tally.possible
         if is_early
-        else round_.updates + len(participants_with_masked_updates(context))
+        else round_.tally.updates + len(participants_with_masked_updates(context))
     )
     if not fewest_to_unmask(context) <= left < round_.policy.sufficient_update_count:
         return ""
@@ -363,7 +363,7 @@ def _at_deadline(context: RoundContext) -> Transition | None:
     round_ = context.round
     if context.at < round_.deadline:
         return None
-    if round_.updates >= round_.policy.sufficient_update_count:
+    if round_.tally.updates >= round_.policy.sufficient_update_count:
         return Transition(TransitionTrigger.CUT_OFF)
     return _timeout_transition(
         context, _summarize_problems({**failure_reasons(context), **absence_reasons(context)})
@@ -373,11 +373,11 @@ def _at_deadline(context: RoundContext) -> Transition | None:
 def _timeout_transition(context: RoundContext, awaited: list[str]) -> Transition:
     round_ = context.round
     head = f"{_progress(context)} within {round_.policy.timeout_s:g} s"
-    if round_.policy.waits or round_.is_overtime:
+    if round_.policy.waits or round_.timing.is_overtime:
         head = f"{_progress(context)} within {round_.time_limit_s:.0f} s"
-    elif round_.extension_s:
-        head += f" and {round_.extension_s:.0f} s more for transfers"
-    more = [round_.message] if round_.message else []
+    elif round_.timing.extension_s:
+        head += f" and {round_.timing.extension_s:.0f} s more for transfers"
+    more = [round_.outcome.message] if round_.outcome.message else []
     message = "; ".join([head, *more, *awaited]) + _dropout_hint(context)
     return Transition(TransitionTrigger.TIME_UP, TIMED_OUT, message)
 
@@ -391,7 +391,11 @@ def _guard_aggregating(context: RoundContext) -> Transition | None:
         )
     if context.round.publication is not None:
         return Transition(TransitionTrigger.AVERAGED)
-    return Transition(TransitionTrigger.NO_AVERAGE) if context.round.reason is not None else None
+    return (
+        Transition(TransitionTrigger.NO_AVERAGE)
+        if context.round.outcome.reason is not None
+        else None
+    )
 
 
 def _guard_publishing(context: RoundContext) -> Transition | None:

@@ -11,7 +11,7 @@ from typing import Final
 
 from roost.chassis.pending_changes import Kind
 from roost.coordinator.core.model.tensor_shapes import Tensors
-from roost.coordinator.core.round.retry_state import TaskRetry
+from roost.coordinator.core.round.feature_state import TaskRetry
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.pooled_metrics import PooledValues

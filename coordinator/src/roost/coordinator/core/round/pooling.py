@@ -109,12 +109,13 @@ def record_pooled_metrics(context: RoundContext) -> None:
     is_baseline = round_.is_evaluation and is_local_baseline(round_.round_id)
     if not is_baseline:
         pool = _pool(_base_model_values(context))
-        notices = merge_notices(round_.notices, _notices(context, pool))
-        scores = limit_metrics(pool.scores, MAX_METRICS, round_.objective)
-        context.update_round(pooled_scores=scores, totals=pool.totals, notices=notices)
+        notices = merge_notices(round_.diagnostics.notices, _notices(context, pool))
+        scores = limit_metrics(pool.scores, MAX_METRICS, round_.metrics.objective)
+        context.update_group("metrics", pooled_scores=scores, totals=pool.totals)
+        context.update_group("diagnostics", notices=notices)
     for device, participant in context.participants():
         if participant.pooled:
-            own = _own_scores(participant.pooled, round_.objective) if is_baseline else {}
+            own = _own_scores(participant.pooled, round_.metrics.objective) if is_baseline else {}
             context.update_participant(device, pooled={}, own_scores=own)
 
 
@@ -148,7 +149,7 @@ def _notices(context: RoundContext, pool: _Pool) -> Iterator[Notice]:
             "with `fl.metrics.total`",
         )
     means = sorted((evaluated - pool.scores.keys()) | trained)
-    if context.round.updates < _MIN_DEVICES:
+    if context.round.tally.updates < _MIN_DEVICES:
         return
     if mistakable := [name for name in means if _NOT_ADDITIVE.search(name)]:
         text = (
@@ -168,7 +169,7 @@ def _sum_notices(context: RoundContext) -> Iterator[Notice]:
     if extension is None or extension.has_appendix or not extension.appendix_values:
         return
     experiment = experiment_of(context)
-    if extension.appendix_devices < context.round.updates:
+    if extension.appendix_devices < context.round.tally.updates:
         text = (
             "no pooled metrics: secure aggregation carries them only if every participant supports "
             "that; upgrade Roost in every participant's program"

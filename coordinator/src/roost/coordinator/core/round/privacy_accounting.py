@@ -40,7 +40,7 @@ def record_spend(context: RoundContext) -> None:
         return
     carried = unrecorded_spend_by_base_model(context.changes).get(base.topic, ())
     privacy = compose_spend((*base.mechanisms, *carried, *round_mechanisms(context)), dp_sgd.delta)
-    context.update_round(privacy=privacy, carried=carried)
+    context.update_group("accounting", spent=privacy, carried=carried)
 
 
 def carry_over_spend(changes: StateChanges, round_: Round) -> None:
@@ -49,15 +49,21 @@ def carry_over_spend(changes: StateChanges, round_: Round) -> None:
         return
     index = changes.get(kinds.MODEL_INDEX, "")
     beside, base = dict(unrecorded_spend_by_base_model(changes)), round_.model_uri
-    if round_.model_topic is None:
+    if round_.outcome.model_topic is None:
         own = round_mechanisms(RoundContext(changes, round_, round_.started_at))
         beside[base] = combine_mechanisms((*beside.get(base, ()), *own))
     else:
-        beside[base] = subtract_mechanisms(beside.get(base, ()), round_.carried)
-    if round_.worse_than is not None and round_.needs_rollback and round_.privacy is not None:
-        topic = MODEL.format(name=model_name(base), version=round_.worse_than)
+        beside[base] = subtract_mechanisms(beside.get(base, ()), round_.accounting.carried)
+    if (
+        round_.outcome.worse_than is not None
+        and round_.needs_rollback
+        and round_.accounting.spent is not None
+    ):
+        topic = MODEL.format(name=model_name(base), version=round_.outcome.worse_than)
         better = index.find(topic) if index else None
-        since = subtract_mechanisms(round_.privacy.gaussian, (better and better.mechanisms) or ())
+        since = subtract_mechanisms(
+            round_.accounting.spent.gaussian, (better and better.mechanisms) or ()
+        )
         beside[topic] = combine_mechanisms((*beside.get(topic, ()), *since))
     # No round can start from an evicted version, so drop its entry.
     kept = {uri: sums for uri, sums in beside.items() if sums and (not index or index.find(uri))}
@@ -96,14 +102,16 @@ def round_mechanisms(context: RoundContext) -> Mechanisms:
     There are none if it was not launched, or every device refused it.
     """
     dp_sgd = context.round.policy.dp_sgd
-    is_free = context.round.reason == NOT_LAUNCHED.name or did_all_participants_refuse(context)
+    is_free = context.round.outcome.reason == NOT_LAUNCHED.name or did_all_participants_refuse(
+        context
+    )
     return () if dp_sgd is None or is_free else dp_sgd.mechanisms()
 
 
 def did_all_participants_refuse(context: RoundContext) -> bool:
     """Return whether every participant refused the round, so that it spent no privacy budget."""
     round_ = context.round
-    if round_.updates or not 0 < round_.invited <= round_.failures:
+    if round_.tally.updates or not 0 < round_.tally.invited <= round_.tally.failures:
         return False
     # A failure is recorded as its reason code, then a colon and the details.
     failures = (participant.failed or "" for _, participant in context.participants())

@@ -63,7 +63,7 @@ def mean_metrics(context: RoundContext) -> dict[str, float]:
     """Return the metrics averaged over the accepted updates, in the order of the start request."""
     return weighted_metrics(
         ((update.num_samples, update.metrics) for update in context.accepted_updates()),
-        context.round.objective,
+        context.round.metrics.objective,
     )
 
 
@@ -80,7 +80,7 @@ def base_evaluation(context: RoundContext) -> Evaluation:
     )
     combine = mean_evaluation_with_spread if is_requested else mean_evaluation
     evaluations = (update.base_evaluation for update in context.accepted_updates())
-    return with_pooled_scores(context.round, combine(evaluations, context.round.objective))
+    return with_pooled_scores(context.round, combine(evaluations, context.round.metrics.objective))
 
 
 def starting_model_evaluation(context: RoundContext) -> Evaluation:
@@ -89,14 +89,18 @@ def starting_model_evaluation(context: RoundContext) -> Evaluation:
     For stale updates, those models are older than the round's base model.
     """
     evaluations = (update.evaluation for update in context.accepted_updates())
-    return with_pooled_scores(context.round, mean_evaluation(evaluations, context.round.objective))
+    return with_pooled_scores(
+        context.round, mean_evaluation(evaluations, context.round.metrics.objective)
+    )
 
 
 def with_pooled_scores(round_: Round, means: Evaluation) -> Evaluation:
     """Add a round's pooled scores to the means of its evaluations."""
-    if not round_.pooled_scores:
+    if not round_.metrics.pooled_scores:
         return means
-    return limit_metrics({**means, **round_.pooled_scores}, MAX_METRICS, round_.objective)
+    return limit_metrics(
+        {**means, **round_.metrics.pooled_scores}, MAX_METRICS, round_.metrics.objective
+    )
 
 
 def evaluating_participants(context: RoundContext) -> Iterator[str]:
@@ -128,7 +132,7 @@ def traffic_bytes(context: RoundContext) -> int:
     round_, total = context.round, 0
     if round_.base is None:
         return total
-    compression = _QUANTIZATION_RATIO if round_.short_copy and round_.base.binary else 1
+    compression = _QUANTIZATION_RATIO if round_.origin.short_copy and round_.base.binary else 1
     for proplet_id, participant in context.participants():
         accepted = participant.accepted
         if not round_.policy.is_fit and downloads_model(context, proplet_id, participant):
@@ -139,7 +143,7 @@ def traffic_bytes(context: RoundContext) -> int:
 
 def staleness_by_participant(context: RoundContext) -> dict[str, int]:
     """Return the staleness of each accepted stale update, by participant."""
-    if not context.round.earlier:
+    if not context.round.stragglers.launches:
         return {}
     accepted = (
         (name, participant.accepted)
@@ -160,14 +164,14 @@ def reserve_calls(round_: Round) -> dict[str, ReserveCall] | None:
     """Return the calls that brought standby devices into a round, by proplet, or None if none."""
     return {
         call.who: ReserveCall(why=call.why, after_s=call.after_s, launch=call.launch)
-        for call in round_.called
+        for call in round_.reserve_calls
     } or None
 
 
 def _needed(round_: Round) -> int | None:
     """Return how many invited participants must respond if that is below the quorum, else None."""
     policy = round_.policy
-    needed = max(0, policy.target_update_count - len(policy.reserve) + len(round_.called))
+    needed = max(0, policy.target_update_count - len(policy.reserve) + len(round_.reserve_calls))
     return needed if needed < policy.k else None
 
 
@@ -189,31 +193,31 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         model_uri=round_.model_uri,
         k_of_n=round_.policy.k,
         needed=_needed(round_),
-        participants=round_.invited,
-        updates=round_.updates,
+        participants=round_.tally.invited,
+        updates=round_.tally.updates,
         staleness=dict(islice(staleness_by_participant(context).items(), MAX_MISSING_SHOWN)),
         missing=missing,
         offline=tuple(name for name in missing if context.is_offline(name)),
         transfers=dict(transfers.unfinished_transfers(context, missing)) or None,
         failed=first_task_failures(context),
-        failures=round_.failures,
-        notices=round_.notices,
-        device_failures=round_.device_failures
+        failures=round_.tally.failures,
+        notices=round_.diagnostics.notices,
+        device_failures=round_.diagnostics.device_failures
         if final
         else build_failures(context, first_task_failures(context)),
-        refusals=dict(round_.refusals),
-        last_refusal=round_.last_refusal,
-        ignored_fields=round_.ignored_fields or None,
+        refusals=dict(round_.rejections.by_reason),
+        last_refusal=round_.rejections.last,
+        ignored_fields=round_.origin.ignored_fields or None,
         time_left_s=None
         if final or round_.policy.is_fit
         else round(max(0.0, round_.deadline - context.at), 3),
         timeout_is_default=(round_.policy.waits and not final) or None,
-        message=round_.message or _describe_open_round(context, sent),
+        message=round_.outcome.message or _describe_open_round(context, sent),
         measure_on=round_.policy.measure_on,
         evaluation=_reported_evaluation(context)
         if is_measured and not round_.policy.is_row_count_only
         else {},
-        privacy=round_.privacy,
+        privacy=round_.accounting.spent,
         reserve=reserve_calls(round_),
         fit=round_.fit,
         retain_models=None if final else _models_to_retain(context),
@@ -227,9 +231,9 @@ def _describe_open_round(context: RoundContext, sent: set[str]) -> str | None:
     if context.round.status is not _S.OPEN:
         return None
     if not sent:
-        return context.round.wait_status
+        return context.round.timing.wait_status
     masked = f"masked updates that await unmasking: {len(sent)}"
-    text = "; ".join(filter(None, (context.round.wait_status, masked)))
+    text = "; ".join(filter(None, (context.round.timing.wait_status, masked)))
     infos = ((name, context.changes.get(kinds.PROPLET, name)) for name in sorted(sent))
     if absent := [name for name, info in infos if info and info.unavailable_since is not None]:
         text += f"; unmasking may need {abbreviate_names(absent, 3)} (offline or asleep)"
@@ -252,13 +256,14 @@ def _models_to_retain(context: RoundContext) -> tuple[str, ...]:
     proplets = (context.changes.get(kinds.PROPLET, proplet_id) for proplet_id in context.invited)
     if not any(info and info.capabilities.needs_retained_chunks for info in proplets):
         return ()
-    return (quantized_topic(round_.model_uri) if round_.short_copy else round_.model_uri,)
+    return (quantized_topic(round_.model_uri) if round_.origin.short_copy else round_.model_uri,)
 
 
 def first_task_failures(context: RoundContext) -> dict[str, str]:
     """Return the reasons for the first task failures, by participant, while they are stored."""
     participants = (
-        (proplet_id, context.participant(proplet_id)) for proplet_id in context.round.first_failed
+        (proplet_id, context.participant(proplet_id))
+        for proplet_id in context.round.diagnostics.first_failed
     )
     return {
         proplet_id: participant.failed
@@ -279,8 +284,8 @@ def device_faults(context: RoundContext) -> dict[str, str]:
 def final_device_failures(context: RoundContext) -> tuple[DeviceFailure, ...]:
     """Return a finished round's failures. An absent device is at fault only after a timeout."""
     round_ = context.round
-    timed_out = round_.reason == TIMED_OUT.name or (
-        round_.reason == NO_SUM.name and round_duration_s(round_) >= round_.time_limit_s
+    timed_out = round_.outcome.reason == TIMED_OUT.name or (
+        round_.outcome.reason == NO_SUM.name and round_duration_s(round_) >= round_.time_limit_s
     )
     absent = absence_reasons(context) if timed_out and round_.base else {}
     return build_failures(context, device_faults(context) | absent)
@@ -293,44 +298,45 @@ def make_outcome(
     round_ = context.round
     completed = round_.status is RoundStatus.COMPLETED
     publication, averaging = round_.publication, round_.policy.averaging
-    ended_at = round_.ended_at or context.at
+    ended_at = round_.outcome.ended_at or context.at
     outcome = RoundComplete(
         round_id=round_.round_id,
         outcome=round_.status,
-        reason=round_.reason,
-        message=round_.message,
-        notices=round_.notices,
-        device_failures=round_.device_failures,
+        reason=round_.outcome.reason,
+        message=round_.outcome.message,
+        notices=round_.diagnostics.notices,
+        device_failures=round_.diagnostics.device_failures,
         end_time=format_time(context.changes.clock_steps.wall_time(ended_at), "UTC"),
-        worse_than=round_.worse_than,
-        model_version=round_.version,
-        model_topic=round_.model_topic,
+        worse_than=round_.outcome.worse_than,
+        model_version=round_.outcome.version,
+        model_topic=round_.outcome.model_topic,
         model_digest=publication.digest if completed and publication else None,
         base_model=round_.model_uri or None,
-        updates=round_.updates,
+        updates=round_.tally.updates,
         staleness=staleness_by_participant(context),
         samples=total_samples(context),
         traffic=traffic_bytes(context),
         cached_traffic=cached_traffic,
         metrics=mean_metrics(context),
         base_evaluation=base_evaluation(context),
-        pooled=tuple(round_.pooled_scores) or None,
-        totals={name: total.to_array().tolist() for name, total in round_.totals.items()} or None,
+        pooled=tuple(round_.metrics.pooled_scores) or None,
+        totals={name: total.to_array().tolist() for name, total in round_.metrics.totals.items()}
+        or None,
         measure_on=round_.policy.measure_on,
         verdicts=participant_verdicts(context),
         duration_s=round_duration_s(round_),
         strategy=averaging.strategy if averaging else None,
         strategy_settings=dict(averaging.settings) if averaging else None,
-        strategy_resumed=round_.resumed,
-        non_trainable=round_.non_trainable,
+        strategy_resumed=round_.diagnostics.resumed,
+        non_trainable=round_.diagnostics.non_trainable,
         work=work,
         unchanged=participants_with_unchanged_weights(context),
         reserve=reserve_calls(round_),
-        privacy=round_.privacy,
+        privacy=round_.accounting.spent,
         fit=round_.fit,
         order=start_request_fields(context.start_payload),
-        ignored_fields=round_.ignored_fields or None,
-        last_refusal=None if completed else round_.last_refusal,
+        ignored_fields=round_.origin.ignored_fields or None,
+        last_refusal=None if completed else round_.rejections.last,
     )
     return PublishedRoundOutcome(outcome.encode().decode(), outcome.traffic)
 
@@ -357,17 +363,17 @@ def outcome_message(round_id: str, outcome: PublishedRoundOutcome, expiry_s: flo
 
 def round_duration_s(round_: Round) -> float:
     """Return the seconds from the request to the end of the round, or 0 while it is running."""
-    lasted = (round_.ended_at or round_.started_at) - round_.started_at
+    lasted = (round_.outcome.ended_at or round_.started_at) - round_.started_at
     return round(min(_MAX_DURATION_S, max(0.0, lasted)), 3)
 
 
 def describe_result(round_: Round) -> str:
     """Describe a round's result in a few words."""
     if round_.status is RoundStatus.COMPLETED:
-        topic = round_.model_topic
+        topic = round_.outcome.model_topic
         return f"completed, {topic}" if topic else f"completed: {round_.model_uri} was evaluated"
     if round_.status is RoundStatus.FAILED:
-        return f"failed, {round_.reason}"
+        return f"failed, {round_.outcome.reason}"
     return str(round_.status)
 
 
@@ -378,23 +384,23 @@ def log_event(context: RoundContext) -> Note:
     fields = {
         "round_id": round_.round_id,
         "base": round_.model_uri,
-        "model": round_.model_topic,
-        "updates": round_.updates,
-        "invited": round_.invited,
+        "model": round_.outcome.model_topic,
+        "updates": round_.tally.updates,
+        "invited": round_.tally.invited,
         "k": round_.policy.k,
         "samples": total_samples(context),
         "metrics": mean_metrics(context),
         "base_evaluation": base_evaluation(context),
-        "refusals": dict(round_.refusals),
-        "failures": round_.failures or None,
+        "refusals": dict(round_.rejections.by_reason),
+        "failures": round_.tally.failures or None,
         "failed": first_task_failures(context),
         "seconds": round_duration_s(round_),
-        "message": round_.message,
+        "message": round_.outcome.message,
     }
     return note(
         "round.completed" if completed else "round.failed",
-        "info" if completed and round_.worse_than is None else "warning",
-        round_.reason,
+        "info" if completed and round_.outcome.worse_than is None else "warning",
+        round_.outcome.reason,
         **{name: value for name, value in fields.items() if value not in (None, "", {})},
     )
 
@@ -405,15 +411,15 @@ def participant_verdicts(context: RoundContext) -> dict[str, str]:
     if context.secure_sum is not None:
         absent = dict.fromkeys(context.secure_sum.excluded, _EXCLUDED) | absent
     absent |= dict.fromkeys(participants_with_masked_updates(context), MASKED)
-    absent = {call.who: MISSING for call in context.round.called} | absent
-    default = STILL_TRAINING if context.round.max_staleness else MISSING
+    absent = {call.who: MISSING for call in context.round.reserve_calls} | absent
+    default = STILL_TRAINING if context.round.stragglers.max_staleness else MISSING
     by_participant = {
         name: ACCEPTED
         if participant.accepted
         else _failure_reason(context, name, participant) or absent.get(name, default)
         for name, participant in context.participants()
     }
-    uninvited = context.round.uninvited
+    uninvited = context.round.rejections.uninvited
     return {**by_participant, **({UNINVITED: f"{uninvited} refused"} if uninvited else {})}
 
 
@@ -438,7 +444,7 @@ def min_sum_size(context: RoundContext) -> int:
 
 def fewest_to_unmask(context: RoundContext) -> int:
     """Return the fewest masked updates with which a round's secure sum can be unmasked."""
-    helpers = 2 * context.round.invited // 3 + 1  # More than two thirds must help.
+    helpers = 2 * context.round.tally.invited // 3 + 1  # More than two thirds must help.
     return max(min_sum_size(context), helpers)
 
 
@@ -476,7 +482,7 @@ def absence_reasons(context: RoundContext) -> dict[str, str]:
 def _absence_reason(context: RoundContext, proplet_id: str, *, in_full: bool) -> str:
     if context.round.base is None:
         culprit = (
-            context.round.reason == UNKNOWN_PARTICIPANT.name
+            context.round.outcome.reason == UNKNOWN_PARTICIPANT.name
             and not context.has_presence_from(proplet_id)
         )
         return UNKNOWN_PARTICIPANT.name if culprit else NOT_ASKED

@@ -13,8 +13,8 @@ from roost.coordinator.core.planning import device_readiness
 from roost.coordinator.core.round import admission, device_speeds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
+from roost.coordinator.core.round.feature_state import ReserveCallRecord
 from roost.coordinator.core.round.participants import TRAINING, participant_key
-from roost.coordinator.core.round.state import ReserveCallRecord
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.planning.device_speeds import (
@@ -45,7 +45,7 @@ def invite_reserves_if_needed(context: RoundContext) -> None:
     expected = _count_expected(context, is_late=is_late)
     reason = f"{expected} of {policy.target_update_count} participants were able to respond"
     if is_late:
-        responses = round_.updates + round_.held
+        responses = round_.tally.updates + round_.tally.held
         answered = f"{responses} of {policy.target_update_count} participants had responded"
         reason = f"{answered} after {policy.reserve_after_s:g} s"
     shortfall = max(0, policy.target_update_count - expected)
@@ -57,8 +57,8 @@ def invite_reserves_if_needed(context: RoundContext) -> None:
 
 def _count_expected(context: RoundContext, *, is_late: bool) -> int:
     """Count the updates that have arrived or can still be expected."""
-    called = {reserve_call.who for reserve_call in context.round.called}
-    return context.round.updates + sum(
+    called = {reserve_call.who for reserve_call in context.round.reserve_calls}
+    return context.round.tally.updates + sum(
         participant.held is not None
         or (
             (proplet_id in called or not is_late)
@@ -71,7 +71,7 @@ def _count_expected(context: RoundContext, *, is_late: bool) -> int:
 
 def _call_proplet(context: RoundContext, proplet_id: str, why: str) -> None:
     round_ = context.round
-    launch = reserve_launch_id(round_.round_id, len(round_.called) + 1)
+    launch = reserve_launch_id(round_.round_id, len(round_.reserve_calls) + 1)
     after_s = round(max(0.0, context.at - round_.started_at), 3)
     reserve_call = ReserveCallRecord(proplet_id, why, after_s, launch, _steps(context, proplet_id))
     start = build_reserve_start_request(context, reserve_call)
@@ -83,11 +83,10 @@ def _call_proplet(context: RoundContext, proplet_id: str, why: str) -> None:
         proplet_id, steps=reserve_call.steps, update_scale=_update_scale(context, reserve_call)
     )
     context.update_round(
-        called=(*round_.called, reserve_call),
-        earlier=(*round_.earlier, launch),
-        # The reserve replaces the stragglers, so the round does not wait for them as well.
+        reserve_calls=(*round_.reserve_calls, reserve_call),
         policy=replace(round_.policy, k=round_.policy.target_update_count),
     )
+    context.update_group("stragglers", launches=(*round_.stragglers.launches, launch))
     _launch(context, start)
     context.emit(note("reserve.called", round_id=round_.round_id, proplet=proplet_id, why=why))
 
@@ -144,14 +143,14 @@ def build_reserve_start_request(context: RoundContext, reserve_call: ReserveCall
     ):
         fields |= {name: {reserve_call.who: RawJsonNumber(str(value))}} if value else {}
     ordinary = ROUND_EVALUATE if round_.is_evaluation else ROUND_START
-    topic = attributed_topic(round_.requester, ordinary.template)
+    topic = attributed_topic(round_.origin.requester, ordinary.template)
     expiry_s = max(_MIN_TIME_LEFT_S, round_.deadline - context.at)
-    payload, label = dump_compact(fields).encode(), sender_properties(round_.requester)
+    payload, label = dump_compact(fields).encode(), sender_properties(round_.origin.requester)
     return Publish(topic, payload, expiry_s=expiry_s, properties=label, durable=False)
 
 
 def resend_reserve_requests(context: RoundContext) -> None:
     """Resend the start requests for standby proplets whose tasks have not appeared."""
-    for reserve_call in context.round.called:
+    for reserve_call in context.round.reserve_calls:
         if context.task(reserve_call.who) is None:
             _launch(context, build_reserve_start_request(context, reserve_call))

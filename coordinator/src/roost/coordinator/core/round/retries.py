@@ -16,11 +16,11 @@ from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
+from roost.coordinator.core.round.feature_state import MAX_RETRIES, TaskRetry
 from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.participants import Participant
 from roost.coordinator.core.round.reports import min_sum_size
-from roost.coordinator.core.round.retry_state import MAX_RETRIES, TaskRetry
 from roost.coordinator.core.round.task_tracking import (
     MAX_DETAILED_FAILURES,
     build_cancel_request,
@@ -65,7 +65,9 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
     if task.held_attempt is None:
         if task.status.final:
             _withdraw(context, proplet_id)
-    elif round_.is_collecting_updates or round_.max_staleness:  # Otherwise it was just cancelled.
+    elif (
+        round_.is_collecting_updates or round_.stragglers.max_staleness
+    ):  # Otherwise it was just cancelled.
         _on_failure_held(context, proplet_id, participant, task)
 
 
@@ -153,13 +155,13 @@ def save_quorum(context: RoundContext) -> None:
     Otherwise count the retries in progress as failed, so that the outcome gives their errors.
     """
     round_ = context.round
-    possible, needed = round_.invited - round_.out, _count_needed(context)
+    possible, needed = round_.tally.possible, _count_needed(context)
     if possible >= needed:
         return
     if possible + len(round_.retries.undecided) >= needed:
         _grant_retries(context)
-    is_lost = context.round.invited - context.round.out < needed
-    if is_lost and round_.retries.granted and round_.unreachable_since is None:
+    is_lost = context.round.tally.possible < needed
+    if is_lost and round_.retries.granted and round_.tally.unreachable_since is None:
         for proplet_id, participant in context.participants_without_update():
             if (retry := participant.retry) and not _may_still_release(context, participant, retry):
                 record_failure(context, proplet_id, retry.failure)
@@ -200,7 +202,7 @@ def advance_retries(context: RoundContext) -> None:
 def _decide(context: RoundContext) -> None:
     """Give up the held failures if they cannot matter, or retry them if too few others remain."""
     round_, needed = context.round, _count_needed(context)
-    delivered = expected = round_.updates
+    delivered = expected = round_.tally.updates
     for proplet_id, participant in context.participants_without_update():
         has_delivered = round_.policy.is_summed and participant.succeeded
         delivered += has_delivered
@@ -208,7 +210,7 @@ def _decide(context: RoundContext) -> None:
             participant.cannot_contribute or has_dropped_out(context, proplet_id)
         )
     undecided = round_.retries.undecided
-    if delivered >= needed or round_.invited - round_.out + len(undecided) < needed:
+    if delivered >= needed or round_.tally.possible + len(undecided) < needed:
         _give_up(context, undecided)
     elif expected < needed:
         _grant_retries(context)
@@ -225,7 +227,7 @@ def _count_needed(context: RoundContext) -> int:
 def _grant_retries(context: RoundContext) -> None:
     """Schedule a retry of each held failure, unless it is too late or the program has a bug."""
     round_ = context.round
-    is_bug = round_.retries.slow_crashes >= max(2, round_.invited)
+    is_bug = round_.retries.slow_crashes >= max(2, round_.tally.invited)
     for proplet_id in round_.retries.undecided:
         participant = context.participant(proplet_id)
         assert participant is not None
@@ -237,9 +239,12 @@ def _grant_retries(context: RoundContext) -> None:
             continue
         retry = replace(retry, count=retry.count + 1, due_at=due_at)
         context.update_participant(proplet_id, failed=None, retry=retry)
-        others = tuple(name for name in context.round.first_failed if name != proplet_id)
+        others = tuple(
+            name for name in context.round.diagnostics.first_failed if name != proplet_id
+        )
         retries = replace(context.round.retries, granted=context.round.retries.granted + 1)
-        context.update_round(first_failed=others, retries=retries)
+        context.update_group("diagnostics", first_failed=others)
+        context.update_round(retries=retries)
         schedule_missing_data_check_by(context, due_at)
         reason = retry.failure.partition(":")[0]
         text = f"retrying a task that failed ({reason}), at most {MAX_RETRIES} times"
@@ -251,7 +256,7 @@ def _grant_retries(context: RoundContext) -> None:
 
 def close(context: RoundContext) -> None:
     """Record the errors that retries overcame, and give up a closing round's held failures."""
-    if context.round.max_staleness:  # Any other round cancels all its unfinished tasks.
+    if context.round.stragglers.max_staleness:  # Any other round cancels all its unfinished tasks.
         _give_up(context, context.round.retries.undecided)
     context.update_round(retries=replace(context.round.retries, undecided=()))
     if not context.round.retries.granted:
@@ -278,4 +283,6 @@ def _withdraw(context: RoundContext, proplet_id: str) -> None:
 
 def _notify(context: RoundContext, text: str, proplet_id: str, level: str) -> None:
     notice = Notice.of(NoticeCode.RETRY, text, [proplet_id], level)
-    context.update_round(notices=merge_notices(context.round.notices, [notice]))
+    context.update_group(
+        "diagnostics", notices=merge_notices(context.round.diagnostics.notices, [notice])
+    )

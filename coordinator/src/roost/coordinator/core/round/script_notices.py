@@ -9,4 +9,6 @@ def record_script_warnings(context: RoundContext, proplet_id: str, task: TaskInf
     """Add a task's warnings to its round, unless another request with the same id launched it."""
     if task and task.warnings and task.start_sha256 == context.launched_by(proplet_id).start_sha256:
         notices = (Notice.of(NoticeCode.SCRIPT, text, [proplet_id]) for text in task.warnings)
-        context.update_round(notices=merge_notices(context.round.notices, notices))
+        context.update_group(
+            "diagnostics", notices=merge_notices(context.round.diagnostics.notices, notices)
+        )

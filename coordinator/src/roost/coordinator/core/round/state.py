@@ -4,13 +4,21 @@ A round holds only counters. Per-participant state is in `participants`, so the 
 update does not depend on the number of participants.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
 from roost.coordinator.core.aggregation.state import StrategyConfig
 from roost.coordinator.core.model.state import BaseModelVersion, ModelPublication
-from roost.coordinator.core.round.retry_state import RoundRetries
+from roost.coordinator.core.round.feature_state import (
+    PrivacyAccounting,
+    Rejections,
+    ReserveCallRecord,
+    RoundDiagnostics,
+    RoundMetrics,
+    RoundOrigin,
+    RoundRetries,
+    Stragglers,
+)
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import (
     EvaluationStart,
@@ -21,11 +29,8 @@ from roost.protocol.round.messages import (
     RoundStatus,
     UpdateType,
 )
-from roost.protocol.round.notices import DeviceFailure, Notice
-from roost.protocol.round.pooled_metrics import PooledValues
-from roost.protocol.round.privacy import DpSgd, Mechanisms, Spent
+from roost.protocol.round.privacy import DpSgd
 from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model, total_time_s
-from roost.wire.requester import Requester
 
 _UNMASK_TIMEOUT_S: Final = 70.0
 
@@ -123,28 +128,81 @@ class Policy:
 
 
 @dataclass(frozen=True, slots=True)
-class ReserveCallRecord:
-    """A record that a reserve proplet was called into a round.
+class Tally:
+    """The participant counts that decide whether a round has reached its quorum, or still can.
 
     Attributes:
-        who: The proplet's id.
-        why: A human-readable reason.
-        after_s: Seconds from the start of the round to the call.
-        launch: The `round_id` of the start request that launched its task.
-        steps: The number of training steps assigned to fit the round's time budget, or 0 if the
-            round has none.
+        invited: The number of participants. `InvitedParticipants` lists them.
+        updates: The number of accepted updates.
+        held: The number of updates held until the base model has been read.
+        failures: The number of participants whose tasks cannot deliver an update.
+        out: The number of participants with no accepted update and none still expected.
+        diverged: The number of those participants whose training produced NaN or infinity.
+        unreachable_since: When participant failures first made k unreachable.
     """
 
-    who: str
-    why: str
-    after_s: float
-    launch: str
-    steps: int = 0
+    invited: int = 0
+    updates: int = 0
+    held: int = 0
+    failures: int = 0
+    out: int = 0
+    diverged: int = 0
+    unreachable_since: float | None = None
+
+    @property
+    def possible(self) -> int:
+        """The number of updates that the round has or can still receive."""
+        return self.invited - self.out
+
+
+@dataclass(frozen=True, slots=True)
+class RoundTiming:
+    """The progress of a round's wait for its updates.
+
+    Attributes:
+        extension_s: The seconds that transfers, or a wait that has ended, added to the timeout.
+        is_overtime: Whether the round has waited for participants beyond its default timeout.
+        wait_status: Whom the round waits for and since when, or None in its first five minutes.
+        checks: The number of times that missing task states and updates were requested.
+        check_at: When they are requested next.
+    """
+
+    extension_s: float = 0.0
+    is_overtime: bool = False
+    wait_status: str | None = None
+    checks: int = 0
+    check_at: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The end of a round: one new version, or the reason why there is none.
+
+    Attributes:
+        version: The number of the new version, once the index lists it.
+        model_topic: The topic of the new version, once the index lists it.
+        worse_than: The version to roll back to if the model became much worse.
+        reason: The reason code of the failure.
+        message: The explanation of a failure, the warnings of a completed round, or the service
+            that a running round waits for.
+        ended_at: When the round finished, in epoch seconds.
+    """
+
+    version: int | None = None
+    model_topic: str | None = None
+    worse_than: int | None = None
+    reason: str | None = None
+    message: str | None = None
+    ended_at: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Round:
     """The state of one round.
+
+    A round collects updates until it has its quorum (`tally`) or its timeout passes (`timing`). It
+    then aggregates them (`publication`), and ends with a new version (`outcome`). The fields after
+    `outcome` belong to optional features and to reporting; `feature_state` describes them.
 
     Attributes:
         round_id: The round's id.
@@ -153,53 +211,9 @@ class Round:
         policy: The rules for running the round.
         status: The current status.
         started_at: When the request was received, in epoch seconds.
-        invited: The number of participants. `InvitedParticipants` lists them.
         base: The base model, once the model index has listed it.
-        updates: The number of accepted updates.
-        held: The number of updates held until the base model has been read.
-        failures: The number of participants whose tasks cannot deliver an update.
-        out: The number of participants with no accepted update and none still expected.
-        diverged: The number of those participants whose training produced NaN or infinity.
-        first_failed: The first participants whose tasks failed, shown in the live state.
-        refusals: The number of rejected updates, by reason.
-        uninvited: The number of updates from devices that were not invited.
-        last_refusal: A human-readable description of the last rejection.
-        unreachable_since: When participant failures first made k unreachable.
-        checks: The number of times that missing task states and updates were requested.
-        check_at: When they are requested next.
         publication: The aggregated model that is being published.
-        version: The number of the new version, once the index lists it.
-        model_topic: The topic of the new version, once the index lists it.
-        reason: The reason code of the failure.
-        message: A human-readable explanation of a failure, or the warnings of a completed round.
-        ended_at: When the round finished, in epoch seconds.
-        columns: The data features reported by the first accepted update.
-        resumed: Whether the strategy resumed from its state for the base model, or None if the
-            strategy is stateless.
-        objective: The declared objective, once the round has closed, or None.
-        pooled_scores: The base model's scores that were derived from totals over all participants.
-        totals: The summed counts and arrays to publish, compressed.
-        worse_than: The version to roll back to if the model became much worse.
-        max_staleness: The number of later rounds in which its updates still count after it
-            closes. Reset to 0 once the next round takes over its stragglers.
-        earlier: The rounds whose participants were still training when this one started, and the
-            launches of its reserve.
-        short_copy: Whether devices fetch the quantized copy of the base model.
-        non_trainable: The number of non-trainable tensors in the model, or None if not checked.
-        lost_attribute: An attribute that the strategy changed on itself, or None.
-        category_warning: The warning about categories that it did not train, or None.
-        privacy: The privacy spend including this round, or None if there is no guarantee.
-        carried: The part of that spend incurred by other rounds with the same base model.
-        called: The reserve proplets that were called.
-        extension_s: The seconds that transfers, or a wait that has ended, added to the timeout.
-        is_overtime: Whether it has waited for participants beyond its default timeout.
-        wait_status: Whom it waits for and since when, or None during its first five minutes.
-        requester: The user who started it, or None if the request named nobody.
-        ignored_fields: The unknown fields of its request.
-        frees_id: Whether its id can be used again if it never opens, because no task has run.
-        notices: Its notes and warnings, which may still grow after it has finished.
-        device_failures: The failures of its first participants, once it has finished.
-        retries: The failures that it may still retry.
+        reserve_calls: The reserve proplets that were called.
         fit: The published progress of a fit, or None for another kind of round.
     """
 
@@ -209,67 +223,37 @@ class Round:
     policy: Policy
     status: RoundStatus
     started_at: float
-    invited: int = 0
     base: BaseModelVersion | None = None
-    updates: int = 0
-    held: int = 0
-    failures: int = 0
-    out: int = 0
-    diverged: int = 0
-    first_failed: tuple[str, ...] = ()
-    refusals: Mapping[str, int] = field(default_factory=dict)
-    uninvited: int = 0
-    last_refusal: str | None = None
-    unreachable_since: float | None = None
-    checks: int = 0
-    check_at: float | None = None
+    tally: Tally = field(default_factory=Tally)
+    timing: RoundTiming = field(default_factory=RoundTiming)
     publication: ModelPublication | None = None
-    version: int | None = None
-    model_topic: str | None = None
-    reason: str | None = None
-    message: str | None = None
-    ended_at: float | None = None
-    worse_than: int | None = None
-    columns: str = ""
-    resumed: bool | None = None
-    max_staleness: int = 0
-    earlier: tuple[str, ...] = ()
-    short_copy: bool = False
-    non_trainable: int | None = None
-    lost_attribute: str | None = None
-    category_warning: str | None = None
-    privacy: Spent | None = None
-    carried: Mechanisms = ()
-    called: tuple[ReserveCallRecord, ...] = ()
-    extension_s: float = 0.0
-    is_overtime: bool = False
-    wait_status: str | None = None
-    requester: Requester | None = None
-    ignored_fields: tuple[str, ...] = ()
-    frees_id: bool = False
-    notices: tuple[Notice, ...] = ()
-    device_failures: tuple[DeviceFailure, ...] = ()
-    objective: str | None = None
+    outcome: Outcome = field(default_factory=Outcome)
+
+    origin: RoundOrigin = field(default_factory=RoundOrigin)
+    rejections: Rejections = field(default_factory=Rejections)
+    diagnostics: RoundDiagnostics = field(default_factory=RoundDiagnostics)
+    metrics: RoundMetrics = field(default_factory=RoundMetrics)
+    stragglers: Stragglers = field(default_factory=Stragglers)
+    reserve_calls: tuple[ReserveCallRecord, ...] = ()
     retries: RoundRetries = field(default_factory=RoundRetries)
-    pooled_scores: Mapping[str, float] = field(default_factory=dict)
-    totals: Mapping[str, PooledValues] = field(default_factory=dict)
+    accounting: PrivacyAccounting = field(default_factory=PrivacyAccounting)
     fit: FitStatus | None = None
 
     @property
     def is_id_free(self) -> bool:
         """Whether the round failed without opening, so that another request may take its id."""
-        return self.frees_id and self.status.final and self.base is None
+        return self.origin.frees_id and self.status.final and self.base is None
 
     @property
     def timeout_at(self) -> float:
         """The time by which participants must respond unless the round waits, in epoch seconds."""
-        return self.started_at + self.policy.timeout_s + self.extension_s
+        return self.started_at + self.policy.timeout_s + self.timing.extension_s
 
     @property
     def time_limit_s(self) -> float:
         """The seconds that participants have in total."""
         limit_s = self.policy.deadline_s if self.policy.waits else None
-        return limit_s or self.policy.timeout_s + self.extension_s
+        return limit_s or self.policy.timeout_s + self.timing.extension_s
 
     @property
     def deadline(self) -> float:
@@ -288,7 +272,7 @@ class Round:
     @property
     def needs_rollback(self) -> bool:
         """Whether the version that the round produced must be rolled back."""
-        return self.worse_than is not None and self.policy.on_worse is OnWorse.ROLL_BACK
+        return self.outcome.worse_than is not None and self.policy.on_worse is OnWorse.ROLL_BACK
 
     @property
     def is_evaluation(self) -> bool:
@@ -303,7 +287,7 @@ class Round:
     @property
     def has_closed_or_reached_quorum(self) -> bool:
         """Whether the round has closed or reached its quorum, so that no further update counts."""
-        return not self.is_collecting_updates or self.updates >= self.quorum
+        return not self.is_collecting_updates or self.tally.updates >= self.quorum
 
     @property
     def quorum(self) -> int:
@@ -313,8 +297,8 @@ class Round:
         them did, which points to the request rather than a device, or too few would remain for the
         strategy.
         """
-        others = self.invited - self.diverged
-        if not self.diverged or others < max(self.diverged, self.policy.strategy_needs):
+        others = self.tally.invited - self.tally.diverged
+        if not self.tally.diverged or others < max(self.tally.diverged, self.policy.strategy_needs):
             return self.policy.k
         return min(self.policy.k, others)
 

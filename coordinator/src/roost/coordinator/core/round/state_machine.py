@@ -236,8 +236,8 @@ def _timer_fired(context: RoundContext, event: TimerFired) -> None:
             fetch_base_model(context, round_.base)
         case "publish" if round_.status is RoundStatus.PUBLISHING:
             _advance_publication(context, resend=True)
-            context.update_round(
-                message="waiting for the model server to list the model; is it running?"
+            context.update_group(
+                "outcome", message="waiting for the model server to list the model; is it running?"
             )
 
 
@@ -285,13 +285,14 @@ def _base_read(context: RoundContext, event: BaseModelRead) -> None:
     if event.frozen_part:
         context.changes.put(frozen_downloads.ROUND_PART, context.round.round_id, event.frozen_part)
     base = replace(base, shapes=event.shapes, f16=event.f16, new_classes=event.new_classes)
-    context.update_round(base=base, message=None)
+    context.update_round(base=base)
+    context.update_group("outcome", message=None)
     validate_held_updates(context)
 
 
 def _base_unavailable(context: RoundContext, event: BaseModelUnavailable) -> None:
     context.emit(SetTimer(f"base/{context.round.round_id}", event.at + BASE_RETRY_S))
-    context.update_round(message=f"waiting for the base model: {event.detail}")
+    context.update_group("outcome", message=f"waiting for the base model: {event.detail}")
 
 
 def _new_ancestry(context: RoundContext, base_version: int) -> ancestry.Ancestry:
@@ -317,18 +318,20 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
         event.digest,
         round_.base.binary,
         round_.base.version,
-        limit_metrics(mean_metrics(context), MAX_LABEL_METRICS, round_.objective),
+        limit_metrics(mean_metrics(context), MAX_LABEL_METRICS, round_.metrics.objective),
         parent_evaluation=limit_metrics(
-            base_evaluation(context), MAX_LABEL_METRICS, round_.objective
+            base_evaluation(context), MAX_LABEL_METRICS, round_.metrics.objective
         ),
-        privacy=round_.privacy,
+        privacy=round_.accounting.spent,
         ancestry=_new_ancestry(context, round_.base.version),
         code=ModelCode.combine(code_reports(context)),
     )
-    findings = {"resumed": event.resumed, "non_trainable": event.non_trainable}
-    context.update_round(publication=publication, lost_attribute=event.lost_attribute, **findings)
+    context.update_round(publication=publication)
     warning = untrained_categories_warning(event.untrained, round_.base.version, round_.policy)
-    context.update_round(category_warning=warning)
+    context.update_group("diagnostics", resumed=event.resumed, non_trainable=event.non_trainable)
+    context.update_group(
+        "diagnostics", lost_attribute=event.lost_attribute, category_warning=warning
+    )
     for proplet_id, participant in context.participants() if event.unchanged else ():
         if participant.accepted and participant.accepted.spool in event.unchanged:
             context.update_participant(proplet_id, unchanged=True)
@@ -336,7 +339,7 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
 
 def _aggregation_failed(context: RoundContext, event: AggregationFailed) -> None:
     if context.round.status is RoundStatus.AGGREGATING:
-        context.update_round(reason=event.refusal.name, message=event.detail)
+        context.update_group("outcome", reason=event.refusal.name, message=event.detail)
 
 
 _Handlers: TypeAlias = Mapping[type[Any], Callable[[RoundContext, Any], None]]
@@ -383,7 +386,7 @@ def _watch_quorum(context: RoundContext) -> None:
     An update may be in transit.
     """
     round_ = context.round
-    since, timer = round_.unreachable_since, f"grace/{round_.round_id}"
+    since, timer = round_.tally.unreachable_since, f"grace/{round_.round_id}"
     is_stuck = round_.status is RoundStatus.OPEN and is_quorum_unreachable(round_)
     if is_stuck and round_.policy.reserve:
         reserve_participants.invite_reserves_if_needed(context)
@@ -392,10 +395,10 @@ def _watch_quorum(context: RoundContext) -> None:
         retries.save_quorum(context)
         is_stuck = is_quorum_unreachable(context.round)
     if is_stuck and since is None:
-        context.update_round(unreachable_since=context.at)
+        context.update_group("tally", unreachable_since=context.at)
         context.emit(SetTimer(timer, context.at + GRACE_S))
     elif not is_stuck and since is not None:
-        context.update_round(unreachable_since=None)
+        context.update_group("tally", unreachable_since=None)
         context.emit(ClearTimer(timer))
 
 
@@ -414,5 +417,5 @@ def apply_transition(context: RoundContext, transition: Transition) -> None:
     context.update_round(status=target)
     if transition.refusal is not None:
         message = f"{(transition.message or '').rstrip('.')}. {transition.refusal.cure}"
-        context.update_round(reason=transition.refusal.name, message=message)
+        context.update_group("outcome", reason=transition.refusal.name, message=message)
     ENTRY_ACTIONS[target](context)

@@ -72,7 +72,7 @@ def _open(context: RoundContext) -> None:
 
 
 def _aggregating(context: RoundContext) -> None:
-    context.update_round(objective=declared_objective(context))
+    context.update_group("metrics", objective=declared_objective(context))
     record_pooled_metrics(context)
     round_ = context.round
     assert round_.base is not None
@@ -121,7 +121,7 @@ def _completed(context: RoundContext) -> None:
     if context.round.is_evaluation:
         decline = check_test_result(context, experiment_of(context))
         record_warnings(context, decline)
-        context.update_round(ended_at=context.at)
+        context.update_group("outcome", ended_at=context.at)
         return
     assert publication is not None
     assert index is not None
@@ -130,12 +130,12 @@ def _completed(context: RoundContext) -> None:
     close_fit(context)
     ancestry.forget_unlisted(context.changes, index)
     context.changes.put(ancestry.KIND, version.topic, publication.ancestry)
-    listed = {"version": version.version, "model_topic": version.topic}
-    context.update_round(objective=declared_objective(context))
-    decline = find_degradation(context, context.round.objective)
+    context.update_group("metrics", objective=declared_objective(context))
+    decline = find_degradation(context, context.round.metrics.objective)
     record_warnings(context, decline)
     worse_than = decline and decline.rollback_version
-    context.update_round(**listed, worse_than=worse_than, ended_at=context.at)
+    context.update_group("outcome", version=version.version, model_topic=version.topic)
+    context.update_group("outcome", worse_than=worse_than, ended_at=context.at)
     context.emit(versioning.clear_retry_timer(publication), DropOutgoing(context.round.round_id))
 
 
@@ -146,12 +146,13 @@ def _failed(context: RoundContext) -> None:
         context.emit(
             versioning.clear_retry_timer(publication), DropOutgoing(publication.publish_id)
         )
-    context.update_round(max_staleness=0, publication=None)
+    context.update_group("stragglers", max_staleness=0)
+    context.update_round(publication=None)
     privacy_accounting.record_spend(context)
     discard_pooled_values(context)
     close_fit(context)
     _close(context)
-    context.update_round(ended_at=context.at)
+    context.update_group("outcome", ended_at=context.at)
 
 
 def _close(context: RoundContext) -> None:
@@ -162,7 +163,7 @@ def _close(context: RoundContext) -> None:
     context.emit(*(ClearTimer(key) for key in _timers(context.round)))
     discard_updates(context)
     retries.close(context)
-    if not context.round.max_staleness:
+    if not context.round.stragglers.max_staleness:
         cancel_running_tasks(context)
         reject_held_updates(context)
         missing = context.participants_without_update()

@@ -43,7 +43,11 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
     proplet_id, task, round_ = event.participant, event.task, context.round
     participant = context.participant(proplet_id)
     foreign = task.start_sha256 != context.launched_by(proplet_id).start_sha256
-    if not (round_.is_collecting_updates or round_.max_staleness) or participant is None or foreign:
+    if (
+        not (round_.is_collecting_updates or round_.stragglers.max_staleness)
+        or participant is None
+        or foreign
+    ):
         unwanted = participant is None or participant.accepted is None or foreign
         if unwanted and not task.status.final:
             context.emit(build_cancel_request(task, "no longer needed"))
@@ -69,7 +73,9 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
 
 def record_task_failure(context: RoundContext, proplet_id: str, task: TaskInfo) -> None:
     """Record that a participant's task ended, or awaits a retry, without an update."""
-    reason = task.failure_text if context.round.failures < MAX_DETAILED_FAILURES else task.name
+    reason = (
+        task.failure_text if context.round.tally.failures < MAX_DETAILED_FAILURES else task.name
+    )
     record_failure(context, proplet_id, add_upgrade_hint(reason))
     context.update_participant(proplet_id, failed_by_numbers=mentions_divergence(task.failure_text))
 
@@ -93,21 +99,21 @@ def _build_resend_request(task: TaskInfo) -> Publish:
 
 def record_failure(context: RoundContext, proplet_id: str, why: str) -> None:
     """Record why a task cannot deliver an update. Only the first reason is kept."""
-    participant, first = context.participant(proplet_id), context.round.first_failed
+    participant, first = context.participant(proplet_id), context.round.diagnostics.first_failed
     if participant is None or participant.failed is not None:
         return
     context.update_participant(proplet_id, failed=why)
     if len(first) < MAX_DETAILED_FAILURES:
-        context.update_round(first_failed=(*first, proplet_id))
+        context.update_group("diagnostics", first_failed=(*first, proplet_id))
 
 
 def schedule_missing_data_check_by(context: RoundContext, at: float) -> None:
     """Schedule the check for missing task states and updates by `at`, and reset its backoff."""
-    due = context.round.check_at
+    due = context.round.timing.check_at
     if due is None or at < due:
         # Never postpone it, or a stream of successful tasks could delay the check indefinitely.
         schedule_missing_data_check(context, at)
-    context.update_round(checks=0)
+    context.update_group("timing", checks=0)
 
 
 def build_cancel_request(task: TaskInfo, reason: str) -> Publish:
@@ -121,7 +127,7 @@ def cancel_running_tasks(context: RoundContext, spare: Container[str] = ()) -> N
     """Cancel the running tasks whose updates are no longer needed, except those in `spare`."""
     round_ = context.round
     # Otherwise the sum server would unmask the updates that it already has.
-    abandons_sum = round_.policy.is_summed and round_.reason == CANCELLED.name
+    abandons_sum = round_.policy.is_summed and round_.outcome.reason == CANCELLED.name
     reason = ABANDON_SUM if abandons_sum else f"round {round_.status}"
     for proplet_id, _ in context.participants_without_update():
         task = context.task(proplet_id)
@@ -183,10 +189,10 @@ def discard_unneeded_update(context: RoundContext, proplet_id: str) -> None:
 
 def is_quorum_unreachable(round_: Round) -> bool:
     """Return whether the quorum is unreachable and further waiting cannot help."""
-    policy, possible = round_.policy, round_.invited - round_.out
+    policy, possible = round_.policy, round_.tally.possible
     if possible >= round_.quorum:
         return False
-    return possible < policy.sufficient_update_count or possible == round_.updates
+    return possible < policy.sufficient_update_count or possible == round_.tally.updates
 
 
 def request_missing_data(context: RoundContext) -> None:
@@ -196,7 +202,7 @@ def request_missing_data(context: RoundContext) -> None:
     """
     if context.connection is None:
         # Requests would only queue up in memory. The next connection starts with a check.
-        context.update_round(check_at=None)
+        context.update_group("timing", check_at=None)
         return
     round_ = context.round
     context.resume_download_queue()
@@ -212,8 +218,8 @@ def request_missing_data(context: RoundContext) -> None:
         remaining_s = max(1.0, round_.deadline - context.at)
         start = context.start_payload.encode()
         ordinary = ROUND_EVALUATE if round_.is_evaluation else ROUND_START
-        topic = attributed_topic(round_.requester, ordinary.template)
-        label = sender_properties(round_.requester)
+        topic = attributed_topic(round_.origin.requester, ordinary.template)
+        label = sender_properties(round_.origin.requester)
         context.emit(Publish(topic, start, expiry_s=remaining_s, properties=label, durable=False))
         admission.decide(context.changes, round_.start_sha256, accepted=True)
     owing = [
@@ -227,8 +233,8 @@ def request_missing_data(context: RoundContext) -> None:
     confirm_held_tasks(context)
     if (total := context.secure_sum) is not None and total.is_lost:
         context.emit(build_secure_total_request(SUM_RESEND, round_.round_id))
-    context.update_round(checks=round_.checks + 1)
-    wait = backoff(context.round.checks, FIRST_CHECK_S, MAX_CHECK_INTERVAL_S)
+    context.update_group("timing", checks=round_.timing.checks + 1)
+    wait = backoff(context.round.timing.checks, FIRST_CHECK_S, MAX_CHECK_INTERVAL_S)
     schedule_missing_data_check(
         context, context.at + (wait if len(overdue) == len(owing) else UPDATE_TRANSIT_S)
     )
@@ -251,4 +257,4 @@ def _is_update_missing(context: RoundContext, proplet_id: str, participant: Part
 def schedule_missing_data_check(context: RoundContext, at: float) -> None:
     """Schedule a round's next check for missing task states and updates."""
     context.emit(SetTimer(missing_data_timer_key(context.round), at))
-    context.update_round(check_at=at)
+    context.update_group("timing", check_at=at)

@@ -82,7 +82,8 @@ def check_test_result(
     # A test round cannot carry the discarded version's privacy spend over; a manual rollback does.
     request = experiment.request
     policy = replace(round_.policy, on_worse=None if experiment.privacy else request.on_worse)
-    context.update_round(policy=policy, worse_than=earlier.version)
+    context.update_round(policy=policy)
+    context.update_group("outcome", worse_than=earlier.version)
     message = f"{round_.model_uri} is much worse than {earlier.topic} on the test set: {change}"
     return _degradation(context, earlier, message)
 
@@ -137,7 +138,7 @@ def _with_pooled_scores(
     context: RoundContext, earlier_id: str, earlier: Evaluation, now: Evaluation
 ) -> tuple[Evaluation, Evaluation]:
     """Add two rounds' pooled scores to their paired means, if the pairs cover all their samples."""
-    if not context.round.pooled_scores or not (
+    if not context.round.metrics.pooled_scores or not (
         round_ := context.changes.get(kinds.ROUND, earlier_id)
     ):
         return earlier, now
@@ -294,7 +295,7 @@ def unchanged_parameters_warning(context: RoundContext) -> str | None:
     idle = participants_with_unchanged_weights(context)
     if not idle:
         return None
-    if len(idle) == context.round.updates:
+    if len(idle) == context.round.tally.updates:
         return (
             "the model learned nothing in this round: no update changed its parameters. "
             f"{_UNCHANGED_HINT}"
@@ -322,7 +323,7 @@ def format_participants(participants: tuple[str, ...]) -> str:
 
 def lost_state_warning(context: RoundContext) -> str | None:
     """Return a warning if the strategy stored something on itself while it aggregated."""
-    name = context.round.lost_attribute
+    name = context.round.diagnostics.lost_attribute
     return name and (
         f"the strategy changed self.{name}, but the next round has a new instance: keep arrays in "
         "`block.state`, and count rounds with `block.rounds`"

@@ -88,7 +88,7 @@ def _extend_timeout(context: RoundContext, needed_s: float) -> None:
     if not context.at < round_.timeout_at < context.at + needed_s:
         return
     length_s = min(policy.deadline_s, context.at + needed_s + _EXTENSION_STEP_S - round_.started_at)
-    context.update_round(extension_s=max(0.0, length_s - policy.timeout_s))
+    context.update_group("timing", extension_s=max(0.0, length_s - policy.timeout_s))
     context.set_deadline_timer()
 
 

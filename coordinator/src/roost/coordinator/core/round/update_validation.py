@@ -63,7 +63,7 @@ def receive_update(context: RoundContext, arrival: ReceivedUpdate) -> None:
     ):
         participant = context.participant(sender)
         if participant is not None and participant.held is None:
-            context.update_participant(sender, held=arrival, turn=context.round.held)
+            context.update_participant(sender, held=arrival, turn=context.round.tally.held)
             return
         problem = DUPLICATE, "another update from this device is awaiting validation"
     _accept(context, arrival, problem)
@@ -103,8 +103,8 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
         reject_update(context, arrival.sender, problem)
         context.emit(DropSpools((arrival.spool,)))
         return
-    if arrival.columns and not context.round.columns:
-        context.update_round(columns=arrival.columns)
+    if arrival.columns and not context.round.diagnostics.columns:
+        context.update_group("diagnostics", columns=arrival.columns)
     earlier = context.earlier_assignment(arrival.sender)
     late = earlier.late if earlier else None
     accepted = AcceptedUpdate(
@@ -124,7 +124,7 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
             round_id=context.round.round_id,
             participant=arrival.sender,
             num_samples=arrival.num_samples,
-            updates=context.round.updates,
+            updates=context.round.tally.updates,
             k=context.round.policy.k,
             staleness=late.staleness if late else 0,
         )
@@ -134,15 +134,15 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
 def validate_held_updates(context: RoundContext) -> None:
     """Validate the updates that a round has held back, in order of arrival."""
     for arrival in take_held_updates(context):
-        if context.round.has_closed_or_reached_quorum and context.round.max_staleness:
-            context.update_participant(arrival.sender, held=arrival, turn=context.round.held)
+        if context.round.has_closed_or_reached_quorum and context.round.stragglers.max_staleness:
+            context.update_participant(arrival.sender, held=arrival, turn=context.round.tally.held)
         else:
             _accept(context, arrival, _sender_problem(context, arrival.sender))
 
 
 def take_held_updates(context: RoundContext) -> list[ReceivedUpdate]:
     """Remove and return the updates held for the base model or the next round, oldest first."""
-    if not context.round.held:
+    if not context.round.tally.held:
         return []
     held = [
         (participant.turn, participant.held)
@@ -181,13 +181,15 @@ def reject_update(context: RoundContext, sender: str, problem: Problem) -> None:
     """Count a rejected update and record the reason for the round's outcome."""
     refusal, detail = problem
     participant, round_ = context.participant(sender), context.round
-    is_over = round_.ended_at is not None and not round_.max_staleness
+    is_over = round_.outcome.ended_at is not None and not round_.stragglers.max_staleness
     if participant is not None and participant.accepted is None and not is_over:
         context.update_participant(
             sender, refused=refusal.name, refusal_detail=detail[:MAX_TEXT_CHARS]
         )
-    context.update_round(
-        uninvited=round_.uninvited + (participant is None and context.is_participant_list_stored)
+    context.update_group(
+        "rejections",
+        uninvited=round_.rejections.uninvited
+        + (participant is None and context.is_participant_list_stored),
     )
     count_refusal(context, refusal, f"{sender}: {refusal.name} ({refusal.code}): {detail}")
 
@@ -195,8 +197,10 @@ def reject_update(context: RoundContext, sender: str, problem: Problem) -> None:
 def count_refusal(context: RoundContext, refusal: Refusal, message: str) -> None:
     """Count a rejection on the round, show it in the round's state and log it."""
     round_ = context.round
-    count = round_.refusals.get(refusal.name, 0) + 1
-    context.update_round(refusals={**round_.refusals, refusal.name: count}, last_refusal=message)
+    count = round_.rejections.by_reason.get(refusal.name, 0) + 1
+    context.update_group(
+        "rejections", by_reason={**round_.rejections.by_reason, refusal.name: count}, last=message
+    )
     context.emit(
         note("update.refused", "warning", refusal.name, round_id=round_.round_id, last=message)
     )
@@ -214,7 +218,7 @@ def _sender_problem(context: RoundContext, sender: str) -> Problem | None:
         return NOT_INVITED, f"'{sender}' is not a participant of this round"
     if participant is not None and participant.accepted is not None:
         return DUPLICATE, "an update from this device was already accepted"
-    if round_.has_closed_or_reached_quorum and not round_.max_staleness:
+    if round_.has_closed_or_reached_quorum and not round_.stragglers.max_staleness:
         return LATE, f"the round is {round_.status}"
     task = context.task(sender)
     if task is not None and task.start_sha256 != context.launched_by(sender).start_sha256:
@@ -264,10 +268,13 @@ def _columns_problem(round_: Round, arrival: ReceivedUpdate) -> Problem | None:
 
     Different names are allowed, since device owners may name the same feature differently.
     """
-    columns, expected = (text.split(", ") for text in (arrival.columns, round_.columns))
+    columns, expected = (text.split(", ") for text in (arrival.columns, round_.diagnostics.columns))
     if columns == expected or sorted(columns) != sorted(expected):
         return None
-    return OTHER_COLUMNS, f"its columns are {arrival.columns}; other updates have {round_.columns}"
+    return (
+        OTHER_COLUMNS,
+        f"its columns are {arrival.columns}; other updates have {round_.diagnostics.columns}",
+    )
 
 
 def _shape_problem(context: RoundContext, arrival: ReceivedUpdate) -> Problem | None:

@@ -60,9 +60,9 @@ def review(context: RoundContext) -> None:
         if not participant.cannot_contribute and name not in masked
     ]
     if is_reported:
-        context.update_round(wait_status=_describe_wait(context, pending))
+        context.update_group("timing", wait_status=_describe_wait(context, pending))
     if is_due:
-        _continue_or_stop(context, pending, round_.updates + len(masked))
+        _continue_or_stop(context, pending, round_.tally.updates + len(masked))
 
 
 def _continue_or_stop(context: RoundContext, pending: list[str], delivered: int) -> None:
@@ -78,11 +78,11 @@ def _continue_or_stop(context: RoundContext, pending: list[str], delivered: int)
     elif is_local_baseline(round_.round_id) or is_promotion_round(round_.round_id):
         is_useful = bool(awaited)  # A missing device would end its baseline, or the comparison.
     else:
-        is_useful = (round_.is_overtime or round_.is_evaluation) and any(
+        is_useful = (round_.timing.is_overtime or round_.is_evaluation) and any(
             _is_working(context, name) for name in awaited
         )
     if is_useful:
-        context.update_round(is_overtime=True)
+        context.update_group("timing", is_overtime=True)
         return
     if policy.is_summed:
         cancel_running_tasks(context)  # The sum is then unmasked without them.
@@ -90,7 +90,10 @@ def _continue_or_stop(context: RoundContext, pending: list[str], delivered: int)
             return  # It now waits for the committee.
     extension_s = context.at - round_.started_at - policy.timeout_s
     context.update_round(policy=replace(policy, waits=False))
-    context.update_round(extension_s=extension_s if round_.is_overtime else round_.extension_s)
+    context.update_group(
+        "timing",
+        extension_s=extension_s if round_.timing.is_overtime else round_.timing.extension_s,
+    )
     context.set_deadline_timer()
 
 

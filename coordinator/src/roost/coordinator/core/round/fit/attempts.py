@@ -110,7 +110,7 @@ def send_attempt(context: RoundContext) -> None:
         timeout_s=attempt_timeout_s(context),
     )
     spool = run.checkpoint.spool
-    context.emit(LaunchSum(round_.round_id, start, spool, run.is_full, round_.requester))
+    context.emit(LaunchSum(round_.round_id, start, spool, run.is_full, round_.origin.requester))
 
 
 def discard_attempt(context: RoundContext) -> None:

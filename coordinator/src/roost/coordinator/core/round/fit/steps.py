@@ -136,7 +136,7 @@ def _advanced(context: RoundContext, event: FitAdvanced) -> None:
         upload_bytes=before.upload_bytes + _answer_bytes(before),
     )
     context.changes.put(FIT, context.round.round_id, run)
-    context.update_round(wait_status=None)
+    context.update_group("timing", wait_status=None)
     shown = context.round.fit or FitStatus()
     counters = {"sums": shown.sums, "trees": shown.trees}
     if run.is_done or event.status.model_copy(update=counters) != shown:
@@ -250,7 +250,9 @@ def _timer_fired(context: RoundContext, _event: TimerFired) -> None:
 
 def _notify(context: RoundContext, code: NoticeCode, text: str, level: str) -> None:
     notice = Notice.of(code, text, level=level)
-    context.update_round(notices=merge_notices(context.round.notices, [notice]))
+    context.update_group(
+        "diagnostics", notices=merge_notices(context.round.diagnostics.notices, [notice])
+    )
 
 
 HANDLERS: Final[Mapping[type[Any], Callable[[RoundContext, Any], None]]] = {

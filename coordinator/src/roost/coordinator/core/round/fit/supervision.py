@@ -56,7 +56,7 @@ def check(context: RoundContext) -> None:
         else:
             attempts.check_at(context, run.retry_at)
     is_notable = attempts.offline_devices(context) or waited_s >= REPORT_AFTER_S
-    context.update_round(wait_status=describe_wait(context) if is_notable else None)
+    context.update_group("timing", wait_status=describe_wait(context) if is_notable else None)
 
 
 def _connected_at(context: RoundContext) -> float:
