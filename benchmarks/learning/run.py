@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from roost.cli.digits import Split, write_xy
-from roost.client.modeling.architectures import accuracy
 from roost.client.mqtt.connection import BrokerConnection
+from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import parse_model
 from roost.site.state_dir import StateDir
 

@@ -8,7 +8,7 @@ import time
 from dataclasses import replace
 
 import torch
-from roost.client.modeling.torch_graph.converter import convert_module
+from roost.modeling.torch_graph.converter import convert_module
 
 from benchmarks.networks.models import Workload, workloads
 from scripts.graph_driver import Case, WasmDriver

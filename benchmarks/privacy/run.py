@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 from roost.cli.chart import draw
 from roost.client.digits import Split, demo_partitions, write_xy
-from roost.client.modeling.architectures import accuracy
+from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import parse_model
 from roost.site.state_dir import StateDir
 

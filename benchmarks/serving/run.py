@@ -14,10 +14,10 @@ from typing import Any, Final
 
 import numpy as np
 import onnxruntime
-from roost.client.modeling.architectures import init_mlp
-from roost.client.modeling.graph_onnx.export import export_graph_onnx
-from roost.client.modeling.onnx_export import export_onnx
 from roost.client_wasm import guest_path
+from roost.modeling.architectures import init_mlp
+from roost.modeling.graph_onnx.export import export_graph_onnx
+from roost.modeling.onnx_export import export_onnx
 from roost.protocol.round.formats.model import Model, ModelFormat, encode_model
 from roost.protocol.task.proplet_requests import StartTask
 from roost.protocol.task.request import LineFormat, Restart, TaskInput, TaskSpec, TaskStream

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import numpy as np
 from roost.cli.digits import Split, load_digits, split_off_test
-from roost.client.modeling.architectures import accuracy, init_mlp
+from roost.modeling.architectures import accuracy, init_mlp
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentStart
 

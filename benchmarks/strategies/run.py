@@ -14,9 +14,9 @@ from typing import Any, Final
 import numpy as np
 from roost.cli.chart import draw
 from roost.cli.digits import Split, load_digits, partition_non_iid, split_off_test
-from roost.client.modeling.architectures import accuracy, init_mlp
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.core.aggregation.strategy_loader import load
+from roost.modeling.architectures import accuracy, init_mlp
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
 
 METHOD: Final = (

@@ -5,7 +5,7 @@ import time
 import numpy as np
 import roost.train as fl
 from roost.client.demo import LAYERS
-from roost.client.modeling.architectures import init_mlp
+from roost.modeling.architectures import init_mlp
 
 NAMES = ("layers.0.weight", "layers.0.bias", "layers.1.weight", "layers.1.bias")
 model = {name: array.copy() for name, array in init_mlp(LAYERS, 0).items()}

@@ -15,7 +15,7 @@ from roost.client import connect
 from roost.client.demo import HYPERPARAMS, MOUNT
 from roost.client.deployment import Roost
 from roost.client.digits import Split, write_xy
-from roost.client.modeling.architectures import accuracy
+from roost.modeling.architectures import accuracy
 from roost.protocol.round.messages import RoundComplete
 from roost.site.ports import free_port
 from roost.site.state_dir import StateDir

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from roost.client.demo import HYPERPARAMS, LAYERS
 from roost.client.digits import Split
-from roost.client.modeling.architectures import accuracy, init_mlp
+from roost.modeling.architectures import accuracy, init_mlp
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentStart, RoundStart
 

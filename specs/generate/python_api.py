@@ -82,7 +82,11 @@ def _parse(value: Callable[..., Any]) -> ast.stmt:
 
 def _fields(cls: type) -> list[str]:
     """Return the declarations of the public fields that a class adds."""
-    node = _parse(cls)
+    try:
+        node = _parse(cls)
+    except OSError:  # `roost.client.errors` claims three classes that another file defines.
+        hints = inspect.get_annotations(cls).items()
+        return [f"{name}: {inspect.formatannotation(hint)}" for name, hint in hints]
     assert isinstance(node, ast.ClassDef)
     has_defaults = dataclasses.is_dataclass(cls)
     return [

@@ -35,7 +35,7 @@ LEARNING_PACKAGES: Final = frozenset(
         "roost-round-protocol", "roost-coordinator", "roost-model-server", "roost-client-wasm",
         "roost-train", "roost-client-sdk", "roost-site", "roost-dashboard", "roost-cli",
         "roost-data", "roost-stats", "roost-hierarchy", "roost-supervisor", "roost-doctor",
-        "roost-simulation", "roost-kafka",
+        "roost-simulation", "roost-kafka", "roost-models",
     }
 )  # fmt: skip
 

@@ -37,6 +37,7 @@ PLANTED = [
         "client/requests/preflight.py",
         "import roost.coordinator.core.aggregation.strategy_loader",
     ),
+    ("models", "modeling/onnx_writer.py", "import roost.client.errors"),
     ("train", "train/weights/model_files.py", "import roost.wire.ids"),
     ("chassis", "chassis/service.py", "import roost.model_server.settings"),
     ("inside", "coordinator/core/states.py", "import roost.coordinator.adapters.update_spool"),

@@ -8,7 +8,7 @@ import pytest
 from roost.cli.commands.models import model
 from roost.cli.commands.tasks import schedule
 from roost.client.errors import NotFound
-from roost.client.modeling.trainable_models import ScriptModelError
+from roost.modeling.dense_layers import ScriptModelError
 from roost.site.context import SiteContext
 
 from tests.support.cli import Roost

@@ -14,12 +14,12 @@ from unittest.mock import Mock
 
 import numpy as np
 import pytest
-from roost.client.checkpoints import attachments
-from roost.client.checkpoints.adapter_names import plan_adapter_file, to_file_name, to_module_name
-from roost.client.checkpoints.attachments import read_attachments
-from roost.client.checkpoints.model_file import map_model, write_model
-from roost.client.checkpoints.reading import Checkpoint, read_checkpoint
-from roost.client.checkpoints.writing import write_directory
+from roost.checkpoints import attachments
+from roost.checkpoints.adapter_names import plan_adapter_file, to_file_name, to_module_name
+from roost.checkpoints.attachments import read_attachments
+from roost.checkpoints.model_file import map_model, write_model
+from roost.checkpoints.reading import Checkpoint, read_checkpoint
+from roost.checkpoints.writing import write_directory
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import resumable_download, save_model
 from roost.client.scratch import scratch_directory

@@ -11,7 +11,9 @@ import pytest
 from roost.client import decision_rules, models
 from roost.client.decision_rules import advise_on_version
 from roost.client.errors import RoostError, UsageError
-from roost.client.modeling.inference import (
+from roost.client.requests.defaults import default_image
+from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.inference import (
     predict,
     predict_one,
     predict_record,
@@ -19,9 +21,7 @@ from roost.client.modeling.inference import (
     read_decision_rule,
     with_decision_rule,
 )
-from roost.client.modeling.onnx_export import export_onnx
-from roost.client.requests.defaults import default_image
-from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.onnx_export import export_onnx
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.objective import Population, VersionRank

@@ -103,7 +103,7 @@ def test_hyperparams_go_unchecked_where_memory_cannot_be_executable():
     code = (
         "import ctypes, sys\n"
         "if ctypes.CDLL(None).prctl(65, 1, 0, 0, 0): sys.exit(77)\n"  # PR_SET_MDWE
-        "from roost.client.modeling.local_guest import find_hyperparams_error\n"
+        "from roost.modeling.local_guest import find_hyperparams_error\n"
         "print(find_hyperparams_error({'optimizer': 'adam'}))"
     )
     if sys.platform != "linux":

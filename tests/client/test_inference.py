@@ -12,15 +12,15 @@ from typing import Any
 
 import pytest
 from roost.client.formatting.text_table import to_json_line
-from roost.client.modeling.inference import (
+from roost.client.models import publish_next_version
+from roost.client.mqtt.connection import BrokerConnection
+from roost.modeling.inference import (
     predict,
     predict_one,
     predict_record,
     predict_rows,
     require_schema,
 )
-from roost.client.models import publish_next_version
-from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.round.formats.model import parse_model
 from roost.tables import ReadOptions, TableError
 

@@ -10,14 +10,14 @@ import httpx
 import numpy as np
 import pytest
 from roost.chassis.received_message import ReceivedMessage
+from roost.checkpoints.model_file import map_model
 from roost.client import RoostError, UsageError, connect, model_download, model_submission
-from roost.client.checkpoints.model_file import map_model
 from roost.client.formatting.transfers import format_transfer
-from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.mqtt import connection
 from roost.client.mqtt.retained_cleanup import retained_sizes
 from roost.client.mqtt.transfer_status import TransferMeter
 from roost.client.mqtt.upload import Upload
+from roost.client.trainable_models import check_guest_can_train
 from roost.protocol.round.formats.model import digest
 from roost.protocol.round.formats.model_label import ModelLabel
 from roost.protocol.round.messages import ModelIndex, ModelVersion, RefusedPublish

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.client.modeling.architectures import accuracy, classify, init_linear, init_mlp
 from roost.client.models import create_model
+from roost.modeling.architectures import accuracy, classify, init_linear, init_mlp
 from roost.protocol.round.formats.model import digest, encode_model, parse_model
 
 LAYERS = st.lists(st.integers(1, 20), min_size=2, max_size=5)

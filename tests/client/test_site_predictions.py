@@ -4,8 +4,8 @@ import io
 
 import pandas as pd
 import pytest
-from roost.client.modeling.inference import predict, predict_record, predict_rows
 from roost.client.tabular.model_builder import model_from_sample
+from roost.modeling.inference import predict, predict_record, predict_rows
 from roost.tables import PublicColumns, ReadOptions, TableError, import_table, read_sample
 from roost.tables.dictionary.importer import import_with_dictionary
 from roost.tables.dictionary.mapping import MappingAnswers

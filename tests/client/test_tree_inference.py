@@ -9,14 +9,13 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 from roost.boosting.model import untrained_tensors
-from roost.client import model_download, streaming_inference
+from roost.client import model_download, streaming_inference, trainable_models
 from roost.client.errors import UsageError
-from roost.client.modeling import trainable_models
-from roost.client.modeling.inference import predict, predict_record, with_decision_rule
-from roost.client.modeling.onnx_export import export_onnx
-from roost.client.modeling.xgboost_export import export_xgboost
 from roost.client.results import record as records
 from roost.client.results.report import render_report
+from roost.modeling.inference import predict, predict_record, with_decision_rule
+from roost.modeling.onnx_export import export_onnx
+from roost.modeling.xgboost_export import export_xgboost
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.formats.model import ModelFormat
 from roost.tables import OutputColumn, ReadOptions

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 import torch
-from roost.client.modeling.torch_models import model_from_torch
+from roost.modeling.torch_models import model_from_torch
 from roost.protocol.round.formats.model import encode_model
 from torch import nn
 

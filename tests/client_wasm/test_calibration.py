@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from roost.client.modeling.architectures import init_mlp
 from roost.client.requests import dp_calibration
 from roost.client_wasm.reference import Layer
+from roost.modeling.architectures import init_mlp
 from roost.protocol.round.formats.update import parse_update
 from roost.protocol.round.metric_aggregation import mean_evaluation, weighted_metrics
 

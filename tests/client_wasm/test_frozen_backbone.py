@@ -6,8 +6,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 import wasmtime
-from roost.client.modeling.training_memory import estimate_training_memory
 from roost.client_wasm import guest_path
+from roost.modeling.training_memory import estimate_training_memory
 from roost.protocol.round.formats.model import encode_model
 
 from tests.support.frozen_models import GraphSketch, N, frozen_mlp, wide_activations

@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 import safetensors.numpy
 from roost.client.errors import UsageError
-from roost.client.modeling.graph_models import check_graph_allows_dp
 from roost.coordinator.adapters.aggregation import AggregationPlan, aggregate_updates
 from roost.coordinator.core.aggregation.strategy_loader import strategy_class, strategy_names
+from roost.modeling.graph_models import check_graph_allows_dp
 from roost.protocol.round.formats.model import Model, encode_model, parse_model
 from roost.protocol.round.formats.secure_aggregation_total import read_total, total_to_deltas
 from roost.protocol.round.formats.tensorfile import read_layout

@@ -6,9 +6,9 @@ import math
 import numpy as np
 import pytest
 from roost.client.errors import RoostError, UsageError
-from roost.client.modeling.inference import predict_record
-from roost.client.modeling.series_models import describe_task, init_detector
-from roost.client.modeling.trainable_models import dense_layers
+from roost.modeling.dense_layers import dense_layers
+from roost.modeling.inference import predict_record
+from roost.modeling.series_models import describe_task, init_detector
 from roost.protocol.round.forecast_baseline import fails_baseline
 from roost.tables import InputColumn, OutputColumn, Schema, TableError, schema_from_json
 from roost.tables.collecting.waiting_samples import Sample

@@ -11,10 +11,10 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 from roost.client.errors import UsageError
-from roost.client.modeling import local_guest
-from roost.client.modeling.inference import predict_one, predict_record
-from roost.client.modeling.loaded_graph import LoadedGraph
-from roost.client.modeling.sample_inference import predict_sample
+from roost.modeling import local_guest
+from roost.modeling.inference import predict_one, predict_record
+from roost.modeling.loaded_graph import LoadedGraph
+from roost.modeling.sample_inference import predict_sample
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import dictionary_metadata

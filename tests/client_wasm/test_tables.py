@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 import safetensors.numpy
-from roost.client.modeling.inference import predict
 from roost.client_wasm.reference import Layer, evaluate
+from roost.modeling.inference import predict
 from roost.protocol.round.formats.model import parse_model
 from roost.tables import (
     ReadOptions,

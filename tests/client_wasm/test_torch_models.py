@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 import safetensors.numpy
 from roost.client.errors import UsageError
-from roost.client.modeling.torch_models import model_from_torch
+from roost.modeling.torch_models import model_from_torch
 from roost.protocol.round.formats.model import encode_model
 
 from .runner import Job, mount, npy, random_layers, run, safetensors_model
@@ -266,7 +266,7 @@ def test_invalid_model_source_raises_usage_error(source, example, words, tmp_pat
 @pytest.mark.parametrize("key", [None, "model_state_dict", "state_dict", "net"])
 @pytest.mark.parametrize("prefix", ["", "module.", "module._orig_mod."])
 def test_weights_load_from_a_training_checkpoint(key, prefix, tmp_path):
-    from roost.client.modeling.torch_loading import load_weights  # noqa: PLC0415 - needs PyTorch
+    from roost.modeling.torch_loading import load_weights  # noqa: PLC0415 - needs PyTorch
 
     source, target = nn.Linear(2, 2), nn.Linear(2, 2)
     state = {prefix + name: value for name, value in source.state_dict().items()}

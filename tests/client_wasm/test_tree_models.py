@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from roost.boosting.model import COLUMN, COUNT, LEFT, START
 from roost.client.errors import RoostError
-from roost.client.modeling.inference import predict_record, with_decision_rule
+from roost.modeling.inference import predict_record, with_decision_rule
 from roost.protocol.round.formats.model import encode_model
 from roost.tables import OutputColumn
 

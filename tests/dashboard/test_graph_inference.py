@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import pytest
 from PIL import Image
-from roost.client.modeling.local_guest import GuestLimits
 from roost.dashboard.adapters import graph_predictions
+from roost.modeling.local_guest import GuestLimits
 from roost.protocol.round.formats.model import Model, ModelFormat
 
 from tests.datasets.graphs import bigram, linear

@@ -7,10 +7,10 @@ import httpx
 import numpy as np
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.modeling.inference import predict_one
-from roost.client.modeling.onnx_export import export_onnx
 from roost.client.models import create_model
 from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.inference import predict_one
+from roost.modeling.onnx_export import export_onnx
 from roost.protocol.round.formats.model import Model, ModelFormat, digest, encode_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.topics import MODEL_INDEX

@@ -2,8 +2,8 @@
 
 import numpy as np
 import pytest
-from roost.client.modeling.graph_inference import predict_images, predict_series, predict_texts
 from roost.datasets import DatasetError
+from roost.modeling.graph_inference import predict_images, predict_series, predict_texts
 
 from .graphs import bigram, linear
 from .test_images import write_images

@@ -5,9 +5,6 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from roost.client.modeling.default_hyperparams import with_model_defaults
-from roost.client.modeling.graph_inference import predict_series
-from roost.client.modeling.sample_inference import predict_sample
 from roost.datasets import (
     DatasetError,
     SeriesOptions,
@@ -18,6 +15,9 @@ from roost.datasets import (
 )
 from roost.datasets.pretrained_tokenizer import PretrainedTokenizer
 from roost.datasets.resizing import Resizing
+from roost.modeling.default_hyperparams import with_model_defaults
+from roost.modeling.graph_inference import predict_series
+from roost.modeling.sample_inference import predict_sample
 
 from tests.support.pretrained import VECTORS, require
 

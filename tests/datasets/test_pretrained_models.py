@@ -6,11 +6,11 @@ import re
 import numpy as np
 import pytest
 from roost.client.errors import UsageError
-from roost.client.modeling.graph_inference import predict_images, predict_texts
-from roost.client.modeling.pretrained.conversion import load_classifier, model_from_pretrained
-from roost.client.modeling.torch_models import model_from_torch
-from roost.client.modeling.training_memory import estimate_training_memory
 from roost.datasets import ModelInput, prepare_text
+from roost.modeling.graph_inference import predict_images, predict_texts
+from roost.modeling.pretrained.conversion import load_classifier, model_from_pretrained
+from roost.modeling.torch_models import model_from_torch
+from roost.modeling.training_memory import estimate_training_memory
 
 from tests.support.pretrained import require, save_image_model, save_text_model
 

@@ -8,8 +8,8 @@ import json
 import numpy as np
 import pytest
 from roost.client.errors import UsageError
-from roost.client.modeling.graph_inference import predict_samples
-from roost.client.modeling.torch_models import model_from_torch
+from roost.modeling.graph_inference import predict_samples
+from roost.modeling.torch_models import model_from_torch
 
 from tests.support.pretrained import require
 

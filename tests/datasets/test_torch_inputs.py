@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from PIL import Image
 from roost.client.errors import UsageError
-from roost.client.modeling.torch_models import model_from_torch
 from roost.datasets import import_images, import_series, import_text
+from roost.modeling.torch_models import model_from_torch
 
 from .graphs import load, run_on, spec
 from .test_images import write_images

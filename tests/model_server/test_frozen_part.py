@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import safetensors.numpy
-from roost.client.modeling.graph_models import graph_model
 from roost.ios_bridge.adapters.file_parts import cache_file
 from roost.ios_bridge.adapters.file_stores import FileCache
 from roost.model_server.adapters.frozen_part import find_frozen_part
+from roost.modeling.graph_models import graph_model
 from roost.protocol.round.formats.frozen_ranges import FrozenPart
 from roost.protocol.round.formats.model import encode_model
 from roost.protocol.round.formats.non_trainable import FROZEN

@@ -12,8 +12,8 @@ import statsmodels.formula.api as smf
 from lifelines import CoxPHFitter, KaplanMeierFitter, datasets
 from lifelines.statistics import multivariate_logrank_test
 from roost.client.errors import RoostError, UsageError
-from roost.client.modeling.architectures import compute_scores
 from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.architectures import compute_scores
 from roost.stats.errors import FitError
 from roost.stats.regressions.formulas import parse_formula
 from roost.tables import InputColumn, OutputColumn, Schema

@@ -9,8 +9,8 @@ import pytest
 import statsmodels.api as sm
 import statsmodels.formula.api as smf
 from roost.client.errors import UsageError
-from roost.client.modeling.inference import predict, predict_one, predict_record, predict_rows
-from roost.client.modeling.onnx_export import export_onnx
+from roost.modeling.inference import predict, predict_one, predict_record, predict_rows
+from roost.modeling.onnx_export import export_onnx
 from roost.stats.errors import AnalysisRefusedError
 from roost.tables import ReadOptions, TableError
 from roost.tables.dictionary.table_schema import parse_table_schema

@@ -12,12 +12,12 @@ import pandas as pd
 import pytest
 import statsmodels.api as sm
 from roost.client.errors import RoostError, UsageError
-from roost.client.modeling.architectures import init_mlp
-from roost.client.modeling.inference import predict, predict_one
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.tabular.dictionary_model import model_from_dictionary
 from roost.client.tabular.model_builder import model_from_schema
 from roost.client_wasm import stats_guest_digest
+from roost.modeling.architectures import init_mlp
+from roost.modeling.inference import predict, predict_one
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.formats.model import encode_model
 from roost.protocol.task.owner_policy import MountPolicy

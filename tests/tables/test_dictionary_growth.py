@@ -4,8 +4,8 @@ import io
 from dataclasses import replace
 
 import pytest
-from roost.client.modeling.inference import predict_rows
 from roost.client.tabular.model_builder import model_from_sample
+from roost.modeling.inference import predict_rows
 from roost.proplet.adapters.data.mounts import _is_current_tag
 from roost.tables import ReadOptions, TableError, append_table
 from roost.tables.dictionary.importer import conformance_tag, import_with_dictionary

@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from roost.boosting.model import TreeModel, untrained_tensors
-from roost.client.modeling.architectures import init_mlp
+from roost.modeling.architectures import init_mlp
 from roost.protocol.round.model_types.mlp import MLP
 from roost.protocol.round.model_types.trees import TREES
 from roost.tables import PublicColumns, Schema, TableError, schema_from_json

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.client.modeling.inference import predict_one
 from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.inference import predict_one
 from roost.protocol.round.formats.model import encode_model
 from roost.tables import import_table
 from roost.tables.dictionary.table_schema import parse_table_schema

@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from roost.client.checkpoints.attachments import read_attachments
-from roost.client.checkpoints.reading import read_checkpoint
-from roost.client.checkpoints.writing import write_directory
+from roost.checkpoints.attachments import read_attachments
+from roost.checkpoints.reading import read_checkpoint
+from roost.checkpoints.writing import write_directory
 from roost.client.errors import RoostError, UsageError
 from roost.protocol.round.formats.model import Model, encode_model
 from roost.train import ModelMismatchError, load

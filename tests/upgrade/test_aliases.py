@@ -97,3 +97,17 @@ def test_module_moved_to_another_package_is_one_object_under_both_names(first):
 def test_module_moved_into_a_subpackage_keeps_its_released_name(statement):
     code = f"{statement}\nassert cox.__name__ == 'roost.stats.time_to_event.cox'\ncox.UsageProblem"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+@pytest.mark.parametrize("first", ["roost.modeling.inference", "roost.client.modeling.inference"])
+def test_the_converter_keeps_its_names_in_the_client(first):
+    """The one module of `roost.client.modeling` that needs a broker stayed in the client."""
+    code = (
+        f"import {first}\n"
+        "from roost.client.modeling import inference, trainable_models\n"
+        "from roost.client.checkpoints.reading import UsageProblem\n"
+        "import roost.modeling.inference\n"
+        "assert inference is roost.modeling.inference and inference.ask is inference.predict_one\n"
+        "assert trainable_models.layers_of is inference.layers_of\n"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import numpy as np
 from pydantic import TypeAdapter
-from roost.client.checkpoints.adapter_names import plan_adapter_file
+from roost.checkpoints.adapter_names import plan_adapter_file
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.train.ancestry import Ancestry
 from roost.train.local_tensors import LocalTensors

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import numpy as np
 import pytest
-from roost.client.checkpoints import attachments
+from roost.checkpoints import attachments
 from roost.protocol.round.formats.model import Model, ModelFormat, encode_model, parse_model
 from roost.train import checkpoint_file
 from roost.train.dtypes import BF16

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from roost.client.ids import generate_id
-from roost.client.modeling.inference import predict_record, with_decision_rule
+from roost.modeling.inference import predict_record, with_decision_rule
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.formats.model_label import ModelLabel, read_label, with_label
 from roost.protocol.round.publish_ids import CONFIGURE, is_configure_publish_id

@@ -7,9 +7,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.client.modeling.architectures import init_mlp
 from roost.coordinator.adapters.model_cache import read_new_classes
 from roost.coordinator.core.model.new_classes import NewClasses
+from roost.modeling.architectures import init_mlp
 from roost.protocol.round.formats.model import encode_safetensors, parse_model
 from roost.tables import schema_from_json
 from roost.tables.model_extension import Extension, extend_model

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
-from roost.client.modeling.inference import predict_one
+from roost.modeling.inference import predict_one
 
 from tests.client.test_site_predictions import MODEL
 

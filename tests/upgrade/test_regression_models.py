@@ -4,7 +4,7 @@ import math
 from pathlib import Path
 
 import pytest
-from roost.client.modeling.inference import predict_one
+from roost.modeling.inference import predict_one
 from roost.protocol.round.formats.model import parse_model
 from roost.stats.classification import Classifier
 from roost.tables import TableError

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.client.modeling.inference import predict_record
+from roost.modeling.inference import predict_record
 from roost.protocol.round.formats.model import encode_model, parse_model
 
 from tests.client_wasm.test_serving import serve

@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 import wasmtime
 from roost.cli.digits import Split, write_xy
-from roost.client.modeling.architectures import init_mlp
 from roost.client_wasm import guest_path
+from roost.modeling.architectures import init_mlp
 from safetensors.numpy import save
 
 from tests.proplet import components, guests

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 import pytest
-from roost.client.modeling.graph_onnx.export import export_graph_onnx
+from roost.modeling.graph_onnx.export import export_graph_onnx
 from roost.protocol.round.formats.model import Model, ModelFormat
 
 from scripts.graph_driver import Case

@@ -9,9 +9,9 @@ torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` instal
 
 # ruff: noqa: E402
 from roost.client.errors import UsageError
-from roost.client.modeling.torch_graph.converter import convert_module
-from roost.client.modeling.torch_graph.dropout import DropoutDisabled
-from roost.client.modeling.torch_graph.operators import LOWERINGS
+from roost.modeling.torch_graph.converter import convert_module
+from roost.modeling.torch_graph.dropout import DropoutDisabled
+from roost.modeling.torch_graph.operators import LOWERINGS
 
 from scripts.graph_driver import Case
 from scripts.guest_build import ROOT

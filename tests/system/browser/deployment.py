@@ -13,9 +13,9 @@ from typing import Any, Final
 
 import numpy as np
 from roost.chassis.one_time_tokens import make_token
-from roost.client.modeling.architectures import init_mlp
 from roost.client_wasm import guest_path
 from roost.ios_bridge.invitation import build_invite, invitation_url
+from roost.modeling.architectures import init_mlp
 from roost.protocol.phone import topics
 from roost.protocol.round.formats.model import Model, ModelFormat, digest, encode_model
 from roost.protocol.round.formats.model_label import ModelLabel, with_label

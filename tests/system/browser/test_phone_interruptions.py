@@ -6,8 +6,8 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from roost.client.modeling.architectures import init_mlp
 from roost.client_wasm import guest_path
+from roost.modeling.architectures import init_mlp
 from roost.protocol.round.formats.model import Model, ModelFormat
 
 from tests.support.network import Network

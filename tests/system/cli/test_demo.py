@@ -25,10 +25,10 @@ from roost.cli.simulation import demo as demo_run
 from roost.cli.simulation.demo import choose_port
 from roost.cli.simulation.demo_progress import DemoProgress
 from roost.client.formatting.quantities import format_percent
-from roost.client.modeling.architectures import accuracy
 from roost.client.models import create_model
 from roost.client.mqtt.broker_discovery import LocalInstance, is_port_open
 from roost.client.mqtt.connection import BrokerConnection
+from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import (
     ExperimentState,

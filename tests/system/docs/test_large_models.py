@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.client.checkpoints.model_file import map_model
+from roost.checkpoints.model_file import map_model
 from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import digest
 from roost.site.state_dir import StateDir

@@ -19,8 +19,8 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
-from roost.client.modeling.architectures import init_mlp
 from roost.ios_bridge.simulator.client import pair
+from roost.modeling.architectures import init_mlp
 from roost.protocol.round.formats.model import encode_safetensors
 
 from tests.support.bytecode import reuse_bytecode

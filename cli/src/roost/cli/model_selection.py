@@ -6,8 +6,8 @@ from functools import wraps
 from typing import Any, Final, Self
 
 import click
+from roost.checkpoints.attachments import is_archive_model
 from roost.cli.options import Command
-from roost.client.checkpoints.attachments import is_archive_model
 from roost.client.errors import NotFound, UsageError
 from roost.client.model_references import is_version, split_model_reference
 from roost.client.models import production_alias_name

@@ -19,7 +19,7 @@ class Aliases:
     Args:
         package: The package's full name.
         modules: The current name of each renamed module, by its old name. Both are relative to
-            the package, except for a current name that starts with `roost.`.
+            the package, except for a name that starts with `roost.`.
         names: For each current module, the current name of each renamed definition, by its old
             name. A method's key is `Class.old_name`, with the class's current name.
     """
@@ -28,14 +28,11 @@ class Aliases:
         self, package: str, modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]
     ) -> None:
         self._package = package
-        self._modules = {
-            f"{package}.{old}": new if new.startswith("roost.") else f"{package}.{new}"
-            for old, new in modules.items()
-        }
-        self._names = {
-            name if name.startswith("roost.") else f"{package}.{name}".rstrip("."): table
-            for name, table in names.items()
-        }
+        self._modules = {self._qualify(old): self._qualify(new) for old, new in modules.items()}
+        self._names = {self._qualify(name): table for name, table in names.items()}
+
+    def _qualify(self, name: str) -> str:
+        return name if name.startswith("roost.") else f"{self._package}.{name}".rstrip(".")
 
     def install(self) -> None:
         """Add the aliases to the modules imported so far, and to the others as they load."""
@@ -71,7 +68,8 @@ class Aliases:
             if new == module.__name__:
                 sys.modules[old] = module
                 parent, _, attribute = old.rpartition(".")
-                vars(sys.modules[parent]).setdefault(attribute, module)
+                if parent in sys.modules:  # A moved package is registered after its own imports.
+                    vars(sys.modules[parent]).setdefault(attribute, module)
         members = vars(module)
         for origin, table in self._names.items():
             for old, new in table.items():

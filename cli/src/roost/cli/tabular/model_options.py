@@ -12,8 +12,8 @@ from roost.cli.tabular.parsing_options import (
     table_format_options,
 )
 from roost.client.errors import UsageError
-from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.tabular.model_builder import HIDDEN_SIZES
+from roost.modeling.architectures import MAX_WIDTH
 from roost.tables import PublicColumns, read_sample
 
 DEFAULT_HIDDEN = ",".join(map(str, HIDDEN_SIZES))

@@ -5,8 +5,6 @@ from typing import Any, Final
 
 from roost.client.demo import LAYERS
 from roost.client.errors import UsageError
-from roost.client.modeling.local_guest import GuestLimits, limit_local_guests
-from roost.client.modeling.sample_inference import predict_sample
 from roost.dashboard.core.prediction_models import (
     InputItem,
     ModelSignature,
@@ -14,6 +12,8 @@ from roost.dashboard.core.prediction_models import (
     PredictionInput,
 )
 from roost.datasets import ModelInput
+from roost.modeling.local_guest import GuestLimits, limit_local_guests
+from roost.modeling.sample_inference import predict_sample
 from roost.protocol.round.formats.model import Model
 
 GUEST_LIMITS: Final = GuestLimits(timeout_s=10, memory_mb=512)

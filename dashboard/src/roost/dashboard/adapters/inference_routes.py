@@ -40,8 +40,8 @@ router = APIRouter(tags=["Downloads and inference"])
 @router.get("/models/{name}/versions/{version}/shape", summary="Get a model's inputs and outputs")
 def _shape(watch: LiveModelDep, name: str, version: VersionSelector) -> ModelSignature:
     """The model can be at most 128 MB."""
-    from roost.client.modeling.inference import default_class_names, require_schema  # noqa: PLC0415
-    from roost.client.modeling.trainable_models import dense_layers  # noqa: PLC0415 - loads NumPy
+    from roost.modeling.dense_layers import dense_layers  # noqa: PLC0415 - loads NumPy
+    from roost.modeling.inference import default_class_names, require_schema  # noqa: PLC0415
 
     number, model = _load_model(watch, name, version)
     shape = ModelSignature(
@@ -81,7 +81,7 @@ def _predict(
     watch: LiveModelDep, name: str, version: VersionSelector, body: PredictionInput
 ) -> Prediction:
     """Predict on one sample. This changes nothing, so viewers may use it too."""
-    from roost.client.modeling.inference import predict_one, read_decision_rule  # noqa: PLC0415 - loads NumPy
+    from roost.modeling.inference import predict_one, read_decision_rule  # noqa: PLC0415 - loads NumPy
 
     if sum(value is not None for _, value in body) != 1:
         detail = "specify exactly one of `row`, `numbers`, `image`, `text` and `readings`"

@@ -15,9 +15,29 @@ STATS_MODULES: Final = (
     "regressions.regression", "time_to_event.cox", "time_to_event.survival",
 )  # fmt: skip
 """The modules of `roost.stats` that were released directly in `roost.client.stats`."""
+_MOVED_TO_MODELS: Final = (
+    "checkpoints", "checkpoints.adapter_names", "checkpoints.attachments",
+    "checkpoints.disk_arrays", "checkpoints.model_file", "checkpoints.reading",
+    "checkpoints.writing", "modeling", "modeling.architectures", "modeling.example_input",
+    "modeling.graph_inference", "modeling.graph_models", "modeling.inference",
+    "modeling.local_guest", "modeling.onnx_export", "modeling.onnx_writer", "modeling.pretrained",
+    "modeling.pretrained.conversion", "modeling.torch_comparison", "modeling.torch_graph",
+    "modeling.torch_graph.batch_size", "modeling.torch_graph.builder",
+    "modeling.torch_graph.converted", "modeling.torch_graph.converter",
+    "modeling.torch_graph.dropout", "modeling.torch_graph.export", "modeling.torch_graph.lowering",
+    "modeling.torch_graph.operators", "modeling.torch_graph.operators.elementwise",
+    "modeling.torch_graph.operators.layers", "modeling.torch_graph.operators.reductions",
+    "modeling.torch_graph.operators.registry", "modeling.torch_graph.operators.sequences",
+    "modeling.torch_graph.operators.shapes", "modeling.torch_loading", "modeling.torch_models",
+)  # fmt: skip
+"""The modules of `roost.checkpoints` and `roost.modeling` that were released in `roost.client`."""
 _MODULES: Final = {
+    **{name: f"roost.{name}" for name in _MOVED_TO_MODELS},
+    "modeling.trainable_models": "trainable_models",
+    # `from roost.client.modeling import trainable_models` looks for this name.
+    "roost.modeling.trainable_models": "trainable_models",
     "answering": "streaming_inference",
-    "architectures": "modeling.architectures",
+    "architectures": "roost.modeling.architectures",
     "belonging": "state.summary_index",
     "budget_checks": "requests.budget_checks",
     "clearing": "mqtt.retained_cleanup",
@@ -34,7 +54,7 @@ _MODULES: Final = {
     "finding": "mqtt.broker_discovery",
     "first_version": "requests.initial_model_creation",
     "follow": "state.watch",
-    "guest_models": "modeling.trainable_models",
+    "guest_models": "trainable_models",
     "guests": "requests.guest_compatibility",
     "images": "wasm_images",
     "lateness": "state.stragglers",
@@ -44,10 +64,10 @@ _MODULES: Final = {
     "moments": "formatting.timestamps",
     "news": "state.status_reader",
     "noise": "requests.dp_calibration",
-    "onnx_file": "modeling.onnx_writer",
-    "onnx_models": "modeling.onnx_export",
+    "onnx_file": "roost.modeling.onnx_writer",
+    "onnx_models": "roost.modeling.onnx_export",
     "orders": "requests.defaults",
-    "predicting": "modeling.inference",
+    "predicting": "roost.modeling.inference",
     "preflight": "requests.preflight",
     "private_orders": "requests.differential_privacy",
     "protection": "privacy_protection",
@@ -100,10 +120,8 @@ _NAMES: Final = {
     },
     "formatting.quantities": {
         "about": "format_rough_duration",
-        "counted": "format_count",
         "image_text": "shorten_digests",
         "percent": "format_percent",
-        "size": "format_size",
     },
     "formatting.text_table": {
         "LONGEST": "MAX_MESSAGE_LENGTH",
@@ -115,29 +133,28 @@ _NAMES: Final = {
     },
     "ids": {"SITE": "SITE_PROGRAM", "fresh_id": "generate_id"},
     "model_api": {"Lines": "VersionsByModel"},
-    "modeling.architectures": {
+    "roost.modeling.architectures": {
         "fresh_linear": "init_linear",
         "fresh_mlp": "init_mlp",
         "scores_of": "compute_scores",
     },
-    "modeling.inference": {
+    "roost.modeling.inference": {
         "Answer": "DetailedPrediction",
         "ask": "predict_one",
         "numbered_classes": "default_class_names",
         "schema_of": "require_schema",
     },
-    "modeling.onnx_export": {"as_onnx": "export_onnx"},
-    "modeling.onnx_writer": {
+    "roost.modeling.onnx_export": {"as_onnx": "export_onnx"},
+    "roost.modeling.onnx_writer": {
         "Graph.file": "serialize",
         "Graph.matches": "add_regex_match",
         "Graph.run": "add_operator",
         "Graph.texts": "string_constant",
         "Type": "ElementType",
     },
-    "modeling.trainable_models": {
-        "layers_of": "dense_layers",
-        "refuse_scripts_model": "check_guest_can_train",
-    },
+    "roost.modeling.dense_layers": {"layers_of": "dense_layers"},
+    "roost.wire.quantities": {"counted": "format_count", "size": "format_size"},
+    "trainable_models": {"refuse_scripts_model": "check_guest_can_train"},
     "models": {
         "adopt_latest": "delegate_versioning_to_coordinator",
         "fresh_model": "create_model",

@@ -11,9 +11,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import BinaryIO, Literal, TypeAlias
 
+from roost.chassis.csv_output import write_rows
 from roost.client.errors import UsageError
 from roost.client.experiments import CURVE_COLUMNS, CurveRow, unused_name
-from roost.client.formatting.csv_output import write_rows
 from roost.client.mlflow_destination import experiment_name, hide_credentials, tracking_uri
 
 RunStatus: TypeAlias = Literal["FINISHED", "FAILED", "KILLED"]

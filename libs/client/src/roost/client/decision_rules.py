@@ -7,14 +7,14 @@ from typing import Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
-from roost.client.modeling.inference import read_decision_rule, with_decision_rule
-from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import find_version, inherit_spend, promotion_history, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import follows_model
+from roost.client.trainable_models import open_for_inference
+from roost.modeling.inference import read_decision_rule, with_decision_rule
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.formats.model_label import read_label
 from roost.protocol.round.formats.update import NUM_SAMPLES

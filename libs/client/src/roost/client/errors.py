@@ -10,22 +10,12 @@
 Every message states what failed, which object it concerns, and what to do next.
 """
 
-from typing import ClassVar
+from roost.chassis.user_errors import RoostError, UsageError, WaitTimeoutError
 
+__all__ = ["ForbiddenError", "NoBroker", "NotFound", "RoostError", "UsageError", "WaitTimeoutError"]
 
-class RoostError(Exception):
-    """The base class of client errors, raised directly when an operation fails.
-
-    Attributes:
-        exit_code: The exit code for a program that terminates with this error.
-        details: Additional machine-readable information.
-    """
-
-    exit_code: ClassVar[int] = 1
-
-    def __init__(self, message: str, **details: object) -> None:
-        super().__init__(message)
-        self.details = details
+# Tracebacks and the reference show the public names.
+RoostError.__module__ = UsageError.__module__ = WaitTimeoutError.__module__ = __name__
 
 
 class NotFound(RoostError):  # noqa: N818 - names what happened
@@ -36,19 +26,7 @@ class ForbiddenError(RoostError):
     """The user's role does not allow the request."""
 
 
-class UsageError(RoostError):
-    """An argument, or a file it names, is invalid."""
-
-    exit_code = 2
-
-
 class NoBroker(RoostError):  # noqa: N818 - names a state
     """The broker cannot be reached, or none could be started."""
 
     exit_code = 3
-
-
-class WaitTimeoutError(RoostError):
-    """No response arrived before the timeout. The operation may still complete."""
-
-    exit_code = 4

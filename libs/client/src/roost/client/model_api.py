@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
-from roost.client.checkpoints.reading import read_checkpoint
+from roost.checkpoints.reading import read_checkpoint
 from roost.client.decision_rules import advise_on_version, store_decision_rule
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import log_notice
@@ -19,11 +19,6 @@ from roost.client.ids import require_id
 from roost.client.model_download import resumable_download, save_model
 from roost.client.model_serving import check_deployment, serving_request
 from roost.client.model_storage import delete_model, promote_version, retain_version
-from roost.client.modeling.architectures import MAX_WIDTH
-from roost.client.modeling.example_input import InputOptions
-from roost.client.modeling.inference import Prediction, predict, with_decision_rule
-from roost.client.modeling.pretrained.conversion import model_from_pretrained
-from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import (
     check_model_name,
     find_version,
@@ -58,6 +53,11 @@ from roost.client.tabular.model_extension import publish_extension
 from roost.client.tasks import Tasks
 from roost.client.trees.architecture import TableArchitecture, check_architecture
 from roost.client.trees.initial_model import publish_model_from_devices
+from roost.modeling.architectures import MAX_WIDTH
+from roost.modeling.example_input import InputOptions
+from roost.modeling.inference import Prediction, predict, with_decision_rule
+from roost.modeling.pretrained.conversion import model_from_pretrained
+from roost.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.protocol.round.formats.model import Model, parse_model
 from roost.protocol.round.formats.tensorfile import Array
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelVersion

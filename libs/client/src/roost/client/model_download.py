@@ -8,14 +8,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from roost.chassis.file_locks import try_lock
-from roost.client.checkpoints.attachments import (
-    ADAPTER_CONFIG,
-    CONFIG,
-    has_attachments,
-    read_attachments,
-)
-from roost.client.checkpoints.model_file import map_model
-from roost.client.checkpoints.writing import check_complete, link_or_copy, write_directory
+from roost.checkpoints.attachments import ADAPTER_CONFIG, CONFIG, has_attachments, read_attachments
+from roost.checkpoints.model_file import map_model
+from roost.checkpoints.writing import check_complete, link_or_copy, write_directory
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.scratch import require_free_space, scratch_directory

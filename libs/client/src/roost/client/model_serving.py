@@ -8,8 +8,6 @@ from typing import Any, Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.model_download import fetch_header
-from roost.client.modeling.graph_models import GRAPH
-from roost.client.modeling.trainable_models import RUNNABLE_ARCHITECTURES
 from roost.client.models import check_model_name, find_version
 from roost.client.mqtt.connection import BrokerConnection, await_state, list_retained
 from roost.client.projects.packing import Project, names_folder
@@ -17,7 +15,9 @@ from roost.client.requests.defaults import default_image
 from roost.client.rounds import RESPONSE_TIMEOUT_S
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
+from roost.client.trainable_models import RUNNABLE_ARCHITECTURES
 from roost.datasets import ModelInput
+from roost.modeling.graph_models import GRAPH
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Restart

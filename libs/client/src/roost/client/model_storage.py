@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from pydantic import ValidationError
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.checkpoints.attachments import archive_model_of, is_archive_model
+from roost.checkpoints.attachments import archive_model_of, is_archive_model
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.checkpoints.model_file import write_model
+from roost.checkpoints.model_file import write_model
 from roost.client.errors import WaitTimeoutError
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.mqtt.upload import Upload, start_upload

@@ -5,11 +5,10 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.checkpoints.reading import Checkpoint
+from roost.checkpoints.reading import Checkpoint
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.ids import generate_id
 from roost.client.model_submission import NOT_LISTED, submit_model, tensor_bytes
-from roost.client.modeling.architectures import init_linear, init_mlp
 from roost.client.mqtt.connection import (
     BrokerConnection,
     await_state,
@@ -19,6 +18,7 @@ from roost.client.mqtt.connection import (
 )
 from roost.client.state.queries import experiment_states, model_index, online_proplets
 from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
+from roost.modeling.architectures import init_linear, init_mlp
 from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import Model, ModelFormat, digest
 from roost.protocol.round.formats.model_label import ModelLabel, has_same_content, read_label

@@ -2,14 +2,14 @@
 
 from roost.boosting.model import is_tree_model
 from roost.client.errors import UsageError
-from roost.client.modeling.graph_models import GRAPH
-from roost.client.modeling.inference import predict_record, require_schema
-from roost.client.modeling.loaded_graph import LoadedGraph
-from roost.client.modeling.sample_inference import predict_sample
-from roost.client.modeling.trainable_models import open_for_inference
-from roost.client.modeling.tree_models import read_trained_trees
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received
+from roost.client.trainable_models import open_for_inference
+from roost.modeling.graph_models import GRAPH
+from roost.modeling.inference import predict_record, require_schema
+from roost.modeling.loaded_graph import LoadedGraph
+from roost.modeling.sample_inference import predict_sample
+from roost.modeling.tree_models import read_trained_trees
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.tables import TableError

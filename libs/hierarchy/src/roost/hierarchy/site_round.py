@@ -18,7 +18,7 @@ from typing import Any
 from urllib.parse import quote
 
 from roost.chassis.program_task_reader import ProgramTask
-from roost.client.checkpoints.model_file import write_model
+from roost.checkpoints.model_file import write_model
 from roost.client.deployment import Roost
 from roost.client.errors import RoostError
 from roost.client.ids import SITE_PROGRAM

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-from roost.client.checkpoints.disk_arrays import allocate_like
-from roost.client.checkpoints.model_file import map_model
+from roost.checkpoints.disk_arrays import allocate_like
+from roost.checkpoints.model_file import map_model
 from roost.protocol.round.formats.model import Model, ModelFormat, Tensors
 from roost.protocol.round.formats.non_trainable import (
     NON_TRAINABLE,

@@ -7,8 +7,8 @@ from typing import Final
 
 import numpy as np
 from roost.chassis.files import open_atomic
-from roost.client.checkpoints.disk_arrays import allocate_like, iter_blocks
-from roost.client.checkpoints.model_file import map_model, write_model
+from roost.checkpoints.disk_arrays import allocate_like, iter_blocks
+from roost.checkpoints.model_file import map_model, write_model
 from roost.protocol.round.formats.floats import Array, max_magnitude, round_to, to_floats
 from roost.protocol.round.formats.model import Model, ModelFormat, Tensors
 from roost.protocol.round.formats.non_trainable import declared_non_trainable, find_non_trainable

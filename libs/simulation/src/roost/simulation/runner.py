@@ -9,8 +9,8 @@ from pathlib import Path
 
 from roost.chassis.files import write_atomic
 from roost.chassis.transfer.blobs import BlobFolder
-from roost.client.checkpoints.attachments import has_attachments
-from roost.client.checkpoints.model_file import map_file, map_model
+from roost.checkpoints.attachments import has_attachments
+from roost.checkpoints.model_file import map_file, map_model
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.experiments import Experiment
 from roost.client.formatting.notices import NoticePrinter

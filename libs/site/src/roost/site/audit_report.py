@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any, Final, TextIO
 
 from roost.chassis.audit import ACCEPTED, ANONYMOUS, REJECTED, SERVICE
+from roost.chassis.csv_output import write_rows
 from roost.chassis.storage.audit_trail import RecordedEntry, RecordedTask, read_trail
 from roost.chassis.storage.store import open_readonly
 from roost.client.errors import RoostError, UsageError
-from roost.client.formatting.csv_output import write_rows
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
 from roost.site.accounts.user_changes import read_user_changes
 from roost.site.paths import SitePaths

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client.modeling.training_memory import estimate_tab_bytes
 from roost.client.models import find_version
 from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.privacy_notices import model_schema
 from roost.client_wasm import guest_path
+from roost.modeling.training_memory import estimate_tab_bytes
 from roost.protocol.phone.messages import MAX_DETAILS_CHARS, PhoneFeed
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, PayloadManifest

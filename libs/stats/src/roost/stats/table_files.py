@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.csv_output import write_rows
 from roost.client.errors import UsageError
-from roost.client.formatting.csv_output import write_rows
 from roost.stats.text import Fields, printable
 
 _MARKUP: Final = re.compile(r"[\\`*_\[\]<>|&~$]")

@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.checkpoints.attachments import has_archive, has_attachments
+from roost.checkpoints.model_file import map_file, map_model
 from roost.cli.commands.models import (
     model_decision_rule,
     model_dictionary,
@@ -43,8 +45,6 @@ from roost.cli.tabular.parsing_options import (
     convert_table_errors,
     table_format_options,
 )
-from roost.client.checkpoints.attachments import has_archive, has_attachments
-from roost.client.checkpoints.model_file import map_file, map_model
 from roost.client.decision_rules import advise_on_version
 from roost.client.errors import NotFound, UsageError
 from roost.client.formatting.text_table import to_json_line
@@ -55,17 +55,6 @@ from roost.client.model_download import (
     save_model,
     temporary_download,
 )
-from roost.client.modeling.architectures import MAX_WIDTH
-from roost.client.modeling.graph_models import GRAPH
-from roost.client.modeling.graph_onnx.export import export_graph_onnx
-from roost.client.modeling.inference import predict_rows, require_schema, with_decision_rule
-from roost.client.modeling.onnx_export import export_onnx
-from roost.client.modeling.trainable_models import (
-    RUNNABLE_ARCHITECTURES,
-    ScriptModelError,
-    open_for_inference,
-)
-from roost.client.modeling.xgboost_export import export_xgboost
 from roost.client.models import (
     check_model_name,
     create_model,
@@ -86,9 +75,20 @@ from roost.client.state.serving_status import ServingDevice
 from roost.client.streaming_inference import LatestModelPredictor
 from roost.client.tabular.dictionaries import load_site_mapping
 from roost.client.tabular.model_builder import QueryContext, model_from_sample
+from roost.client.trainable_models import (
+    RUNNABLE_ARCHITECTURES,
+    ScriptModelError,
+    open_for_inference,
+)
 from roost.client.trees.architecture import check_masked_sum_size
 from roost.client.trees.initial_model import publish_model_from_devices
 from roost.datasets import ModelInput
+from roost.modeling.architectures import MAX_WIDTH
+from roost.modeling.graph_models import GRAPH
+from roost.modeling.graph_onnx.export import export_graph_onnx
+from roost.modeling.inference import predict_rows, require_schema, with_decision_rule
+from roost.modeling.onnx_export import export_onnx
+from roost.modeling.xgboost_export import export_xgboost
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.formats.tensorfile import Buffer
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelIndex, ModelVersion

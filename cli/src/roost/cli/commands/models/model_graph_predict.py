@@ -8,19 +8,19 @@ from typing import Any, BinaryIO, Final
 
 import click
 import numpy as np
+from roost.chassis.csv_output import write_rows
 from roost.cli.commands.datasets import data_media
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.spellings import flag_of
 from roost.client.errors import UsageError
-from roost.client.formatting.csv_output import write_rows
 from roost.client.formatting.text_table import to_json_line
-from roost.client.modeling import graph_inference
-from roost.client.modeling.graph_inference import DEFAULT_TOP, MAX_TOP, GraphPrediction
 from roost.datasets import ModelInput, SeriesOptions
 from roost.datasets.directories import walk_files
 from roost.datasets.images import has_image_suffix
 from roost.datasets.text import Document, has_table_suffix, has_text_suffix, read_table_documents
 from roost.datasets.text_files import detect_encoding, read_chunks
+from roost.modeling import graph_inference
+from roost.modeling.graph_inference import DEFAULT_TOP, MAX_TOP, GraphPrediction
 from roost.protocol.round.formats.model import Model
 from roost.tables import ReadOptions
 

@@ -9,10 +9,10 @@ from roost.cli.commands.datasets.data_media import parse_names, parse_shape, pix
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.tabular.parsing_options import build_parse_options
 from roost.client.errors import UsageError
-from roost.client.modeling.pretrained.conversion import model_from_pretrained
-from roost.client.modeling.torch_graph.converted import LOSSES
-from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import publish_new_model, require_unused_name
+from roost.modeling.pretrained.conversion import model_from_pretrained
+from roost.modeling.torch_graph.converted import LOSSES
+from roost.modeling.torch_models import IGNORE_INDEX, model_from_torch
 
 SECTION: Final = {
     "From a pretrained model": "--pretrained --lora",

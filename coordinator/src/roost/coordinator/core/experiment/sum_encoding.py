@@ -54,9 +54,9 @@ def appendix_hyperparams(
 ) -> dict[str, int]:
     """Return the request for the appendix; empty unless earlier rounds confirmed everyone."""
     request = experiment.request
-    fixed = find_model_type(request.architecture).fixed_sum_hyperparams(request.hyperparams)
+    fixed = find_model_type(request.architecture).fixed_appendix_size(request.hyperparams)
     if fixed is not None:
-        return fixed
+        return {SUM_VALUES: fixed} if fixed else {}
     known = [experiment.devices.sum_appendix.get(name, (round_id, 0)) for name in participants]
     # An owner may have fixed the length of a compatible input.
     if request.sum_encoding == "compatible" or any(at == round_id for at, _ in known):

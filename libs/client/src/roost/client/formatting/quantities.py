@@ -4,11 +4,11 @@ import math
 import re
 from typing import Final
 
+from roost.wire.quantities import format_count as format_count  # noqa: PLC0414 - released
+from roost.wire.quantities import format_size as format_size  # noqa: PLC0414 - released
+
 _DIGEST: Final = re.compile(r"(?=[0-9a-f]{64})((?<=program:).{12}|.{8})[0-9a-f]{52,56}")
 """Matches a SHA-256 digest in an image reference, capturing the prefix that is displayed."""
-_UNITS: Final = ("KB", "MB", "GB", "TB")
-_THOUSAND: Final = 1000
-_ONE_DECIMAL_BELOW: Final = 9.95
 _SPANS: Final = (
     (55, 1, 1, "second"),
     (68, 60, 1, "minute"),
@@ -20,11 +20,6 @@ _SPANS: Final = (
 """Rows of (upper bound in seconds, unit length, rounding step in units, unit name)."""
 
 
-def format_count(number: int, what: str) -> str:
-    """Format a count with its noun, pluralized if needed, such as `1 day`."""
-    return f"{number:,} {what}{'' if number == 1 else 's'}"
-
-
 def shorten_digests(images: str) -> str:
     """Abbreviate the digests in image references for display."""
     return _DIGEST.sub(r"\1…", images)
@@ -33,15 +28,6 @@ def shorten_digests(images: str) -> str:
 def format_percent(share: float) -> str:
     """Format a percentage to one decimal, rounding down: 94.99% must not look like 95%."""
     return f"{math.floor(share * 1000 + 1e-9) / 10:.1f}%"
-
-
-def format_size(count: int) -> str:
-    """Format a byte count, such as `3.3 MB`, where 1 KB is 1,000 bytes."""
-    if count < _THOUSAND:
-        return format_count(count, "byte")
-    power = min(len(_UNITS), (len(str(count)) - 1) // 3)
-    scaled = count / _THOUSAND**power
-    return f"{scaled:.{int(scaled < _ONE_DECIMAL_BELOW)}f} {_UNITS[power - 1]}"
 
 
 def format_rough_duration(seconds: float) -> str:

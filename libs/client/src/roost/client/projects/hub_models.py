@@ -63,7 +63,7 @@ def locate_model(model: HubModel, note: Notify) -> tuple[str, dict[str, Path]]:
     Raises:
         UsageError: If the model is neither cached nor available.
     """
-    from roost.client.modeling.hugging_face import loading, require_package  # noqa: PLC0415 - slow
+    from roost.modeling.hugging_face import loading, require_package  # noqa: PLC0415 - slow
 
     hub = require_package("huggingface_hub")
     root = require_package("huggingface_hub.constants").HF_HUB_CACHE

@@ -10,8 +10,6 @@ from typing import Any, Final, TypeVar
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
-from roost.client.modeling.graph_models import GRAPH, check_graph_allows_dp
-from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.requests.differential_privacy import calibrate_hyperparams, check_epsilon
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
@@ -44,7 +42,9 @@ from roost.client.requests.validation import (
 )
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
+from roost.client.trainable_models import check_guest_can_train
 from roost.client_wasm import guest_digest
+from roost.modeling.graph_models import GRAPH, check_graph_allows_dp
 from roost.protocol.round import feature_compatibility
 from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.forecast_baseline import is_forecast

@@ -5,14 +5,14 @@ from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
-from roost.client.modeling.graph_models import GRAPH
-from roost.client.modeling.local_guest import find_hyperparams_error
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.requests.privacy_notices import model_schema
 from roost.client.requests.validation import TrainingRequest
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
+from roost.modeling.graph_models import GRAPH
+from roost.modeling.local_guest import find_hyperparams_error
 from roost.protocol.round.messages import ExperimentStart, ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import metric_of

@@ -11,9 +11,9 @@ from typing import Any
 from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_references import split_model_reference
-from roost.client.modeling.default_hyperparams import DICTIONARY_HYPERPARAMS, RISK_HYPERPARAMS
 from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
+from roost.modeling.default_hyperparams import DICTIONARY_HYPERPARAMS, RISK_HYPERPARAMS
 from roost.protocol.round.messages import (
     TREES,
     ExperimentStart,

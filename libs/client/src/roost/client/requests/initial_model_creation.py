@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.checkpoints.model_file import map_file
+from roost.checkpoints.model_file import map_file
 from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id

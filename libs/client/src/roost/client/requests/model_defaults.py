@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from roost.client.model_download import fetch_header
-from roost.client.modeling.default_hyperparams import with_model_defaults
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.guest_compatibility import is_training_guest
+from roost.modeling.default_hyperparams import with_model_defaults
 from roost.protocol.round.feature_compatibility import Feature, Features, request_features
 from roost.protocol.round.messages import ModelVersion
 

@@ -129,8 +129,8 @@ def _read_importance(
         return None
     # These imports load NumPy.
     from roost.client.model_download import open_version  # noqa: PLC0415
-    from roost.client.modeling.inference import require_schema  # noqa: PLC0415
-    from roost.client.modeling.tree_models import feature_importance  # noqa: PLC0415
+    from roost.modeling.inference import require_schema  # noqa: PLC0415
+    from roost.modeling.tree_models import feature_importance  # noqa: PLC0415
 
     try:
         model = open_version(connection, version, _DOWNLOAD_TIMEOUT_S)

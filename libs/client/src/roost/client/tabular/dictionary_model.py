@@ -9,16 +9,16 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 from roost.client.errors import UsageError
-from roost.client.modeling.architectures import init_mlp
-from roost.client.modeling.default_hyperparams import (
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.state.service_faults import Notify
+from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.architectures import init_mlp
+from roost.modeling.default_hyperparams import (
     DICTIONARY_HYPERPARAMS,
     FEDAVG_KEY,
     HYPERPARAMS_KEY,
     RISK_HYPERPARAMS,
 )
-from roost.client.mqtt.connection import BrokerConnection
-from roost.client.state.service_faults import Notify
-from roost.client.tabular.model_builder import model_from_schema
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.messages import TREES
 from roost.tables import PublicColumns, Schema

@@ -11,10 +11,6 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.model_download import fetch_header
-from roost.client.modeling.architectures import init_mlp
-from roost.client.modeling.graph_models import GRAPH
-from roost.client.modeling.series_models import describe_task, init_detector, init_forecaster
-from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.models import (
     check_model_name,
     find_version,
@@ -38,6 +34,10 @@ from roost.client.tabular.device_queries import (
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
+from roost.client.trainable_models import check_guest_can_train
+from roost.modeling.architectures import init_mlp
+from roost.modeling.graph_models import GRAPH
+from roost.modeling.series_models import describe_task, init_detector, init_forecaster
 from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.formats.model import Model, ModelFormat
 from roost.protocol.round.formats.tensorfile import Array

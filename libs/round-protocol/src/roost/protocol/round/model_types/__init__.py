@@ -2,4 +2,6 @@
 
 `base.ModelType` is the interface, and `registry` finds the type of a model or a request. The half
 of a type that creates, runs and exports models is its `roost.modeling.runtime.ModelRuntime`.
+
+Commands for device owners import this package, so it must load without NumPy.
 """

@@ -12,7 +12,6 @@ from roost.protocol.round.feature_compatibility import (
     request_features,
     request_options,
 )
-from roost.protocol.round.formats.model import Tensors
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, UpdateType
 from roost.protocol.task.presence import Presence
 
@@ -52,7 +51,7 @@ class ExtensionRules:
     surveyed_origins: frozenset[str]
     scales_inputs: bool = True
     gains_categories: bool = False
-    untrained_tensors: Callable[[int, int], Tensors] | None = None
+    untrained_tensors: Callable[[int, int], Mapping[str, Any]] | None = None
 
 
 class ModelType:
@@ -121,8 +120,8 @@ class ModelType:
         """Return the hyperparameters of an experiment that its evaluations receive."""
         return hyperparams
 
-    def fixed_sum_hyperparams(self, hyperparams: Mapping[str, Any]) -> dict[str, int] | None:
-        """Return the request for a secure sum's appendix; None if earlier rounds determine it."""
+    def fixed_appendix_size(self, hyperparams: Mapping[str, Any]) -> int | None:
+        """Return the number of values in a secure sum's appendix; None if earlier rounds decide."""
         return None
 
     def required_partners(

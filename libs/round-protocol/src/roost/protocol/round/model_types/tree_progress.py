@@ -5,6 +5,7 @@ import math
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import ExperimentState
 from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.quantities import format_count
 
 _MIN_INTEGER, _MAX_INTEGER = 1e3, 1e12
 
@@ -13,10 +14,6 @@ def running_fit(state: ExperimentState) -> FitStatus | None:
     """Return the fit that an experiment is running now; None while it waits or evaluates."""
     is_training = (state.current_round or "").rpartition(DERIVED_SEPARATOR)[2].isdecimal()
     return state.fit if is_training and not (state.state.final or state.waits) else None
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'s' * (number != 1)}"
 
 
 def convert_loss(fit: FitStatus, loss: float) -> float:
@@ -38,14 +35,14 @@ def describe_fit_progress(fit: FitStatus) -> str:
     if fit.training_loss is None:
         return "choosing the bins"
     loss = describe_fit_error(fit)
-    return f"{fit.trees:,} of up to {_count(fit.max_trees, 'tree')}, {loss}"
+    return f"{fit.trees:,} of up to {format_count(fit.max_trees, 'tree')}, {loss}"
 
 
 def describe_fit_result(fit: FitStatus) -> str:
     """Describe a finished fit's size, and why it stopped."""
-    kept = _count(fit.best_trees, "tree")
+    kept = format_count(fit.best_trees, "tree")
     if fit.stopped_early and fit.best_trees < fit.trees:
-        extra = _count(fit.trees - fit.best_trees, "more tree")
+        extra = format_count(fit.trees - fit.best_trees, "more tree")
         return f"{kept}; stopped early, because {extra} did not lower the held-out loss"
     if fit.trees < fit.max_trees:
         return f"{kept}; no further split lowers the training loss"

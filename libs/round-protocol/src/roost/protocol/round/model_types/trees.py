@@ -5,11 +5,9 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from roost.boosting.errors import BoostingError
-from roost.boosting.model import untrained_tensors
 from roost.boosting.settings import BoostingSettings
 from roost.protocol.round import messages
 from roost.protocol.round.feature_compatibility import Feature, RoundOption
-from roost.protocol.round.formats.secure_aggregation_extension import SUM_VALUES
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, UpdateType
 from roost.protocol.round.model_types.base import (
     DEFAULT_ROUNDS,
@@ -20,16 +18,21 @@ from roost.protocol.round.model_types.base import (
 )
 from roost.protocol.round.model_types.tree_progress import describe_fit_progress, running_fit
 from roost.protocol.round.model_types.tree_terms import find_tree_refusal
-from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import INT32_SUMS
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 
 _OWN_FIELDS: Final = ("histogram_image", "unmasked_histograms")
-_EVALUATION_HYPERPARAMS: Final = ("dataset", "holdout", "seed", AUC)
+_EVALUATION_HYPERPARAMS: Final = ("dataset", "holdout", "seed", "auc")
 _GUEST_AUC_VALUES: Final = 2 * 3 * 8192
 """The size of the training guest's histogram for the AUC: classes, moments and bins."""
+
+
+def _untrained_tensors(inputs: int, classes: int) -> Mapping[str, Any]:
+    from roost.boosting.model import untrained_tensors  # noqa: PLC0415 - it needs NumPy
+
+    return untrained_tensors(inputs, classes)
 
 
 class Trees(ModelType):
@@ -81,7 +84,7 @@ class Trees(ModelType):
         surveyed_origins=frozenset({"plain", "private"}),
         scales_inputs=False,
         gains_categories=True,
-        untrained_tensors=untrained_tensors,
+        untrained_tensors=_untrained_tensors,
     )
     is_fitted = True
     required_runtime = INT32_SUMS
@@ -134,9 +137,9 @@ class Trees(ModelType):
         """Omit the settings of the fit, which the training guest would reject."""
         return {k: v for k, v in hyperparams.items() if k in _EVALUATION_HYPERPARAMS}
 
-    def fixed_sum_hyperparams(self, hyperparams: Mapping[str, Any]) -> dict[str, int]:
+    def fixed_appendix_size(self, hyperparams: Mapping[str, Any]) -> int:
         """Request room for an AUC at once, since every guest for trees supports the appendix."""
-        return {SUM_VALUES: _GUEST_AUC_VALUES} if hyperparams.get(AUC) else {}
+        return _GUEST_AUC_VALUES if hyperparams.get("auc") else 0
 
     def required_partners(
         self, request: ExperimentStart, dataset: str, terms: Presence
@@ -174,7 +177,7 @@ TREES: Final = Trees()
 
 def fit_hyperparams(hyperparams: Mapping[str, Any]) -> dict[str, Any]:
     """Return the hyperparameters that configure a fit, rather than only its evaluation."""
-    return {name: value for name, value in hyperparams.items() if name != AUC}
+    return {name: value for name, value in hyperparams.items() if name != "auc"}
 
 
 def find_hyperparams_error(hyperparams: Mapping[str, Any]) -> str | None:

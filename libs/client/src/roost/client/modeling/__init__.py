@@ -1,1 +1,0 @@
-"""Model architectures, local inference and ONNX export."""

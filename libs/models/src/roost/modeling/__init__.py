@@ -1,0 +1,1 @@
+"""Creating models, converting them from PyTorch, local inference and export."""

@@ -1,0 +1,146 @@
+"""Exporting a model to ONNX, including Roost's preprocessing and postprocessing."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+from roost.boosting.model import is_tree_model
+from roost.modeling.dense_layers import Layer, dense_layers
+from roost.modeling.inference import read_decision_rule, require_schema
+from roost.modeling.onnx_writer import ElementType, Graph
+from roost.modeling.tree_models import read_trained_trees
+from roost.modeling.tree_onnx import add_category_codes, add_trees
+from roost.protocol.round.formats.model import Model
+from roost.tables import InputColumn, Schema
+from roost.tables.decision_rule import DecisionRule
+from roost.tables.parsing.categories import CategoryLookup
+
+
+def export_onnx(model: Model, name: str) -> bytes:
+    """Convert a model that the built-in guests can train to an ONNX file.
+
+    A tabular model takes each raw column as a named input and outputs `predicted COLUMN`, plus
+    `probabilities` for a classifier, whose stored threshold it obeys. Other models take `inputs`
+    and output `scores` and `probabilities`. A row that lacks a required input has NaN as its
+    numbers, and an empty class.
+
+    Raises:
+        RoostError: If the model belongs to a script, which alone defines its architecture.
+    """
+    is_trees, graph = is_tree_model(model.tensors), Graph()
+    layers = [] if is_trees else dense_layers(model)
+    if not is_trees and "schema" not in model.metadata:
+        scores = _add_layers(
+            graph, graph.input("inputs", ElementType.FLOAT, layers[0].inputs), layers
+        )
+        width = layers[-1].outputs
+        probabilities = (
+            graph.add_operator("Softmax", scores, axis=1)
+            if width > 1
+            else graph.add_operator("Sigmoid", scores)
+        )
+        graph.output("scores", scores, ElementType.FLOAT, width)
+        graph.output("probabilities", probabilities, ElementType.FLOAT, width)
+        return graph.serialize(name, {})
+    schema = require_schema(model)
+    columns = [
+        graph.input(
+            column.name, ElementType.STRING if column.kind == "words" else ElementType.DOUBLE
+        )
+        for column in schema.inputs
+    ]
+    encoded = [_encode_column(graph, *pair) for pair in zip(columns, schema.inputs, strict=True)]
+    rule = read_decision_rule(model)
+    inputs = graph.add_operator("Concat", *encoded, axis=1)
+    if is_trees:
+        margins = add_trees(graph, inputs, read_trained_trees(model, schema), schema.sizes[1])
+        unscaled = replace(schema.output, mean=0.0, scale=1.0)
+        _add_outputs(graph, margins, replace(schema, output=unscaled), rule)
+    else:
+        _add_outputs(graph, _add_layers(graph, inputs, layers), schema, rule)
+    metadata = {"schema": schema.to_json()}
+    return graph.serialize(name, rule.store_in(metadata) if rule else metadata)
+
+
+def _encode_column(graph: Graph, column: str, wanted: InputColumn) -> str:
+    """Encode a column as network input, scaling in float64 to preserve values like timestamps."""
+    values = graph.add_operator("Unsqueeze", column, graph.constant([1], ElementType.INT64))
+    if wanted.kind == "words":
+        one_hot = _one_hot(graph, values, wanted.words)
+        if wanted.is_raw:
+            return add_category_codes(graph, one_hot, len(wanted.words))
+        if not (wanted.required and wanted.words):
+            return one_hot
+        ones = graph.constant(np.ones((wanted.width, 1)), ElementType.FLOAT)
+        # Without a match, this divides 0 by 0.
+        return graph.add_operator("Div", one_hot, graph.add_operator("MatMul", one_hot, ones))
+    if wanted.is_raw:
+        return graph.add_operator("Cast", values, to=ElementType.FLOAT)
+    centred = graph.add_operator("Sub", values, graph.constant(wanted.mean, ElementType.DOUBLE))
+    scaled = graph.add_operator("Div", centred, graph.constant(wanted.scale, ElementType.DOUBLE))
+    single = graph.add_operator("Cast", scaled, to=ElementType.FLOAT)
+    if wanted.required:
+        return single
+    return graph.add_operator(
+        "Where", graph.add_operator("IsNaN", single), graph.constant(0, ElementType.FLOAT), single
+    )
+
+
+def _one_hot(graph: Graph, values: str, words: Sequence[str]) -> str:
+    if words:
+        patterns = CategoryLookup(words).patterns()
+        matches = [graph.add_regex_match(values, pattern) for pattern in patterns]
+        is_match = graph.add_operator("Concat", *matches, axis=1)
+    else:
+        is_match = graph.add_operator("Equal", values, graph.string_constant(()))
+    return graph.add_operator("Cast", is_match, to=ElementType.FLOAT)
+
+
+def _add_layers(graph: Graph, values: str, layers: Sequence[Layer]) -> str:
+    for index, layer in enumerate(layers):
+        weight, bias = (graph.constant(tensor, ElementType.FLOAT) for tensor in layer)
+        values = graph.add_operator(
+            "Gemm", graph.add_operator("Relu", values) if index else values, weight, bias, transB=1
+        )
+    return values
+
+
+def _apply_threshold(graph: Graph, scores: str, probabilities: str, rule: DecisionRule) -> str:
+    """Make the positive class's score the highest from the threshold on, and else the lowest."""
+    if rule.threshold is None:
+        return scores
+    wide = graph.add_operator("Cast", probabilities, to=ElementType.DOUBLE)
+    is_below = graph.add_operator("Less", wide, graph.constant(rule.threshold, ElementType.DOUBLE))
+    is_positive = np.arange(len(rule.classes)) == rule.index
+    shifts = (
+        graph.constant(np.where(is_positive, shift, 0.0), ElementType.FLOAT)
+        for shift in (-np.inf, np.inf)
+    )
+    return graph.add_operator("Add", scores, graph.add_operator("Where", is_below, *shifts))
+
+
+def _add_outputs(graph: Graph, scores: str, schema: Schema, rule: DecisionRule | None) -> None:
+    output = schema.output
+    name = f"predicted {output.name}"
+    if rule is not None:
+        probabilities = graph.add_operator("Softmax", scores, axis=1)
+        ranked = _apply_threshold(graph, scores, probabilities, rule)
+        class_index = graph.add_operator("ArgMax", ranked, axis=1, keepdims=0)
+        classes = graph.add_operator("Gather", graph.string_constant(output.classes), class_index)
+        if any(column.required for column in schema.inputs):
+            is_nan = graph.add_operator("IsNaN", scores)
+            probabilities = graph.add_operator("Where", is_nan, scores, probabilities)
+            first = graph.constant(0, ElementType.INT64)
+            has_failed = graph.add_operator("Gather", is_nan, first, axis=1)
+            classes = graph.add_operator("Where", has_failed, graph.string_constant([""]), classes)
+        graph.output(name, classes, ElementType.STRING)
+        graph.output("probabilities", probabilities, ElementType.FLOAT, len(output.classes))
+        return
+    flat = graph.add_operator("Squeeze", scores, graph.constant([1], ElementType.INT64))
+    wide = graph.add_operator("Cast", flat, to=ElementType.DOUBLE)
+    scaled = graph.add_operator("Mul", wide, graph.constant(output.scale, ElementType.DOUBLE))
+    graph.output(
+        name,
+        graph.add_operator("Add", scaled, graph.constant(output.mean, ElementType.DOUBLE)),
+        ElementType.DOUBLE,
+    )
