@@ -72,6 +72,7 @@ from roost.coordinator.core.experiment import (
 )
 from roost.coordinator.core.experiment.state import Experiment, LearningCurveChunk
 from roost.coordinator.core.external_state import (
+    DEFAULT_RETRY_PAUSE_S,
     PropletInfo,
     RejectedRoundStartRequest,
     RetentionLimits,
@@ -91,7 +92,6 @@ from roost.coordinator.core.round import (
     transfers,
 )
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.feature_state import DEFAULT_RETRY_PAUSE_S
 from roost.coordinator.core.round.fit import steps as fit_steps
 from roost.coordinator.core.round.fit.effects import (
     AnswerArrived,

@@ -2,8 +2,7 @@
 
 from roost.chassis import pending_changes
 from roost.chassis.core import StateView
-from roost.coordinator.core.external_state import RetentionLimits
-from roost.coordinator.core.round.feature_state import DEFAULT_RETRY_PAUSE_S
+from roost.coordinator.core.external_state import DEFAULT_RETRY_PAUSE_S, RetentionLimits
 
 
 class StateChanges(pending_changes.TypedChanges):

@@ -10,7 +10,6 @@ from roost.protocol.round.privacy import Mechanisms, Spent
 from roost.wire.requester import Requester
 
 MAX_RETRIES: Final = 2
-DEFAULT_RETRY_PAUSE_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
