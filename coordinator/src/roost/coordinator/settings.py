@@ -4,7 +4,7 @@ from pathlib import Path
 
 from pydantic import Field
 from roost.chassis.settings import StatefulServiceSettings
-from roost.coordinator.core.external_state import DEFAULT_RETRY_PAUSE_S
+from roost.coordinator.core.round.retry_limits import DEFAULT_RETRY_PAUSE_S
 
 
 class CoordinatorSettings(StatefulServiceSettings):

@@ -12,7 +12,6 @@ from roost.protocol.task.state import TaskStatus
 
 # Reason names come from outside and may be published thousands of times, so cap their length.
 _MAX_NAME_LENGTH = 64
-DEFAULT_RETRY_PAUSE_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)

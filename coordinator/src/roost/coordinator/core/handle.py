@@ -72,7 +72,6 @@ from roost.coordinator.core.experiment import (
 )
 from roost.coordinator.core.experiment.state import Experiment, LearningCurveChunk
 from roost.coordinator.core.external_state import (
-    DEFAULT_RETRY_PAUSE_S,
     PropletInfo,
     RejectedRoundStartRequest,
     RetentionLimits,
@@ -114,6 +113,7 @@ from roost.coordinator.core.round.participants import (
     participant_key,
     target_round_id,
 )
+from roost.coordinator.core.round.retry_limits import DEFAULT_RETRY_PAUSE_S
 from roost.coordinator.core.round.secure_aggregation import SUMMED, SecureSum
 from roost.coordinator.core.round.state import (
     PublishedRoundOutcome,

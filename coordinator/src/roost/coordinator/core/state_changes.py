@@ -2,7 +2,8 @@
 
 from roost.chassis import pending_changes
 from roost.chassis.core import StateView
-from roost.coordinator.core.external_state import DEFAULT_RETRY_PAUSE_S, RetentionLimits
+from roost.coordinator.core.external_state import RetentionLimits
+from roost.coordinator.core.round.retry_limits import DEFAULT_RETRY_PAUSE_S
 
 
 class StateChanges(pending_changes.TypedChanges):

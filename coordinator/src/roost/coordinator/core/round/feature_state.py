@@ -2,14 +2,11 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
 
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.pooled_metrics import PooledValues
 from roost.protocol.round.privacy import Mechanisms, Spent
 from roost.wire.requester import Requester
-
-MAX_RETRIES: Final = 2
 
 
 @dataclass(frozen=True, slots=True)

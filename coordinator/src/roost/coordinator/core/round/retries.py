@@ -16,11 +16,12 @@ from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
-from roost.coordinator.core.round.feature_state import MAX_RETRIES, TaskRetry
+from roost.coordinator.core.round.feature_state import TaskRetry
 from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.participants import Participant
 from roost.coordinator.core.round.reports import min_sum_size
+from roost.coordinator.core.round.retry_limits import MAX_RETRIES
 from roost.coordinator.core.round.task_tracking import (
     MAX_DETAILED_FAILURES,
     build_cancel_request,
