@@ -4,7 +4,7 @@ from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.pending_changes import Kind
-from roost.coordinator.core.round.feature_state import MAX_RETRIES
+from roost.coordinator.core.round.retry_limits import MAX_RETRIES
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import RoundBindings
 from roost.protocol.round.messages import RoundStart
