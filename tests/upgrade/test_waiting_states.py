@@ -34,8 +34,9 @@ def migrate(kind, body):
     """Return a recorded state in today's format."""
     if kind == "round" and "invited" in body:
         return MIGRATIONS[1].states[kind](body)
-    is_first_format = kind == "experiment" and "phase" not in body
-    return MIGRATIONS[0].states[kind](body) if is_first_format else body
+    if kind != "experiment":
+        return body
+    return MIGRATIONS[1].states[kind](body if "phase" in body else MIGRATIONS[0].states[kind](body))
 
 
 def load(core, states):

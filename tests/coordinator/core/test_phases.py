@@ -14,7 +14,8 @@ from .test_resume import SCORE, evaluate, play, resume, started
 
 
 def test_table_has_a_row_for_each_phase_and_reaches_all_but_the_first():
-    names = {kind.__dataclass_fields__["name"].default for kind in get_args(Phase)}
+    literals = (kind.__dataclass_fields__["name"].type for kind in get_args(Phase))
+    names = {name for literal in literals for name in get_args(literal)}
     assert set(phases.TRANSITIONS) == names
     assert {to for row in phases.TRANSITIONS.values() for to in row.values()} == names - {
         "received"

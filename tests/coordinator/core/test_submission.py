@@ -465,7 +465,7 @@ def test_budget_that_was_spent_during_the_review_fails_before_the_count():
     for study, text in (
         (poor, "nothing was spent"),
         (plain, "without differential"),
-        (used, "leave nothing"),
+        (used, "leaves nothing"),
         (fleet("ready").submit(epsilon=2, promote=True), "promotion needs scores"),
     ):
         assert text in study.message

@@ -6,6 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.client.requests.defaults import default_image
+from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.coordinator.core.effects import ExtendModel, SendAlert
 from roost.coordinator.core.events import (
     BaseModelRead,
@@ -23,6 +25,7 @@ from roost.coordinator.core.status import STATUS
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.majority_baseline import with_baseline
 from roost.protocol.round.planning.base_version import follow_extensions
+from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import sha, version
@@ -30,6 +33,7 @@ from tests.coordinator.world import sha, version
 from .test_client_strategies import TEMPLATE, folder
 from .test_privacy_accounting import NOISE, send_noisy_update
 from .test_promotion import _Site
+from .test_resume import resume
 
 __all__ = ["folder"]
 
@@ -148,6 +152,65 @@ def test_a_new_class_extends_the_model_before_the_same_night_runs():
     assert site.experiment("e").rounds_failed is None
 
 
+def complete_unscheduled(**fields):
+    """Complete an experiment of one round on the table, which the coordinator does not check."""
+    fixed = {"participants": ("a", "b"), "k_of_n": 2, "at_least": None}
+    site = start(cron=None, promote=None, rounds=1, **{**fixed, **fields})
+    site.step()
+    assert (site.experiment("e").state, site.effects_of(ExtendModel)) == ("completed", [])
+    return site
+
+
+def test_a_resumed_experiment_gains_a_new_class_and_is_surveyed_only_once():
+    """EXP-068, TABLE-073. Regression: `resume` failed on tables that `start` could train."""
+    site = complete_unscheduled()
+    assert resume(site, rounds=3) is None
+    site.pass_check(extends=True)
+    assert (site.versions[2].parent, site.base_of(2), steps_of(site, 2)) == (1, 2, None)
+    site.step()
+    assert (site.base_of(3), len(site.surveys)) == (3, 1)
+
+
+def test_a_resumed_experiment_is_surveyed_after_it_has_waited_for_its_devices():
+    """TABLE-073."""
+    site = complete_unscheduled(at_least=2)
+    site.take_offline("b")
+    resume(site, rounds=2)
+    assert (site.experiment("e").waits, site.check) == (True, None)
+    site.bring_online("b")
+    site.read()
+    assert site.surveys[0]["participants"] == ["a", "b"]
+
+
+def test_the_survey_of_a_resumed_experiment_does_not_wait_for_an_offline_participant():
+    site = complete_unscheduled()
+    resume(site, rounds=2)
+    site.take_offline("b")
+    site.handle(TableModelChecked(site.now, site.check.check_id, had_surveys=False, classes=2))
+    assert site.surveys[0]["participants"] == ["a"]
+
+
+@pytest.mark.parametrize("guest", earlier_guest_images())
+def test_a_guest_from_before_surveys_is_not_surveyed_and_causes_one_notice(guest):
+    """TABLE-080. Regression: the survey's task crashed on every device, before every round."""
+    site = start(task_wasm_image=guest)
+    for _ in range(2):
+        site.read()
+        site.night()
+    assert (site.surveys, site.experiment("e").rounds_completed) == ([], 2)
+    assert site.notices().count("not asked for new classes") == 1
+
+
+def test_a_device_that_allows_only_an_earlier_guest_is_left_out_of_the_survey():
+    """TABLE-080."""
+    earlier = next(iter(earlier_guest_images()))
+    site = start(task_wasm_image=f"{default_image()} {earlier}")
+    site.await_check()
+    site.bring_online("b", readers={"room": {image_reader_id(earlier): 0}})
+    site.handle(TableModelChecked(site.now, site.check.check_id, had_surveys=False, classes=2))
+    assert (site.surveys[0]["participants"], site.surveys[0]["image"]) == (["a"], default_image())
+
+
 def test_scores_from_before_an_extension_are_forgotten():
     site = start(_Tables(accuracy=(1.0, 1.0, 0.5, 0.9)), promote=None, evaluate_every=1)
     site.pass_check()
@@ -244,7 +307,7 @@ def test_the_round_waits_for_the_model_server_but_not_for_an_abandoned_version()
     site = start(_Tables(server_away=True))
     site.pass_check(extends=True)
     site.index()
-    assert site.check.step == "publishing"
+    assert site.check.name == "publishing"
     site.states.put(("rollback", site.check.check_id), None)
     site.index()
     assert site.base_of(1) == 0

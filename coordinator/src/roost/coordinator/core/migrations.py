@@ -122,12 +122,23 @@ def _group_round(old: _Json) -> _Json:
     return new
 
 
+def _with_check_as_phase(old: _Json) -> _Json:
+    """Convert an experiment whose table check, if any, was a field of its waiting phase."""
+    phase = dict(old["phase"])
+    if check := phase.pop("table_check", None):
+        phase = {("name" if field == "step" else field): value for field, value in check.items()}
+    return old | {"phase": phase}
+
+
 MIGRATIONS: Final = (
     Migration(
         "An experiment stores its phase, and schedules no longer request a clock reading.",
         {"experiment": _with_phase},
         {"ReadClock": lambda _effect: None},
     ),
-    Migration("A round's fields are grouped by concern.", {"round": _group_round}),
+    Migration(
+        "A round's fields are grouped by concern, and the steps of a table check are phases.",
+        {"round": _group_round, "experiment": _with_check_as_phase},
+    ),
 )
 """The first entry migrates version 1 to version 2, and so on."""

@@ -7,7 +7,7 @@ from typing import Final
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment.state import Experiment, Preparing, Waiting
+from roost.coordinator.core.experiment.state import Experiment, Waiting
 from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
@@ -154,7 +154,7 @@ def _failing_rounds(experiment: Experiment, at: float) -> Fault | None:
 def _long_wait(experiment: Experiment) -> Fault | None:
     """Return the fault of a waiting experiment. Waiting for a scheduled time is none."""
     phase, timing, name = experiment.phase, experiment.timing, experiment.experiment_id
-    if not isinstance(phase, Preparing | Waiting):
+    if not experiment.is_waiting:
         return None
     code = ExperimentProblemCode.EXPERIMENT_WAITING
     fix = f"`roost experiment watch {name}` shows what it waits for"

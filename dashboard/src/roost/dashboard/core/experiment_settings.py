@@ -10,6 +10,7 @@ from roost.client.formatting.quantities import shorten_digests
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import ALL_EXPERIMENTS, EntityKind, ReadModel, format_topic
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ExperimentState
+from roost.protocol.round.model_types.survey import GUESTS_WITHOUT_SURVEY
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.protocol.task.projects import format_project, project_digest
 from roost.wire.name_lists import abbreviate_names
@@ -64,10 +65,7 @@ _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
 _PROGRAM: Final = _LABELS["task_wasm_image"]
 _BUILT_IN, _UPLOADED = "the built-in trainer", "uploaded program"
 _DIGEST_DIGITS: Final = 8
-_TRAINING_GUESTS: Final = (
-    "9d3722d72800",
-    "53a08cc825d6", "c2e725bee793", "194a8a96c5a1", "701c8990fe10", "db9afb645da0", "980de94c756b",
-)  # fmt: skip
+_TRAINING_GUESTS: Final = ("9d3722d72800", *GUESTS_WITHOUT_SURVEY)
 """The first digits of the digests of the built-in guest's releases. A test keeps them complete."""
 _DEFAULT_DATASET: Final = ("hyperparams.dataset", "train")
 _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096

@@ -1,4 +1,4 @@
-"""The requests to start and stop experiments, as far as they also change rounds."""
+"""The requests to start, stop and resume experiments, as far as they also change rounds."""
 
 import hashlib
 
@@ -7,10 +7,16 @@ from roost.coordinator.core.dispatch import round_requests
 from roost.coordinator.core.dispatch.round_dispatch import commit_round, forget_round
 from roost.coordinator.core.events import (
     ExperimentRequested,
+    ExperimentResumeRequested,
     ExperimentStopRequested,
     RoundRequested,
 )
-from roost.coordinator.core.experiment import event_handlers, learning_curves, result_table
+from roost.coordinator.core.experiment import (
+    event_handlers,
+    learning_curves,
+    result_table,
+    resumption,
+)
 from roost.coordinator.core.experiment.start_requests import (
     awaits_fit,
     build_start_payload,
@@ -36,6 +42,12 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
     """Stop an experiment and, if asked to stop now, cancel its current round."""
     submissions.on_stop_requested(changes, event)
     _cancel_round_if_requested(changes, event.experiment_id, event.at)
+
+
+def on_resume_requested(changes: StateChanges, event: ExperimentResumeRequested) -> None:
+    """Resume an experiment through its plan, unless the request is refused."""
+    if (resumed := resumption.accept_resume(changes, event)) is not None:
+        submissions.resume(changes, resumed, event.at)
 
 
 def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:

@@ -156,7 +156,7 @@ def _failure_alerts(experiment: Experiment, message: str | None) -> tuple[SendAl
 
 def _enter_end(experiment: Experiment, outcome: ExperimentStatus) -> Experiment:
     """Enter the local baselines if a device has work to repeat, and otherwise the last phase."""
-    baselines = experiment.results.baselines
+    experiment, baselines = phases.leave_table_check(experiment), experiment.results.baselines
     if baselines is not None and baselines.sites:
         return phases.enter(experiment, Baselines(outcome))  # See `local_baselines.start_when_due`.
     after = replace(experiment, results=replace(experiment.results, baselines=None))

@@ -119,7 +119,7 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     ) is not None:
         transition = conclusion.fail(experiment, conflict)
     elif preparation is not None:
-        submission = Submission.of(preparation)
+        submission = Submission.of(preparation, order)
         project = submission.waiting.project
         waiting = replace(
             phases.enter(experiment, Preparing(submission)),
@@ -202,6 +202,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
     """Advance the experiment whose current round just finished, if there is one."""
     experiment = changes.get(kinds.EXPERIMENT, experiment_id_of(round_.round_id))
     if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
+        experiment = phases.leave_table_check(experiment)  # Another request has used the id.
         experiment = record_round_notices(experiment, RoundContext(changes, round_, at))
         if isinstance(experiment.phase, Baselines):
             step = RoundContext(changes, round_, at)
@@ -287,6 +288,8 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
     """Resend the current round's start request if it was lost, or recheck a waiting experiment."""
     experiment = changes.get(kinds.EXPERIMENT, experiment_id)
     if experiment is None or not _awaits_a_round(experiment) or experiment.current_round is None:
+        return
+    if experiment.submission is not None:  # Its current round ended before it was resumed.
         return
     round_ = changes.get(kinds.ROUND, experiment.current_round)
     past = changes.get(kinds.USED_ROUND_ID, experiment.current_round)

@@ -27,7 +27,8 @@ def choose_default_steps(changes: StateChanges, experiment: Experiment) -> int:
     """Return the next round's steps; 0 if the request sets its length or one epoch is longer."""
     request = experiment.request
     if (
-        find_model_type(request.architecture).is_fitted
+        request.cron is None
+        or find_model_type(request.architecture).is_fitted
         or request.work_s is not None
         or PROGRAM_SCHEME in request.task_wasm_image
         or not _USER_SETTINGS.isdisjoint(request.hyperparams)

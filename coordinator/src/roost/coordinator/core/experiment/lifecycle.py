@@ -24,9 +24,7 @@ from roost.coordinator.core.experiment.state import (
     Experiment,
     FailedRounds,
     FinalEvaluation,
-    Preparing,
     Training,
-    Waiting,
 )
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.reports import describe_result
@@ -270,9 +268,9 @@ def stop(experiment: Experiment, reason: str, *, now: bool) -> ExperimentChange:
     With `now`, the caller cancels that round.
     """
     after = replace(experiment, is_cancelling=experiment.is_cancelling or now)
-    if isinstance(phase := after.phase, Preparing | Waiting):
+    if after.is_waiting:
         return conclusion.end(after, ExperimentStatus.STOPPED, reason)
-    if not isinstance(phase, FinalEvaluation | Baselines):
+    if not isinstance(phase := after.phase, FinalEvaluation | Baselines):
         message = after.message if after.is_stopping else reason
         return replace(after, is_stopping=True, message=message), ()
     if after.results.baselines and phase.outcome is ExperimentStatus.COMPLETED:

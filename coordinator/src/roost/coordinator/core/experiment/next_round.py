@@ -42,10 +42,11 @@ def request_next_round(
     if isinstance(selection, Training):
         if storage_faults or request.at_least is not None or request.choose is Choose.FAIR:
             after = replace(after, message=None)
-        if request.cron is None or "dataset" not in request.hyperparams:
+        is_planned = request.cron is not None or after.is_resuming
+        if not (is_planned and "dataset" in request.hyperparams):
             return start_training(after, selection, at)
         # `table_checks.start_when_due` continues from here.
-        return _enter_wait(after, Waiting(table_check=TableCheck(selection))), ()
+        return phases.enter(_enter_wait(after, Waiting()), TableCheck(selection)), ()
     seconds = request.at_least and request.until and request.until.seconds
     if seconds and at - after.timing.started_at >= seconds:
         outcome = ExperimentStatus.COMPLETED if after.completed else ExperimentStatus.FAILED
@@ -57,7 +58,7 @@ def request_next_round(
 def start_training(experiment: Experiment, training: Training, at: float) -> ExperimentChange:
     """Request the next round from the devices that were selected for it."""
     round_id = round_id_of(experiment, experiment.rounds_ended + 1)
-    after = phases.enter(experiment, training, round_id)
+    after = phases.enter(replace(experiment, is_resuming=False), training, round_id)
     return after, publish_round_start(after, at)
 
 

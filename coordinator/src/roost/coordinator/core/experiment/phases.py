@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from roost.coordinator.core.errors import IllegalTransitionError
-from roost.coordinator.core.experiment.state import Experiment, Phase
+from roost.coordinator.core.experiment.state import Experiment, Phase, Waiting
 
 MAX_HISTORY: Final = 12
 _Phase = TypeVar("_Phase", bound=Phase)
@@ -25,16 +25,25 @@ _AFTER_ROUND: Final = {
     "promotion due": "comparing",
     **_CONCLUSION,
 }
+_END_OF_CHECK: Final = {"check ended": "waiting"}
 TRANSITIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "received": {"submitted": "preparing", **_NEXT_ROUND, "rejected": "ended"},
     "preparing": {**_NEXT_ROUND, "failed or stopped": "ended"},
-    "waiting": {"time and devices ready": "training", **_CONCLUSION},
+    "waiting": {"time and devices ready": "training", "tables due": "reading", **_CONCLUSION},
+    "reading": {"survey planned": "surveying", **_END_OF_CHECK},
+    "surveying": {"devices replied": "extending", **_END_OF_CHECK},
+    "extending": {"new class or category": "publishing", **_END_OF_CHECK},
+    "publishing": _END_OF_CHECK,
     "training": _AFTER_ROUND,
     "evaluating": _AFTER_ROUND,
     "comparing": {**_NEXT_ROUND, "next score": "comparing", **_CONCLUSION},
     "final evaluation": _CONCLUSION,
     "local baselines": {"next step": "local baselines", "last step ended": "ended"},
-    "ended": {"resumed, must wait": "waiting", "resumed": "training"},
+    "ended": {
+        "resumed with new devices": "preparing",
+        "resumed, must wait": "waiting",
+        "resumed": "training",
+    },
 }
 """For each phase, the phases that may follow it, by cause."""
 
@@ -54,6 +63,11 @@ def enter(experiment: Experiment, phase: Phase, round_id: str | None = None) -> 
         history=history[-MAX_HISTORY:],
         current_round=round_id or experiment.current_round,
     )
+
+
+def leave_table_check(experiment: Experiment) -> Experiment:
+    """Return the experiment waiting again if it is checking its tables, and otherwise unchanged."""
+    return enter(experiment, Waiting()) if experiment.table_check else experiment
 
 
 def update(experiment: Experiment, phase: Phase) -> Experiment:

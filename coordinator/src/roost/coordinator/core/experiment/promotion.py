@@ -27,7 +27,7 @@ from roost.coordinator.core.experiment.start_requests import (
     is_own_round,
     retry_timer,
 )
-from roost.coordinator.core.experiment.state import Comparing, Experiment, Waiting
+from roost.coordinator.core.experiment.state import Comparing, Experiment, TableCheck, Waiting
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
@@ -231,7 +231,9 @@ def on_index_read(
         return _decide(
             changes, experiment, at, PromotionOutcome.PROMOTED, request.evidence.describe()
         )
-    if experiment.promotion.decision is None or not isinstance(experiment.phase, Waiting):
+    if experiment.promotion.decision is None or not isinstance(
+        experiment.phase, Waiting | TableCheck
+    ):
         return None
     sequence = _line(changes, experiment).promotion_sequence
     if sequence == experiment.promotion.sequence:

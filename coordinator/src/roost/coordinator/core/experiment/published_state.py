@@ -12,7 +12,6 @@ from roost.coordinator.core.experiment.state import (
     Experiment,
     FinalEvaluation,
     Preparing,
-    Waiting,
 )
 from roost.coordinator.core.round.reports import start_request_fields
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
@@ -82,7 +81,7 @@ def _progress_message(experiment: Experiment) -> str | None:
 def state_message(experiment: Experiment, expiry_s: float) -> Publish:
     """Build an experiment's retained state message, which outlasts its versions by `expiry_s`."""
     phase, schedule, status = experiment.phase, experiment.schedule, published_status(experiment)
-    waits = isinstance(phase, Preparing | Waiting)
+    waits = experiment.is_waiting
     submission = phase.submission if isinstance(phase, Preparing | Ended) else None
     step = submission.waiting if submission else None
     lacks_model = submission is not None and submission.preparation.base == "new"

@@ -11,19 +11,11 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.aggregation.strategy_loader import strategy_class
 from roost.coordinator.core.errors import ResumeError
 from roost.coordinator.core.events import ExperimentResumeRequested
-from roost.coordinator.core.experiment import (
-    early_stopping,
-    event_handlers,
-    promotion,
-    resumed_privacy,
-    retention,
-)
-from roost.coordinator.core.experiment.next_round import request_next_round
+from roost.coordinator.core.experiment import early_stopping, promotion, resumed_privacy
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.published_state import published_status, state_message
 from roost.coordinator.core.experiment.start_requests import experiment_id_of, round_id_of
 from roost.coordinator.core.experiment.state import Ended, Experiment, Patience, Timing
-from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.formats.model_label import has_same_content
@@ -51,22 +43,22 @@ from roost.wire.refusal import RejectedError
 from roost.wire.requester import name_of, require_owner
 
 
-def on_resume_requested(changes: StateChanges, event: ExperimentResumeRequested) -> None:
-    """Resume an experiment, or publish in its state why that is impossible."""
+def accept_resume(changes: StateChanges, event: ExperimentResumeRequested) -> Experiment | None:
+    """Return the experiment to resume, or publish why that is impossible and return None."""
     name, request_id, at = event.experiment_id, event.request.request_id, event.at
     known = changes.get(kinds.EXPERIMENT, name)
     if known is None:
         count_refusal(changes, at, NOT_RESUMABLE, f"cannot resume unknown experiment '{name}'")
-        return
+        return None
     try:
         require_owner(event.requester, name_of(known.requester), f"resume experiment '{name}'")
     except RejectedError as error:
         count_refusal(changes, at, error.refusal, error.detail)
-        return
+        return None
     if request_id and known.last_resume and known.last_resume.request_id == request_id:
         changes.emit(note("experiment.repeated", experiment_id=name, became=str(known.status)))
         changes.emit(state_message(known, changes.retention.expiry_s))
-        return
+        return None
     try:
         resumed = _resume(changes, known, event.request, at)
     except ResumeError as error:
@@ -76,12 +68,10 @@ def on_resume_requested(changes: StateChanges, event: ExperimentResumeRequested)
         refused = replace(known, last_resume=ResumeOutcome(request_id=request_id, problem=problem))
         changes.put(kinds.EXPERIMENT, name, refused)
         changes.emit(state_message(refused, changes.retention.expiry_s))
-        return
+        return None
     resumed = replace(resumed, last_resume=ResumeOutcome(request_id=request_id))
     changes.emit(note("experiment.resumed", experiment_id=name, rounds=resumed.rounds))
-    change = request_next_round(resumed, at, FleetSnapshot.of(changes))
-    retention.republish_record(changes, change[0])
-    event_handlers.apply_change(changes, change, at)
+    return resumed
 
 
 def _resume(

@@ -16,7 +16,6 @@ from roost.coordinator.core.experiment.state import (
     Experiment,
     FinalEvaluation,
     Training,
-    Waiting,
 )
 from roost.coordinator.core.experiment.sum_encoding import all_support_wide, appendix_hyperparams
 from roost.coordinator.core.planning import client_sampling
@@ -97,7 +96,7 @@ def publish_round_start(experiment: Experiment, at: float) -> tuple[Effect, ...]
 
 def is_own_round(experiment: Experiment, round_: Round) -> bool:
     """Return whether a round came from the experiment's request, rather than only using its id."""
-    if isinstance(experiment.phase, Waiting):  # It has requested nothing yet.
+    if experiment.is_waiting:
         return False
     return hashlib.sha256(build_start_payload(experiment)).hexdigest() == round_.start_sha256
 

@@ -61,14 +61,14 @@ class Training:
 
 @dataclass(frozen=True, slots=True)
 class TableCheck:
-    """The progress of the check that precedes a scheduled round of a table model.
+    """The phases that fit a table model to its tables, before a scheduled or a resumed round.
 
     Attributes:
         training: The phase that follows it, whose devices it surveys.
         check_id: The id of its survey and of the version that it publishes; empty until it begins.
         base: The version that it checks, or None until it begins.
-        step: The step that it waits for.
-        deadline: When that step times out, in epoch seconds.
+        name: The phase.
+        deadline: When that phase times out, in epoch seconds.
         summary: What the extended version changes, once that is known.
         is_extended: Whether the version that it checks had already gained a class.
     """
@@ -76,7 +76,7 @@ class TableCheck:
     training: Training
     check_id: str = ""
     base: ModelVersion | None = None
-    step: Literal["reading", "surveying", "extending", "publishing"] = "reading"
+    name: Literal["reading", "surveying", "extending", "publishing"] = "reading"
     deadline: float = 0.0
     summary: str = ""
     is_extended: bool = False
@@ -88,12 +88,10 @@ class Waiting:
 
     Attributes:
         storage_faults: The devices and services that must be able to write again first.
-        table_check: The check of its table model that must end first, or None.
     """
 
     storage_faults: tuple[str, ...] = ()
     name: Literal["waiting"] = "waiting"
-    table_check: TableCheck | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +157,7 @@ Phase: TypeAlias = (
     Received
     | Preparing
     | Waiting
+    | TableCheck
     | Training
     | Evaluating
     | Comparing
@@ -331,6 +330,7 @@ class Experiment:
         history: The most recent phases, oldest first, each with its round.
         is_stopping: Whether a user has asked it to stop.
         is_cancelling: Whether it must stop now, without its current round or a final evaluation.
+        is_resuming: Whether it was resumed, and has not requested a round since.
         last_resume: The response to the latest request to resume it, or None.
         message: A human-readable reason why it finished or is waiting.
         current_round: The id of the running or most recent round.
@@ -364,6 +364,7 @@ class Experiment:
     history: tuple[str, ...] = ()
     is_stopping: bool = False
     is_cancelling: bool = False
+    is_resuming: bool = False
     last_resume: ResumeOutcome | None = None
     message: str | None = None
     current_round: str | None = None
@@ -410,7 +411,12 @@ class Experiment:
     @property
     def table_check(self) -> TableCheck | None:
         """The check that its next round waits for, or None."""
-        return self.phase.table_check if isinstance(self.phase, Waiting) else None
+        return self.phase if isinstance(self.phase, TableCheck) else None
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it is running, but has yet to request its next round."""
+        return isinstance(self.phase, Preparing | Waiting | TableCheck)
 
     @property
     def rounds_ended(self) -> int:

@@ -1,7 +1,7 @@
-"""The check before a scheduled round that its table model still fits the data (TABLE-072).
+"""The plan of a scheduled or a resumed round of a table model (TABLE-073).
 
-The coordinator reads the model, surveys the round's devices and, if their tables have a new class
-(or, for trees, a new category), publishes an extended version. The round then starts from it.
+The coordinator reads the model and derives the plan. If the plan has a survey and the devices'
+tables have a new class or category, it publishes an extended version, from which the round starts.
 A check that fails or times out never prevents the round.
 """
 
@@ -19,26 +19,24 @@ from roost.coordinator.core.experiment import fedbuff, next_round, phases
 from roost.coordinator.core.experiment.extension_steps import choose_default_steps
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.start_requests import ExperimentChange, retry_timer
-from roost.coordinator.core.experiment.state import Experiment, TableCheck, Waiting
+from roost.coordinator.core.experiment.state import Experiment, TableCheck
 from roost.coordinator.core.model import ancestry, privacy_spend, rollbacks
 from roost.coordinator.core.model.state import ModelPublication
+from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.initial_model import build_creation_request
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version
-from roost.protocol.round.model_types.survey import (
-    CATEGORIES_HYPERPARAM,
-    describe_unreported_categories,
-    may_survey,
-)
+from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM, select_surveying_images
 from roost.protocol.round.notices import INFO, Notice, NoticeCode
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
+from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
 from roost.protocol.round.privacy import subtract_mechanisms
 from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.topics import INITIAL_MODEL_START, model_name
-from roost.protocol.task.runtimes import PROGRAM_SCHEME, can_run_image
+from roost.protocol.task.runtimes import can_run_image
 from roost.wire.requester import attributed_topic, sender_properties
 
 STEP_TIMEOUT_S: Final = 120.0
@@ -68,7 +66,7 @@ SURVEY: Final[Kind[Survey]] = Kind("table_survey")
 
 
 def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -> ExperimentChange:
-    """Begin the check that a scheduled round has requested, or forget one that has ended."""
+    """Begin the check that the next round has requested, or forget one that has ended."""
     experiment, check = change[0], change[0].table_check
     if check is not None and not check.check_id:
         return _begin(changes, experiment, at)
@@ -90,8 +88,7 @@ def _index(changes: StateChanges) -> ModelIndex:
 
 
 def _check_of(experiment: Experiment) -> TableCheck:
-    assert experiment.table_check is not None
-    return experiment.table_check
+    return phases.expect(experiment, TableCheck)
 
 
 def _begin(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
@@ -102,32 +99,35 @@ def _begin(changes: StateChanges, experiment: Experiment, at: float) -> Experime
     identity = f"{experiment.current_round} {base.topic} {at}".encode()
     check_id = CHECK_PREFIX + hashlib.sha256(identity).hexdigest()[:16]
     check = TableCheck(_check_of(experiment).training, check_id, base)
-    return _step(experiment, check, at, ExtendModel(check_id, base.topic, base.digest, base.sha256))
+    effect = ExtendModel(check_id, base.topic, base.digest, base.sha256)
+    return _step(experiment, check, at, effect)
+
+
+def _begin_again(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
+    check = TableCheck(_check_of(experiment).training)
+    return _begin(changes, phases.enter(phases.leave_table_check(experiment), check), at)
 
 
 def _step(
     experiment: Experiment, check: TableCheck, at: float, *effects: Effect
 ) -> ExperimentChange:
-    waiting = Waiting(table_check=replace(check, deadline=at + STEP_TIMEOUT_S))
-    return phases.update(experiment, waiting), (*effects, retry_timer(experiment, at))
+    move = phases.update if check.name == experiment.phase.name else phases.enter
+    after = move(experiment, replace(check, deadline=at + STEP_TIMEOUT_S))
+    return after, (*effects, retry_timer(experiment, at))
 
 
 def _start_round(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
     """Request the round, unless a user has chosen another base version during the check."""
     check = _check_of(experiment)
     if check.base and (experiment.restored_uri or experiment.model_uri != check.base.topic):
-        return _begin(changes, phases.update(experiment, _unstarted(check)), at)
+        return _begin_again(changes, experiment, at)
     changes.put(SURVEY, experiment.experiment_id, None)
     after, training = _adopt_extension(changes, experiment, at), check.training
     if check.is_extended or (
-        check.step == "publishing" and after.model_uri != experiment.model_uri
+        check.name == "publishing" and after.model_uri != experiment.model_uri
     ):
         training = replace(training, default_steps=choose_default_steps(changes, after))
-    return next_round.start_training(after, training, at)
-
-
-def _unstarted(check: TableCheck) -> Waiting:
-    return Waiting(table_check=TableCheck(check.training))
+    return next_round.start_training(phases.leave_table_check(after), training, at)
 
 
 def _adopt_extension(changes: StateChanges, experiment: Experiment, at: float) -> Experiment:
@@ -158,48 +158,50 @@ def on_model_checked(
 ) -> ExperimentChange | None:
     """Survey the devices, publish the extended model, or start the round. None for a repeat."""
     check, at = _check_of(experiment), event.at
-    if check.step != ("extending" if event.had_surveys else "reading"):
+    if check.name != ("extending" if event.had_surveys else "reading"):
         return None
     assert check.base is not None
     if event.digest is not None:
         _publish(changes, check.check_id, check.base, event.digest, at)
-        return _step(experiment, replace(check, step="publishing", summary=event.summary), at)
+        return _step(experiment, replace(check, name="publishing", summary=event.summary), at)
     if event.problem is not None:
         experiment = _with_advice(experiment, event.problem)
         return _start_round(changes, _warn(changes, experiment, event.problem), at)
     if event.had_surveys or not (event.classes or event.extensible_inputs):
         return _start_round(changes, experiment, at)
-    experiment = phases.update(
-        experiment, Waiting(table_check=replace(check, is_extended=event.is_extended))
-    )
-    is_private = not may_survey(
-        dict(experiment.request),
-        model_allows=not event.is_private,
-        has_owner_terms=_has_owner_terms(changes, experiment),
-    )
-    name = model_name(experiment.model_uri)
+    experiment = phases.update(experiment, replace(check, is_extended=event.is_extended))
+    request = _build_plan_request(changes, experiment, event)
+    plan = plan_steps(request)
     advice = (
         "Devices do not report new classes to this experiment; if the label has one, add it with "
-        f"`roost model extend {name} --class CLASS`, and the next round continues from there"
+        f"`roost model extend {request.model} --class CLASS`, and the next round continues from "
+        "there"
     )
-    experiment = _with_advice(experiment, advice if is_private and event.classes else None)
-    experiment = _with_class_count(experiment, event.classes)
-    if not is_private:
+    experiment = _with_advice(experiment, advice if event.classes and not plan.steps else None)
+    experiment = add_notices(_with_class_count(experiment, event.classes), plan.notices)
+    if Step.SURVEY_TABLES in plan.steps:
         return _survey(changes, experiment, event)
-    if event.extensible_inputs:
-        notice = Notice.of(NoticeCode.EXTENSION, describe_unreported_categories(name), level=INFO)
-        experiment = add_notices(experiment, [notice])
     return _start_round(changes, experiment, at)
 
 
-def _has_owner_terms(changes: StateChanges, experiment: Experiment) -> bool:
-    """Return whether an owner requires secure sums, or has a privacy budget, for the dataset."""
-    mount = dataset_name(experiment.request)
-    devices = (changes.get(kinds.PROPLET, name) for name in _check_of(experiment).training.invited)
-    return any(
+def _build_plan_request(
+    changes: StateChanges, experiment: Experiment, model: TableModelChecked
+) -> PlanRequest:
+    request, mount = experiment.request, dataset_name(experiment.request)
+    devices = (changes.get(kinds.PROPLET, name) for name in _list_devices(experiment))
+    has_owner_terms = any(
         mount in info.capabilities.min_sum_devices or mount in info.capabilities.budgets
         for info in filter(None, devices)
     )
+    occasion = Occasion.SCHEDULED_ROUND if request.cron else Occasion.RESUME
+    return PlanRequest.of(occasion, dict(request), model, has_owner_terms=has_owner_terms)
+
+
+def _list_devices(experiment: Experiment) -> tuple[str, ...]:
+    """Return the devices of a scheduled round, or all that may train a resumed experiment."""
+    if experiment.request.cron:
+        return _check_of(experiment).training.invited
+    return experiment.devices.ready or experiment.request.participants
 
 
 def _with_advice(experiment: Experiment, advice: str | None) -> Experiment:
@@ -223,10 +225,11 @@ def _survey(
     """Ask the round's devices for their common classes, and what else the model could use."""
     at = model.at
     check, request, user = _check_of(experiment), experiment.request, experiment.requester
-    images = [i for i in request.task_wasm_image.split(" ") if not i.startswith(PROGRAM_SCHEME)]
+    images = select_surveying_images(request.task_wasm_image)
     devices = [
         name
-        for name in check.training.invited
+        for name in _list_devices(experiment)
+        if is_available(changes, name) and not allows_only_fallback(changes, request, name)
         if (info := changes.get(kinds.PROPLET, name))
         if any(can_run_image(image, info.capabilities.runtimes, ()) for image in images)
     ]
@@ -247,7 +250,7 @@ def _survey(
         properties=sender_properties(user),
     )
     changes.put(SURVEY, experiment.experiment_id, Survey(launch, frozenset(devices)))
-    return _step(experiment, replace(check, step="surveying"), at, launch)
+    return _step(experiment, replace(check, name="surveying"), at, launch)
 
 
 def on_survey_answered(
@@ -255,7 +258,7 @@ def on_survey_answered(
 ) -> ExperimentChange | None:
     """Record a device's reply or failure, and continue after the last one."""
     survey = changes.get(SURVEY, experiment.experiment_id)
-    is_surveying = _check_of(experiment).step == "surveying"
+    is_surveying = _check_of(experiment).name == "surveying"
     if not is_surveying or survey is None or event.device not in survey.pending:
         return None
     reply = () if event.reply is None else ((event.device, event.reply),)
@@ -276,7 +279,7 @@ def _extend(experiment: Experiment, survey: Survey, at: float) -> ExperimentChan
         needs_two_classes=bool(experiment.request.hyperparams.get("auc")),
         version=check.base.version,
     )
-    return _step(experiment, replace(check, step="extending"), at, effect)
+    return _step(experiment, replace(check, name="extending"), at, effect)
 
 
 def _publish(
@@ -301,7 +304,7 @@ def on_index_read(
     """Start the round once the index lists the extended version."""
     check = experiment.table_check
     is_published = check is not None and changes.get(kinds.ROLLBACK, check.check_id) is None
-    if check is None or check.step != "publishing" or not is_published:
+    if check is None or check.name != "publishing" or not is_published:
         return None
     assert check.base is not None
     extended = follow_extensions(_index(changes), check.base.topic)
@@ -316,14 +319,14 @@ def on_timer_fired(changes: StateChanges, experiment: Experiment, at: float) -> 
     """Repeat a survey that a restart interrupted, and give up on a step after its deadline."""
     check, survey = _check_of(experiment), changes.get(SURVEY, experiment.experiment_id)
     has_index = changes.get(kinds.MODEL_INDEX, "") is not None
-    if check.step == "surveying" and survey is None and has_index:
-        return _begin(changes, phases.update(experiment, _unstarted(check)), at)
+    if check.name == "surveying" and survey is None and has_index:
+        return _begin_again(changes, experiment, at)
     if at < check.deadline:
         is_connected = changes.get(kinds.CONNECTION, "") is not None
-        may_be_lost = check.step == "surveying" and survey and not survey.replies and is_connected
+        may_be_lost = check.name == "surveying" and survey and not survey.replies and is_connected
         resent = (survey.launch,) if survey and may_be_lost else ()
         return experiment, (*resent, retry_timer(experiment, at))
-    if check.step == "surveying" and survey is not None and survey.replies:
+    if check.name == "surveying" and survey is not None and survey.replies:
         return _extend(experiment, survey, at)
-    why = f"The check of the tables timed out while {check.step}; run `roost doctor`"
+    why = f"The check of the tables timed out while {check.name}; run `roost doctor`"
     return _start_round(changes, _warn(changes, experiment, why), at)

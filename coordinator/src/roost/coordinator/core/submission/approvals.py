@@ -1,17 +1,11 @@
 """The wait until enough devices have approved and installed an experiment's project (EXP-061)."""
 
 from roost.coordinator.core.planning import device_readiness
-from roost.coordinator.core.submission.context import (
-    MAX_NAMES_SHOWN,
-    TASK,
-    PreparationError,
-    SubmissionContext,
-)
+from roost.coordinator.core.submission.context import MAX_NAMES_SHOWN, TASK, SubmissionContext
 from roost.protocol.round.messages import UpdateType
 from roost.protocol.round.planning.approvals import (
     ABSENT_CODES,
     ACTIVE_CODES,
-    FAULT_CODES,
     OFFLINE,
     PENDING,
     READY,
@@ -29,14 +23,16 @@ from roost.wire.ids import derive_id
 from roost.wire.name_lists import abbreviate_names
 
 
-def await_approvals(context: SubmissionContext, project: ProjectDelivery) -> list[str] | None:
-    """Return the participants that can start now, or None if the experiment must wait.
+def await_approvals(context: SubmissionContext) -> bool:
+    """Record the participants that are ready, and return whether the experiment can go on.
 
     Raises:
         PreparationError: If too few devices can become ready, or the wait has expired.
     """
+    project = context.preparation.project
+    assert project is not None
     if not context.fleet.is_complete:
-        return None
+        return False
     trainers = list(device_readiness.check_participant_readiness(context.request, context.fleet))
     _apply_sum_policies(context, project, trainers)
     request = context.request
@@ -44,35 +40,31 @@ def await_approvals(context: SubmissionContext, project: ProjectDelivery) -> lis
     names = (*trainers, *tests, *(request.reserve or ()))
     states = {name: _progress(context, project, name) for name in names}
     quorum = ApprovalQuorum(trainers, max(project.needed, request.sum_of or 0), tests)
-    ready = [name for name in trainers if states[name] == READY]
+    context.devices = [name for name in trainers if states[name] == READY]
     others = {name: state.code for name, state in states.items() if state != READY}
     codes, since = set(others.values()), context.submission.quorum_since
     since = (since or context.at) if quorum.is_met(states) else None
     awaited_owner = context.submission.awaited_owner or bool(codes & ABSENT_CODES)
     context.update(quorum_since=since, awaited_owner=awaited_owner)
-    context.update_waiting(ready=len(ready), needed=quorum.needed)
-    if since and (not codes & ACTIVE_CODES or context.at >= since + SETTLE_S):
-        return ready
+    context.update_waiting(ready=len(context.devices), needed=quorum.needed)
     summary = f"project {context.submission.waiting.project}: "
     summary += quorum.describe(states, MAX_NAMES_SHOWN)
     reason = WaitReason.INSTALLATION if codes & {*ACTIVE_CODES, "failed"} else WaitReason.DEVICES
     reason = WaitReason.APPROVAL if PENDING.code in codes else reason
     context.wait(reason, others, f"waiting for {summary}")
-    open_codes = {*ACTIVE_CODES, *ABSENT_CODES, *(FAULT_CODES if awaited_owner else ())}
-    if not quorum.is_met(states, open_codes):
-        raise PreparationError(f"too few devices can run {summary}")
-    if since is None and context.at > context.experiment.timing.started_at + project.timeout_s:
-        context.update_waiting(timed_out=True)
-        raise PreparationError(
-            f"timed out after {project.timeout_s:g} s: {summary}. The devices retain the project "
-            "and its approvals; submit it again, with a longer --approval-timeout if needed"
-        )
-    return None
+    return quorum.is_wait_over(
+        states,
+        summary,
+        waited_s=context.at - context.experiment.timing.started_at,
+        met_s=context.at - (since or context.at),
+        timeout_s=project.timeout_s,
+        awaits_fixes=awaited_owner,
+    )
 
 
-def restrict_participants(context: SubmissionContext, ready: list[str]) -> None:
+def restrict_participants(context: SubmissionContext) -> None:
     """Leave out the devices that are not ready, unless the experiment lets them join later."""
-    request, preparation = context.request, context.preparation
+    request, preparation, ready = context.request, context.preparation, context.devices
     if request.at_least is not None:
         return
     if late := sorted(set(request.participants) - set(ready)):

@@ -2,42 +2,50 @@
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.submission import model_creation
-from roost.coordinator.core.submission.context import PreparationError, SubmissionContext
+from roost.coordinator.core.submission.context import SubmissionContext
 from roost.coordinator.core.submission.state import CREATION_PREFIX
 from roost.protocol.round.messages import ModelLine, ModelVersion
 from roost.protocol.round.planning.base_version import ProjectRun, select_base_topic
-from roost.protocol.round.preparation import changed_model_name
+from roost.protocol.round.preparation import PreparationError, changed_model_name
 from roost.protocol.round.topics import model_name
 from roost.wire.ids import DERIVED_SEPARATOR
 
 
-def await_base_model(context: SubmissionContext, devices: list[str]) -> ModelVersion | None:
-    """Return the base version, or None while one of `devices` has yet to create it.
+def create_missing_model(context: SubmissionContext) -> bool:
+    """Ask a device to create the model; return True once the model exists."""
+    name = model_name(context.experiment.model_uri)
+    if name not in context.index.models:
+        model_creation.start(context, name)
+    return name in context.index.models
+
+
+def compare_model(context: SubmissionContext) -> bool:
+    """Ask a device for a changed project's model; return True once the base version is settled."""
+    topic, project = select_base(context).topic, context.preparation.project
+    assert project is not None
+    name, run = model_name(topic), ProjectRun(project.digest, context.request.hyperparams)
+    is_settled = context.preparation.base != "fresh"
+    digest = None if is_settled else _find_change(context, context.index.models[name], run)
+    if digest is not None:
+        model_creation.start(context, changed_model_name(name, digest), topic)
+    return digest is None
+
+
+def select_base(context: SubmissionContext) -> ModelVersion:
+    """Return the version that the experiment would start from now.
 
     Raises:
-        PreparationError: If the version was deleted, or no device can create it.
+        PreparationError: If the version was deleted.
     """
-    base, project = context.preparation.base, context.preparation.project
     topic = context.experiment.model_uri
     name = model_name(topic)
-    line = context.index.models.get(name)
-    if line is None and base == "new":
-        model_creation.start(context, devices, name)
-        return None
-    if line is not None and base in ("latest", "new"):
-        promote = bool(context.request.promote)
-        topic = select_base_topic(name, line, is_fresh=False, promote=promote)
-    version = context.index.find(topic)
-    if line is None or version is None:
+    if (line := context.index.models.get(name)) and context.preparation.base in ("latest", "new"):
+        topic = select_base_topic(name, line, is_fresh=False, promote=bool(context.request.promote))
+    if (version := context.index.find(topic)) is None:
         raise PreparationError(
             f"{topic} was deleted while the experiment waited; submit it again with a model from "
             "`roost model list`"
         )
-    if base == "fresh" and project is not None:
-        run = ProjectRun(project.digest, context.request.hyperparams)
-        if digest := _find_change(context, line, run):
-            model_creation.start(context, devices, changed_model_name(name, digest), topic)
-            return None
     return version
 
 

@@ -24,15 +24,12 @@ MAX_NAMES_SHOWN: Final = 5
 REQUEST_EXPIRY_S: Final = 60.0
 
 
-class PreparationError(Exception):
-    """An experiment cannot start. The message is published as the reason for its failure."""
-
-
 class SubmissionContext:
     """A waiting experiment, its request, and the known state of the site.
 
     Attributes:
         request: The request, which the steps complete. It is stored only by `store_request`.
+        devices: The participants that can start now; empty until they are known.
     """
 
     def __init__(self, changes: StateChanges, experiment: Experiment, at: float) -> None:
@@ -43,6 +40,7 @@ class SubmissionContext:
         self.request = experiment.request
         self.fleet = FleetSnapshot.of(changes)
         self.index = self.fleet.index or ModelIndex()
+        self.devices: list[str] = []
 
     def update(self, **fields: Any) -> None:
         """Change fields of the submission."""

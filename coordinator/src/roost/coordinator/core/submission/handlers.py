@@ -1,9 +1,10 @@
-"""Event handlers that take a submitted experiment through its steps, and then start it (EXP-060).
+"""Event handlers that run the plan of a submitted or resumed experiment (EXP-060, EXP-068).
 
-Every check derives the next step from stored and retained state, so a restart only repeats it.
+Every check runs the steps up to the first that must wait, so a restart only repeats a step.
 """
 
 import base64
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -19,25 +20,41 @@ from roost.coordinator.core.events import (
     InitialModelFetched,
     PreparationTaskChanged,
 )
-from roost.coordinator.core.experiment import conclusion, event_handlers, timeouts
+from roost.coordinator.core.experiment import (
+    conclusion,
+    event_handlers,
+    next_round,
+    phases,
+    retention,
+    timeouts,
+)
 from roost.coordinator.core.experiment.published_state import find_model_conflict, state_message
-from roost.coordinator.core.experiment.state import Experiment
+from roost.coordinator.core.experiment.start_requests import ExperimentChange
+from roost.coordinator.core.experiment.state import Experiment, Preparing
 from roost.coordinator.core.planning.device_readiness import (
+    FleetSnapshot,
     check_participant_readiness,
     has_all_device_states,
 )
 from roost.coordinator.core.state_changes import StateChanges
-from roost.coordinator.core.submission import approvals, model_creation, noise_calibration
-from roost.coordinator.core.submission.base_model import await_base_model
-from roost.coordinator.core.submission.context import (
-    CHECK_INTERVAL_S,
-    TASK,
-    PreparationError,
-    SubmissionContext,
+from roost.coordinator.core.submission import (
+    approvals,
+    base_model,
+    model_creation,
+    noise_calibration,
 )
-from roost.coordinator.core.submission.state import FETCHING, ModelCreation
-from roost.protocol.round.messages import ModelVersion, UpdateType
+from roost.coordinator.core.submission.context import CHECK_INTERVAL_S, TASK, SubmissionContext
+from roost.coordinator.core.submission.state import FETCHING, ModelCreation, Submission
+from roost.protocol.round.messages import UpdateType
 from roost.protocol.round.planning.request_validation import find_experiment_error
+from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
+from roost.protocol.round.preparation import (
+    Preparation,
+    PreparationError,
+    PreparationTimeoutError,
+    Waiting,
+    WaitReason,
+)
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.timeouts import default_timeout_fields, round_timeout_s
 from roost.protocol.round.topics import INITIAL_MODEL_CREATOR, quantized_topic, unquantized_topic
@@ -63,6 +80,26 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     event_handlers.on_start_requested(changes, timeouts.with_default_timeout(changes, event))
     if event.preparation is not None:
         check(changes, event.at)
+
+
+def resume(changes: StateChanges, resumed: Experiment, at: float) -> None:
+    """Run the plan of a resumed experiment, and then request its next round.
+
+    A survey needs the model's schema, so `table_checks` plans again once it has read the model.
+    """
+    experiment = replace(resumed, is_resuming=True)
+    earlier = changes.require(kinds.EXPERIMENT, resumed.experiment_id).request
+    plan = plan_steps(PlanRequest.of(Occasion.RESUME, dict(resumed.request), earlier=earlier))
+    change: ExperimentChange
+    if plan.steps:
+        waiting = Waiting(reason=WaitReason.ROW_COUNT.value)
+        phase = Preparing(Submission(Preparation(), waiting, steps=plan.steps))
+        change = phases.enter(next_round.continue_from_rollback(experiment), phase), ()
+        _schedule(changes, at)
+    else:
+        change = next_round.request_next_round(experiment, at, FleetSnapshot.of(changes))
+    retention.republish_record(changes, change[0])
+    event_handlers.apply_change(changes, change, at)
 
 
 def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
@@ -154,12 +191,19 @@ def _advance(context: SubmissionContext) -> None:
     try:
         is_prepared = _prepare(context)
     except PreparationError as error:
+        if isinstance(error, PreparationTimeoutError):
+            context.update_waiting(timed_out=True)
         _cancel_tasks(context)
         event_handlers.apply_change(changes, conclusion.fail(context.experiment, str(error)), at)
         return
     if is_prepared:
         prepared = replace(context.experiment, message=None, restored_uri=None)
-        event_handlers.apply_change(changes, event_handlers.begin(changes, prepared, at), at)
+        change = (
+            next_round.request_next_round(prepared, at, context.fleet)
+            if prepared.is_resuming
+            else event_handlers.begin(changes, prepared, at)
+        )
+        event_handlers.apply_change(changes, change, at)
     elif context.experiment != before:
         changes.put(kinds.EXPERIMENT, before.experiment_id, context.experiment)
         changes.emit(state_message(context.experiment, changes.retention.expiry_s))
@@ -173,33 +217,51 @@ def _prepare(context: SubmissionContext) -> bool:
         model_creation.advance(context, context.submission.creation)
     if context.submission.creation is not None:
         return False
-    project = context.preparation.project
-    devices = approvals.await_approvals(context, project) if project else _devices(context)
-    if devices is None or (base := await_base_model(context, devices)) is None:
+    submission = context.submission
+    steps = submission.steps or Submission.of(context.preparation, context.request).steps
+    if context.preparation.project is None:
+        context.devices = _list_devices(context)
+        if not context.devices:
+            return False
+    if not all(_STEPS[step](context) for step in steps):
         return False
-    if project is not None:
-        approvals.restrict_participants(context, devices)
-    _complete_request(context, base)
-    if context.request.epsilon is None:
-        return True
-    noise_calibration.start_row_count(context, base, devices, context.request.epsilon)
+    _complete_request(context)
+    return True
+
+
+def _count_rows(context: SubmissionContext) -> bool:
+    if not context.experiment.is_resuming:
+        _complete_request(context)
+    noise_calibration.start_row_count(context)
     return False
 
 
-def _devices(context: SubmissionContext) -> list[str] | None:
-    """Return the participants of an experiment without a project, or None until they are known."""
+_STEPS: Final[Mapping[Step, Callable[[SubmissionContext], bool]]] = {
+    Step.AWAIT_APPROVALS: approvals.await_approvals,
+    Step.CREATE_MODEL: base_model.create_missing_model,
+    Step.COMPARE_MODEL: base_model.compare_model,
+    Step.COUNT_ROWS: _count_rows,
+}
+"""The function that advances each step, and returns whether the step is done."""
+
+
+def _list_devices(context: SubmissionContext) -> list[str]:
+    """Return the participants of an experiment without a project; none until they are known."""
     request = context.request
     if request.among is None:
         return list(request.participants)
     if not context.fleet.is_complete:
-        return None
+        return []
     unconditional = request.model_copy(update={"idle": None, "on_power": None, "choose": None})
     reasons = check_participant_readiness(unconditional, context.fleet)
-    return [name for name, reason in reasons.items() if reason is None] or list(reasons) or None
+    return [name for name, reason in reasons.items() if reason is None] or list(reasons)
 
 
-def _complete_request(context: SubmissionContext, base: ModelVersion) -> None:
+def _complete_request(context: SubmissionContext) -> None:
     """Fill in the fields that depend on the model, and validate them before anything is spent."""
+    base = base_model.select_base(context)
+    if context.preparation.project is not None:
+        approvals.restrict_participants(context)
     request, defaults = context.request, context.preparation.defaults
     is_quantized = unquantized_topic(request.model_uri) != request.model_uri
     context.update_request(model_uri=quantized_topic(base.topic) if is_quantized else base.topic)

@@ -18,16 +18,14 @@ from roost.coordinator.core.submission.context import (
     MAX_NAMES_SHOWN,
     REQUEST_EXPIRY_S,
     TASK,
-    PreparationError,
     SubmissionContext,
 )
 from roost.coordinator.core.submission.state import CREATION_PREFIX, FETCHING, ModelCreation
 from roost.protocol.round.initial_model import (
     MAX_CREATION_ATTEMPTS,
     build_creation_request,
-    explain_missing_model,
     explain_next_creator,
-    explain_policy_refusal,
+    find_creation_problem,
     find_program,
     may_succeed_elsewhere,
     rank_creators,
@@ -35,7 +33,12 @@ from roost.protocol.round.initial_model import (
 )
 from roost.protocol.round.notices import MAX_TEXT_CHARS, DeviceFailure, Notice, NoticeCode
 from roost.protocol.round.planning.quorum import dataset_name
-from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S, WaitReason
+from roost.protocol.round.preparation import (
+    INITIAL_MODEL_TIMEOUT_S,
+    PreparationError,
+    PreparationTimeoutError,
+    WaitReason,
+)
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
 from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, transfer_time_s
 from roost.protocol.round.topics import INITIAL_MODEL_START, MODEL
@@ -52,16 +55,14 @@ OFFLINE_S: Final = 60.0
 """How long the device may be offline before another one takes over."""
 
 
-def start(
-    context: SubmissionContext, devices: list[str], name: str, replaces: str | None = None
-) -> None:
+def start(context: SubmissionContext, name: str, replaces: str | None = None) -> None:
     """Ask one of the devices for the model, preferring one whose data policy lets it out.
 
     Raises:
         PreparationError: If the program has failed on every device that could try, or none has
             been able to run it for a week.
     """
-    program, failures = _program(context), context.submission.failures
+    program, failures, devices = _program(context), context.submission.failures, context.devices
     device = _next_creator(context, devices)
     if failures and (device is None or context.submission.attempts >= MAX_CREATION_ATTEMPTS):
         raise _fail(context, failures)
@@ -73,8 +74,7 @@ def start(
         context.wait(WaitReason.DEVICES, dict.fromkeys(devices, "offline"), message)
         since = context.submission.quorum_since or context.experiment.timing.started_at
         if context.fleet.is_complete and context.at > since + MAX_DEADLINE_S:
-            context.update_waiting(timed_out=True)
-            raise PreparationError(f"timed out after a week of {message}")
+            raise PreparationTimeoutError(f"timed out after a week of {message}")
         return
     if failures:
         context.notify(explain_next_creator(failures[-1].device, failures[-1].text or "", device))
@@ -266,13 +266,9 @@ def _find_problem(
     for refusal in context.index.refusals:
         if refusal.publish_id == creation.order_id and refusal.code != BLOB_UNAVAILABLE.code:
             return refusal.reason
-    if task is not None and task.state.final and creation.digest is None:
-        if task.reason == FailureReason.DATA_REFUSED:
-            return explain_policy_refusal(creation.name, task.message)
-        if task.state is not TaskStatus.SUCCEEDED:
-            return task.message or task.reason or task.state.value
-        if creation.problem is not None:
-            return explain_missing_model(task.stderr_tail or "", creation.problem).splitlines()[0]
+    has_ended = task is not None and task.state.final and creation.digest is None
+    if task and has_ended and (why := find_creation_problem(task, creation.name, creation.problem)):
+        return why.partition("\n")[0]
     if not _is_overdue(context, creation):
         return None
     context.update_waiting(timed_out=True)

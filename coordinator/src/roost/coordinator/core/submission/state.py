@@ -4,7 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from roost.chassis.pending_changes import Kind
+from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.round.notices import DeviceFailure
+from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
 from roost.protocol.round.preparation import Preparation, Waiting, WaitReason
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import format_project
@@ -53,7 +55,7 @@ class Submission:
     """The progress of an experiment's preparation.
 
     Attributes:
-        preparation: The steps that its request declared.
+        preparation: The project and the open fields that its request declared.
         waiting: The current step, as published.
         awaited_owner: Whether it has waited for an owner or an offline device. Until then, the
             user is presumably still there, and a fault fails the experiment instead of delaying it.
@@ -63,6 +65,7 @@ class Submission:
         row_count: The start request of the round that counts rows for epsilon, once it is sent.
         failures: The devices on which the program failed to create the model, oldest first.
         budgets: The devices whose privacy budgets the noise must respect, before that round.
+        steps: Its plan. Empty if an earlier release stored it.
     """
 
     preparation: Preparation
@@ -74,14 +77,16 @@ class Submission:
     row_count: str | None = None
     budgets: Mapping[str, Budget] = field(default_factory=dict)
     failures: tuple[DeviceFailure, ...] = ()
+    steps: tuple[Step, ...] = ()
 
     @classmethod
-    def of(cls, preparation: Preparation) -> "Submission":
+    def of(cls, preparation: Preparation, request: ExperimentStart) -> "Submission":
         """Return the state of an experiment that has just been submitted."""
-        if (project := preparation.project) is None:
-            return cls(preparation, Waiting(reason=WaitReason.INITIAL_MODEL.value))
-        name = format_project(project.name, project.digest)
-        return cls(
-            preparation,
-            Waiting(reason=WaitReason.DEVICES.value, needed=project.needed, project=name),
+        project, waiting = preparation.project, Waiting(reason=WaitReason.INITIAL_MODEL.value)
+        if project is not None:
+            name = format_project(project.name, project.digest)
+            waiting = Waiting(reason=WaitReason.DEVICES.value, needed=project.needed, project=name)
+        facts = PlanRequest.of(
+            Occasion.START, dict(request), base=preparation.base, has_project=project is not None
         )
+        return cls(preparation, waiting, steps=plan_steps(facts).steps)

@@ -11,7 +11,12 @@ from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
-from roost.client.requests.differential_privacy import calibrate_hyperparams, check_epsilon
+from roost.client.requests.differential_privacy import (
+    calibrate_hyperparams,  # noqa: F401 - released
+    check_epsilon,
+    count_rows,
+    plan_row_count,
+)
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
 from roost.client.requests.guest_compatibility import add_fallback_guest_images, is_training_guest
 from roost.client.requests.initial_model_creation import ensure_program_model
@@ -284,10 +289,8 @@ def apply_epsilon(
         build_request(ExperimentStart, rest) if is_experiment else build_request(RoundStart, rest)
     )
     epsilon = check_epsilon(filled)
-    hyperparams = calibrate_hyperparams(
-        wire, request, epsilon, tell, preview=preview, is_fresh=is_fresh, is_deferred=is_deferred
-    )
-    return filled if is_deferred else {**rest, "hyperparams": hyperparams}
+    count = plan_row_count(wire, request, epsilon, tell, preview=preview, is_fresh=is_fresh)
+    return filled if is_deferred else {**rest, "hyperparams": count_rows(wire, count, tell)}
 
 
 def resolve_labels(wire: BrokerConnection, given: RequestFields) -> RequestFields:

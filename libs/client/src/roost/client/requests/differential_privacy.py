@@ -2,7 +2,7 @@
 
 import warnings
 from collections.abc import Mapping
-from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
@@ -16,9 +16,9 @@ from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_unit import privacy_unit
-from roost.client.requests.validation import TrainingRequest, dataset_name
+from roost.client.requests.step_errors import raise_client_errors
+from roost.client.requests.validation import TrainingRequest, dataset_name, warn_excluded
 from roost.client.state.participant_failures import describe_failures
-from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
 from roost.protocol.round.messages import (
@@ -28,9 +28,12 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStatus,
 )
-from roost.protocol.round.planning import dp_calibration, dp_planning
+from roost.protocol.round.notices import WARNING
+from roost.protocol.round.planning import dp_planning
 from roost.protocol.round.planning.request_validation import find_promotion_error
-from roost.protocol.round.privacy import DP_SGD, DpSgd, Mechanisms, explain_epsilon, format_epsilon
+from roost.protocol.round.planning.row_count import RowCount
+from roost.protocol.round.privacy import DP_SGD, explain_epsilon
+from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     ROUND_COMPLETE,
@@ -98,26 +101,37 @@ def calibrate_hyperparams(
     *,
     preview: TrainingRequest | None = None,
     is_fresh: bool = False,
-    is_deferred: bool = False,
 ) -> dict[str, Any]:
-    """Return hyperparameters that keep a request's final model version within `epsilon`.
+    """Return hyperparameters within `epsilon`, by calling `plan_row_count` and `count_rows`."""
+    count = plan_row_count(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
+    return count_rows(wire, count, tell)
 
-    Devices are first asked for a noisy row count, which is charged to the same budget. A device
-    with person ids counts and samples people, so batches, delta and budgets then apply to people.
+
+def plan_row_count(
+    wire: BrokerConnection,
+    order: TrainingRequest,
+    epsilon: float,
+    tell: Notify | None = None,
+    *,
+    preview: TrainingRequest | None = None,
+    is_fresh: bool = False,
+) -> RowCount:
+    """Check that a request can keep its final model version within `epsilon`. Nothing is spent.
+
+    A device with person ids counts and samples people, so batches, delta and budgets then apply to
+    people.
 
     Args:
         wire: The broker connection.
         order: The request, complete except for its noise.
         epsilon: The target, as returned by `check_epsilon`.
-        tell: Receives notes for the user. If None, too few rows cause a `TooFewRowsWarning`.
+        tell: Receives notes for the user.
         preview: The request with its readiness rule filled in, if it has one.
         is_fresh: Whether to restart accounting, ignoring what earlier runs spent on version 0.
-        is_deferred: Whether to only check the request, since the coordinator calibrates it later.
 
     Raises:
         UsageError: If the privacy guarantee cannot be met.
-        RoostError: If the request is bound to fail or exceeds the devices' budgets, or the
-            devices do not report their row counts.
+        RoostError: If the request is bound to fail or exceeds the devices' budgets.
     """
     if not order.participants:
         raise UsageError(
@@ -128,60 +142,63 @@ def calibrate_hyperparams(
     private = order.model_copy(update={"epsilon": epsilon})
     if isinstance(private, ExperimentStart) and (problem := find_promotion_error(private)):
         raise RoostError(problem)
-    preview = (preview or order).model_copy(update={"epsilon": None})
-    # `dp_sgd` may have `clip` and `delta`, but is incomplete until it is calibrated.
-    plain = {name: value for name, value in preview.hyperparams.items() if name != DP_SGD}
-    if not is_deferred:
-        check_coordinator_accepts(wire, preview.model_copy(update={"hyperparams": plain}))
-    limits = PrivacyBudgetCheck(preview, _budgets(wire, order))
-    is_new = is_deferred and find_base_version(wire, order.model_uri) is None
-    base, carried = (None, ()) if is_new else _base_version(wire, order, is_fresh=is_fresh)
+    base = find_base_version(wire, order.model_uri)
+    state = get_retained(wire, COORDINATOR_STATE, CoordinatorState)
     is_guest = PROGRAM_SCHEME not in order.task_wasm_image
     schema = _schema(wire, base) if base and is_guest else None
     unit = privacy_unit(read_model_input(wire, base) if base else None, is_guest=is_guest)
-    meaning = f"{explain_epsilon(epsilon, unit.name)} {unit.limits} It never covers a whole device."
-    wish = replace(
-        dp_planning.build_target(order, epsilon, limits, base.privacy if base else None, carried),
-        parameters=base.size // 4 if base and is_guest else None,
+    count = RowCount(
+        order,
+        epsilon,
+        PrivacyBudgetCheck(preview or order, _budgets(wire, order)),
+        base,
+        state.spent_beside.get(base.topic, ()) if base and state and not is_fresh else (),
+        is_fresh=is_fresh,
+        unit=unit.name,
+        is_table=schema is not None,
         columns=len(schema.inputs) if schema and schema.output.classes else None,
     )
-    topic, note = unquantized_topic(order.model_uri), NoticeReporter.of(tell, fallback=None)
-    try:
-        counting = dp_planning.plan_row_count(wish)
-        limits = limits.require_budget(wish, MIN_EPSILON, tell)
-        if is_deferred:
-            note(meaning)
-            return order.hyperparams
-        rows, devices, spent_so_far = _count_rows(wire, order, counting, is_fresh=is_fresh)
-        target, plan = dp_planning.plan_training(
-            wish, limits, counting, rows, devices, spent_so_far
-        )
-    except dp_calibration.BudgetExhaustedError:
-        spent = format_epsilon(wish.epsilon_spent())
-        raise UsageError(
-            f"{topic} has already spent epsilon {spent}, which leaves nothing of {epsilon:g}: "
-            "epsilon covers all rounds of a model. Use a larger one, or "
-            f"{_restart_hint(base, order) if base else 'fewer rounds'}"
-        ) from None
-    if plan.is_too_noisy and note.tell is None:
-        warnings.warn(
-            dp_planning.describe_accuracy_cost(plan, rows, unit.name, is_table=bool(schema)),
-            TooFewRowsWarning,
-            stacklevel=4,
-        )
-    note(meaning)
-    for notice in (
-        *dp_planning.describe_plan(order, plan, rows, unit.name, is_table=bool(schema)),
-        *dp_planning.describe_evaluation_cost(target, plan),
-    ):
+    with raise_client_errors():
+        count = count.check(partial(warn_excluded, tell=tell))
+    NoticeReporter.of(tell, fallback=None)(
+        f"{explain_epsilon(epsilon, unit.name)} {unit.limits} It never covers a whole device."
+    )
+    return count
+
+
+def count_rows(wire: BrokerConnection, count: RowCount, tell: Notify | None) -> dict[str, Any]:
+    """Run a noisy row count, and return the request's hyperparameters with calibrated noise.
+
+    If `tell` is None, too few rows cause a `TooFewRowsWarning`.
+
+    Raises:
+        UsageError: If the base version does not exist, or the epsilon cannot be met.
+        RoostError: If the request would be rejected, or too few devices report their row counts.
+    """
+    preview = count.limits.request.model_copy(update={"epsilon": count.epsilon})
+    check_coordinator_accepts(wire, without_epsilon(preview))
+    if count.base is None:
+        topic = unquantized_topic(preview.model_uri)
+        raise UsageError(f"there is no model {topic}; `roost model list` shows the versions")
+    name = generate_id("rows")
+    start = count.build_request(name)
+    subscribe_round(wire, name)
+    publish = lambda: wire.publish(ROUND_EVALUATE.template, start)  # noqa: E731
+    *_, outcome = round_changes(wire, name, _RESPONSE_TIMEOUT_S, order=publish)
+    wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
+    assert isinstance(outcome, RoundComplete)
+    has_completed = outcome.outcome is RoundStatus.COMPLETED
+    if has_completed and outcome.privacy is None:
+        raise RoostError("the coordinator runs an earlier release without privacy accounting")
+    failures = () if has_completed else describe_failures(wire, outcome)
+    with raise_client_errors():
+        calibration = count.calibrate(start, outcome, failures)
+    note = NoticeReporter.of(tell, fallback=None)
+    for notice in calibration.notices:
+        if notice.level == WARNING and note.tell is None:
+            warnings.warn(notice.text, TooFewRowsWarning, stacklevel=4)
         note.report(notice)
-    if carried:
-        note(
-            f"epsilon {epsilon:g} includes "
-            f"{format_epsilon(replace(wish, before=carried).epsilon_spent())} from earlier rounds "
-            f"on {topic} that failed or only evaluated"
-        )
-    return plan.hyperparams
+    return calibration.hyperparams
 
 
 def _check_binding(wire: BrokerConnection) -> None:
@@ -204,62 +221,6 @@ def _budgets(wire: BrokerConnection, order: TrainingRequest) -> dict[str, Budget
         for presence in list_retained(wire, PRESENCE, Presence)
         if presence.proplet_id in invited and mount in presence.budgets
     }
-
-
-def _base_version(
-    wire: BrokerConnection, order: TrainingRequest, *, is_fresh: bool
-) -> tuple[ModelVersion, Mechanisms]:
-    """Return the model version that a request starts from, and earlier rounds' extra privacy cost.
-
-    Raises:
-        UsageError: If the version does not exist, or was trained without noise.
-    """
-    topic, index = unquantized_topic(order.model_uri), model_index(wire)
-    base = index.find(topic) if index else None
-    if base is None:
-        raise UsageError(f"there is no model {topic}; `roost model list` shows the versions")
-    if base.mechanisms is None:
-        raise UsageError(
-            f"{topic} was trained without differential privacy, so no epsilon holds for models "
-            f"derived from it: {_restart_hint(base, order)}. If it was trained only on other "
-            "data, pull it and push it under a new --model name"
-        )
-    state = get_retained(wire, COORDINATOR_STATE, CoordinatorState)
-    return base, state.spent_beside.get(topic, ()) if state and not is_fresh else ()
-
-
-def _restart_hint(base: ModelVersion, order: TrainingRequest) -> str:
-    if base.version == 0 and base.mechanisms:
-        return "create a model with another name"
-    fresh = "--fresh or " if isinstance(order, ExperimentStart) else ""
-    return f"restart with {fresh}--model {base.topic.rpartition('_v')[0]}_v0"
-
-
-def _count_rows(
-    wire: BrokerConnection, order: TrainingRequest, counting: DpSgd, *, is_fresh: bool
-) -> tuple[float, int, Mechanisms]:
-    """Count rows with DP noise; return the mean, the number of replies and all spend so far.
-
-    Raises:
-        RoostError: If too few devices report.
-    """
-    name = generate_id("rows")
-    base = find_base_version(wire, order.model_uri)
-    start = dp_planning.build_row_count_request(
-        order, name, counting, base.size if base else 0, is_fresh=is_fresh
-    )
-    subscribe_round(wire, name)
-    publish = lambda: wire.publish(ROUND_EVALUATE.template, start)  # noqa: E731
-    *_, outcome = round_changes(wire, name, _RESPONSE_TIMEOUT_S, order=publish)
-    wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
-    assert isinstance(outcome, RoundComplete)
-    if outcome.outcome is not RoundStatus.COMPLETED:
-        hint = [dp_planning.SCRIPT_HINT] if PROGRAM_SCHEME in order.task_wasm_image else []
-        reason = "\n".join([f"{outcome.message}", *describe_failures(wire, outcome), *hint])
-        raise RoostError(f"the devices did not report their noisy row counts: {reason}")
-    if outcome.privacy is None:
-        raise RoostError("the coordinator runs an earlier release without privacy accounting")
-    return dp_planning.mean_row_count(outcome), outcome.updates, outcome.privacy.gaussian
 
 
 def _schema(wire: BrokerConnection, base: ModelVersion) -> Schema | None:

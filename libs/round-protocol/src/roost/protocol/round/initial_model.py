@@ -35,6 +35,23 @@ def rank_creators(capable: Sequence[str], guarded: Container[str]) -> list[str]:
     return sorted(capable, key=guarded.__contains__)
 
 
+def find_creation_problem(task: TaskState, name: str, output_problem: str | None) -> str | None:
+    """Return why an ended task produced no model, or None if it may have produced one.
+
+    The first line gives the cause, and further lines may quote the program's standard error.
+
+    Args:
+        task: The task's final state.
+        name: The model's name.
+        output_problem: The error from parsing the task's output, or None.
+    """
+    if task.reason == FailureReason.DATA_REFUSED:
+        return explain_policy_refusal(name, task.message)
+    if task.state is not TaskStatus.SUCCEEDED:
+        return task.message or task.reason or task.state.value
+    return output_problem and explain_missing_model(task.stderr_tail or "", output_problem)
+
+
 def may_succeed_elsewhere(task: TaskState) -> bool:
     """Return whether another device should try after a task has produced no model.
 

@@ -14,6 +14,14 @@ BaseRule: TypeAlias = Literal["exact", "latest", "fresh", "new"]
 """How the base version follows from a request's model; see `Preparation.base`."""
 
 
+class PreparationError(Exception):
+    """A step of a plan has failed, so training cannot start. The message is for the user."""
+
+
+class PreparationTimeoutError(PreparationError):
+    """A step of a plan has waited for too long."""
+
+
 class ProjectDelivery(MessagePart):
     """A project that was sent to an experiment's devices, and the approvals that it needs."""
 

@@ -1,8 +1,12 @@
 """An experiment's request with the steps that precede its first round."""
 
-from roost.protocol.round.messages import ExperimentStart
+from typing import TypeVar
+
+from roost.protocol.round.messages import ExperimentStart, RoundPolicy
 from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.privacy import DP_SGD
+
+_Request = TypeVar("_Request", bound=RoundPolicy)
 
 
 class ExperimentSubmission(ExperimentStart):
@@ -11,7 +15,7 @@ class ExperimentSubmission(ExperimentStart):
     preparation: Preparation | None = None
 
 
-def without_epsilon(request: ExperimentStart) -> ExperimentStart:
+def without_epsilon(request: _Request) -> _Request:
     """Return a request without its uncalibrated privacy settings, so that it can be validated."""
     if request.epsilon is None:
         return request

@@ -5,9 +5,15 @@ from typing import Final
 from roost.protocol.round.feature_compatibility import Feature, request_features
 from roost.protocol.round.model_types.base import Fields
 from roost.protocol.round.model_types.registry import find_model_type
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 CATEGORIES_HYPERPARAM: Final = "roost.categories"
 """The names of the inputs whose common categories a survey reports (TABLE-078)."""
+
+GUESTS_WITHOUT_SURVEY: Final = (
+    "53a08cc825d6", "c2e725bee793", "194a8a96c5a1", "701c8990fe10", "db9afb645da0", "980de94c756b",
+)  # fmt: skip
+"""The first digits of the digests of the training guests that were released before 0.5.0."""
 
 
 def may_survey(fields: Fields, *, model_allows: bool = True, has_owner_terms: bool = False) -> bool:
@@ -23,6 +29,16 @@ def may_survey(fields: Fields, *, model_allows: bool = True, has_owner_terms: bo
     is_masked = find_model_type(fields.get("architecture")).asks_for_secure_aggregation(fields)
     is_private = is_masked or Feature.DP in request_features(fields)
     return model_allows and not (is_private or has_owner_terms)
+
+
+def select_surveying_images(images: str) -> list[str]:
+    """Return the guests among a request's images that can answer a survey (TABLE-080)."""
+    return [
+        image
+        for image in images.split(" ")
+        if not image.startswith(PROGRAM_SCHEME)
+        if not image.rpartition("/")[2].startswith(GUESTS_WITHOUT_SURVEY)
+    ]
 
 
 def describe_unreported_categories(model: str) -> str:

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Container, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol
 
+from roost.protocol.round.preparation import PreparationError, PreparationTimeoutError
 from roost.protocol.task.projects import ProjectState, ProjectStatus
 from roost.protocol.task.runtimes import PROJECTS
 from roost.wire.name_lists import abbreviate_names
@@ -93,6 +94,49 @@ class ApprovalQuorum(NamedTuple):
         usable = {name for name, state in states.items() if state.code in (READY.code, *assuming)}
         has_enough = len(usable.intersection(self.trainers)) >= self.needed
         return has_enough and usable.issuperset(self.required)
+
+    def require_possible(
+        self, states: Mapping[str, Approval], summary: str, *, awaits_fixes: bool = False
+    ) -> None:
+        """Raise `PreparationError` if too few devices can become ready; see `is_wait_over`."""
+        if not self.is_met(
+            states, {*ACTIVE_CODES, *ABSENT_CODES, *(FAULT_CODES if awaits_fixes else ())}
+        ):
+            raise PreparationError(f"too few devices can run {summary}")
+
+    def is_wait_over(
+        self,
+        states: Mapping[str, Approval],
+        summary: str,
+        *,
+        waited_s: float,
+        met_s: float,
+        timeout_s: float,
+        awaits_fixes: bool = False,
+    ) -> bool:
+        """Return whether the project can start with the devices that are ready.
+
+        Args:
+            states: The progress of each device.
+            summary: The project and that progress, for errors.
+            waited_s: The time since the project was sent.
+            met_s: For how long enough devices have been ready, if they are.
+            timeout_s: How long to wait for enough devices.
+            awaits_fixes: Whether a device with a fault may still become ready.
+
+        Raises:
+            PreparationError: If too few devices can become ready.
+            PreparationTimeoutError: If too few are ready after `timeout_s`.
+        """
+        self.require_possible(states, summary, awaits_fixes=awaits_fixes)
+        if self.is_met(states):
+            return met_s >= SETTLE_S or all(s.code not in ACTIVE_CODES for s in states.values())
+        if waited_s > timeout_s:
+            raise PreparationTimeoutError(
+                f"timed out after {timeout_s:g} s: {summary}. The devices retain the project and "
+                "its approvals; repeat the request, with a longer --approval-timeout if needed"
+            )
+        return False
 
     def describe(self, states: Mapping[str, Approval], names_shown: int) -> str:
         """Count the ready trainers, and list up to `names_shown` other devices for each state."""

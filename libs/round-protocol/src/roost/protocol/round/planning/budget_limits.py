@@ -9,6 +9,7 @@ from typing import Final, Self
 from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.planning.quorum import TrainingRequest, dataset_name, has_quorum
+from roost.protocol.round.preparation import PreparationError
 from roost.protocol.round.privacy import DP_SGD, Mechanisms, merge_mechanisms
 from roost.protocol.task.accounting import Renyi
 from roost.protocol.task.privacy_budgets import Budget
@@ -20,7 +21,7 @@ _REDUCTION: Final = 0.99
 """The factor by which epsilon is lowered until a plan fits."""
 
 
-class OverBudgetError(Exception):
+class OverBudgetError(PreparationError):
     """Too few devices have enough privacy budget for a request."""
 
 

@@ -1,21 +1,11 @@
-"""The steps from a request's epsilon to its DP-SGD settings, for clients and the coordinator."""
+"""The privacy target of a request, and the explanation of the DP-SGD settings that meet it."""
 
 import math
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Final
 
-from roost.protocol.round.formats.update import NUM_SAMPLES
-from roost.protocol.round.messages import (
-    EvaluationStart,
-    ExperimentStart,
-    MeasureOn,
-    OnTimeout,
-    RoundComplete,
-    RoundPolicy,
-    RoundStart,
-    UpdateType,
-)
+from roost.protocol.round.messages import ExperimentStart, RoundPolicy, RoundStart
 from roost.protocol.round.notices import Notice
 from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.planning.budget_limits import BudgetLimits
@@ -28,15 +18,11 @@ from roost.protocol.round.privacy import (
     Spent,
     format_epsilon,
 )
-from roost.protocol.round.timeouts import default_timeout_s
-from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 MIN_EPSILON: Final = 0.1
-SCRIPT_HINT: Final = "A script must use `fl.private`, with roost.train from this release."
 TOO_FEW_ROWS: Final = "too_few_rows"
 """The code of the coordinator's notice that the noise will cost much accuracy."""
-_COUNT_TIMEOUT_S: Final = 120.0
 
 
 def build_target(
@@ -68,67 +54,6 @@ def plan_row_count(target: dp_calibration.PrivacyTarget) -> DpSgd:
     counting = dp_calibration.noisy_row_count_settings(target)
     dp_calibration.calibrate(replace(target, before=(*target.before, *counting.mechanisms())), 1)
     return counting
-
-
-def build_row_count_request(
-    order: TrainingRequest, name: str, counting: DpSgd, size: int, *, is_fresh: bool
-) -> EvaluationStart:
-    """Build the round in which devices download a model of `size` bytes and count their rows."""
-    is_summed = order.update_type is UpdateType.SUM
-    count_timeout_s = default_timeout_s(size, _COUNT_TIMEOUT_S)
-    return EvaluationStart(
-        round_id=name,
-        model_uri=unquantized_topic(order.model_uri),
-        task_wasm_image=order.task_wasm_image,
-        participants=order.participants,
-        hyperparams={**order.hyperparams, DP_SGD: counting.model_dump()},
-        k_of_n=min(order.k_of_n, len(order.participants)),
-        timeout_s=min(order.timeout_s, count_timeout_s),
-        deadline_s=order.deadline_s,
-        timeout_is_default=order.timeout_is_default,
-        on_timeout=OnTimeout.AGGREGATE,
-        max_samples=order.max_samples,
-        update_type=UpdateType.SUM if is_summed else None,
-        sum_of=order.sum_of,
-        measure_on=MeasureOn.ALL,
-        restart_accounting=is_fresh or None,
-    )
-
-
-def plan_training(
-    target: dp_calibration.PrivacyTarget,
-    limits: BudgetLimits,
-    counting: DpSgd,
-    rows: float,
-    devices: int,
-    spent: Mechanisms,
-) -> tuple[dp_calibration.PrivacyTarget, dp_calibration.DpPlan]:
-    """Return the final target and its settings, after `devices` reported `rows` on average.
-
-    Raises:
-        BudgetExhaustedError: If no noise is strong enough after the releases in `spent`.
-    """
-    # With delta = 1 / rows, revealing one entire row would still satisfy the guarantee.
-    default_delta = min(target.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
-    delta = target.hyperparams.get(DP_SGD, {}).get("delta") or default_delta
-    target = replace(target, before=spent, delta=delta)
-    plan = limits.fit_plan_to_budgets(target, rows, counting.mechanisms())
-    if _needs_held_out_rows(limits.request) and "holdout" not in target.hyperparams:
-        kept = {name: value for name, value in plan.hyperparams.items() if name != "holdout"}
-        plan = replace(plan, hyperparams=kept)
-    return target, plan
-
-
-def mean_row_count(outcome: RoundComplete) -> float:
-    """Return the rows per device from a completed row count. Noise may have made it negative."""
-    return max(1.0, outcome.base_evaluation[NUM_SAMPLES] / outcome.updates)
-
-
-def _needs_held_out_rows(order: TrainingRequest) -> bool:
-    """Return whether a request asks for held-out scores, however noisy they are."""
-    return isinstance(order, ExperimentStart) and bool(
-        order.evaluate_every or (order.promote and not order.test_on)
-    )
 
 
 def _count_rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
