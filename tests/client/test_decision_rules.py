@@ -18,10 +18,10 @@ from roost.modeling.inference import (
     predict_one,
     predict_record,
     predict_rows,
-    read_decision_rule,
     with_decision_rule,
 )
 from roost.modeling.onnx_export import export_onnx
+from roost.modeling.table_metadata import read_decision_rule
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.objective import Population, VersionRank

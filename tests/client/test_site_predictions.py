@@ -4,7 +4,11 @@ import io
 
 import pandas as pd
 import pytest
-from roost.client.tabular.model_builder import model_from_sample
+from roost.client.tabular.model_builder import (
+    model_from_sample,
+    model_from_schema,
+    with_public_columns,
+)
 from roost.modeling.inference import predict, predict_record, predict_rows
 from roost.tables import PublicColumns, ReadOptions, TableError, import_table, read_sample
 from roost.tables.dictionary.importer import import_with_dictionary
@@ -25,7 +29,7 @@ FIELDS = [
 ]
 STUDY = parse_table_schema({"missingValues": ["", "-99"], "fields": FIELDS})
 COLUMNS = columns_from_dictionary(STUDY, "died", ["seen"])
-MODEL = model_from_sample(COLUMNS, [4], 0, STUDY)
+MODEL = with_public_columns(model_from_schema(COLUMNS.schema(), [4], 0, STUDY), COLUMNS)
 HARMONIZED = "age,sex\n50,male\n,female\n70.5,female\n"
 
 

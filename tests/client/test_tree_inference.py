@@ -14,7 +14,7 @@ from roost.client.errors import UsageError
 from roost.client.results import record as records
 from roost.client.results.report import render_report
 from roost.modeling.inference import predict, predict_record, with_decision_rule
-from roost.modeling.onnx_export import export_onnx
+from roost.modeling.onnx_export import export_model, export_onnx
 from roost.modeling.xgboost_export import export_xgboost
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.formats.model import ModelFormat
@@ -139,7 +139,7 @@ def test_xgboost_matches_categories_by_name(tmp_path, monkeypatch):
 
 def test_only_trees_export_to_xgboost():
     with pytest.raises(UsageError, match="--format onnx"):
-        export_xgboost(classifier())
+        export_model(classifier(), "m", "xgboost")
 
 
 def test_a_training_round_on_trees_is_refused(monkeypatch):

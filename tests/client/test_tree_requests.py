@@ -72,7 +72,7 @@ def start(front_ends, built, monkeypatch):
     for module in ("trees.request", "requests.guest_checks"):
         monkeypatch.setattr(f"roost.client.{module}.model_schema", lambda *_: SCHEMA)
     monkeypatch.setattr("roost.client.trees.request.find_incompatible_devices", lambda *_: {})
-    monkeypatch.setattr("roost.client.trees.architecture.fetch_header", lambda *_: HEADER)
+    monkeypatch.setattr("roost.client.model_choice.fetch_header", lambda *_: HEADER)
     monkeypatch.setattr("roost.client.trees.request.extend_base_model", lambda *args, **_: args[2])
     monkeypatch.setitem(parity.FIELD_NAMES, "arch", "architecture")
 
@@ -287,7 +287,7 @@ def test_the_dashboard_lists_the_survey_of_a_fit_without_a_sum_size(order, is_su
         state=ExperimentStatus.COMPLETED,
         rounds=1,
         rounds_completed=1,
-        order={"architecture": "trees", **order},
+        order={"architecture": "trees", "histogram_image": "blob:stats", **order},
     )
     leaves = experiment_egress(Mock(child_ids=lambda *_: []), state).leaves
     assert "histograms of each column" in leaves[0].lower()

@@ -6,9 +6,10 @@ import math
 import numpy as np
 import pytest
 from roost.client.errors import RoostError, UsageError
-from roost.modeling.dense_layers import dense_layers
+from roost.client.tabular.model_builder import model_from_schema
 from roost.modeling.inference import predict_record
-from roost.modeling.series_models import describe_task, init_detector
+from roost.modeling.onnx_export import export_onnx
+from roost.modeling.series_models import describe_task
 from roost.protocol.round.forecast_baseline import fails_baseline
 from roost.tables import InputColumn, OutputColumn, Schema, TableError, schema_from_json
 from roost.tables.collecting.waiting_samples import Sample
@@ -226,9 +227,9 @@ def test_a_detector_refuses_what_it_cannot_do(detector, tmp_path):
         assert "cannot use differential privacy" in outcome.stderr
         assert not outcome.files
     with pytest.raises(RoostError, match="has no network"):
-        dense_layers(detector)
+        export_onnx(detector, "detector")
     with pytest.raises(UsageError, match="at most 500"):
-        init_detector(Schema((InputColumn("x"),) * 501, OutputColumn(ANOMALIES.label)))
+        model_from_schema(Schema((InputColumn("x"),) * 501, OutputColumn(ANOMALIES.label)), (), 0)
 
 
 @pytest.mark.parametrize("is_time_last", [False, True])

@@ -4,7 +4,7 @@ import io
 from dataclasses import replace
 
 import pytest
-from roost.client.tabular.model_builder import model_from_sample
+from roost.client.tabular.model_builder import model_from_schema, with_public_columns
 from roost.modeling.inference import predict_rows
 from roost.proplet.adapters.data.mounts import _is_current_tag
 from roost.tables import ReadOptions, TableError, append_table
@@ -31,7 +31,8 @@ def study(*wards, oldest=100, version=0, **keys):
 
 
 OLD, NEW = study("east", "west"), study("east", "west", "icu", version=1)
-MODEL = model_from_sample(columns_from_dictionary(OLD, "died"), [4], 0, OLD)
+OLD_COLUMNS = columns_from_dictionary(OLD, "died")
+MODEL = with_public_columns(model_from_schema(OLD_COLUMNS.schema(), [4], 0, OLD), OLD_COLUMNS)
 FEBRUARY = "age,ward,died\n480,A,no\n492,icu,yes\n504,west,no\n"
 
 

@@ -11,6 +11,7 @@ from roost.client.requests.dp_calibration import privacy_cost
 from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine, ModelVersion
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.model_types.tree_progress import describe_fit_error, describe_fit_result
 from roost.protocol.round.objective import Split
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
@@ -68,7 +69,7 @@ def format_next_steps(
 
 def _predicts_column(connection: BrokerConnection, version: ModelVersion) -> bool:
     """Return whether a version is an MLP for a table's label; False if it cannot be fetched."""
-    if version.architecture != "mlp":
+    if not type_of_version(version).has_dense_layers:
         return False
     try:
         schema = fetch_header(connection, version, _FETCH_TIMEOUT_S).metadata.get("schema")

@@ -17,7 +17,6 @@ from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 from roost.client.requests.differential_privacy import MAX_EPSILON, MIN_EPSILON
 from roost.client.training_requests import DEFAULT_ROUNDS
-from roost.client.trees.architecture import TABLE_ARCHITECTURES
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     DEFAULT_STRATEGY,
@@ -27,6 +26,7 @@ from roost.protocol.round.messages import (
     Until,
     UpdateType,
 )
+from roost.protocol.round.model_types.registry import table_architectures
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES
 
 # Round policy fields that have no option, with the reason.
@@ -227,7 +227,7 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
 architecture_option = click.option(
     "--arch",
     "architecture",
-    type=click.Choice(TABLE_ARCHITECTURES),
+    type=click.Choice(table_architectures()),
     show_default="that of the existing model, or else mlp",
     help="With --dataset, the kind of model for a table. Gradient-boosted trees are often more "
     "accurate. One round fits them all, with the hyperparameters trees, depth, lr, bins, min_rows, "

@@ -36,7 +36,8 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
-from roost.protocol.round.model_types.tree_progress import describe_fit_progress, running_fit
+from roost.protocol.round.model_types.registry import describe_round_progress
+from roost.protocol.round.model_types.tree_progress import describe_fit_progress
 from roost.protocol.round.objective import applicable_objective, metric_of, sign_of
 from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.publish_ids import is_rollback_publish_id
@@ -240,8 +241,8 @@ def format_experiment(state: ExperimentState) -> str:
         return ", ".join(filter(None, [head, state.message or missed]))
     text = "experiment {name}: {state}, {done} of {rounds} rounds".format(**done, state=state.state)
     text = append_time_left(text + format_epsilon_spent(state.privacy), estimate_time_left(state))
-    if fit := running_fit(state):
-        text += f", {describe_fit_progress(fit)}"
+    if progress := describe_round_progress(state):
+        text += f", {progress}"
     elif state.current_round is not None and not (state.state.final or state.waits):
         text += f", now {state.current_round}"
     return f"{text}, {state.message}" if state.message else text
@@ -251,7 +252,7 @@ def format_experiment_transfers(
     state: ExperimentState, transfers: Mapping[str, TransferProgress]
 ) -> str:
     """Format the slowest transfer of an experiment's current round, or else its progress."""
-    if not transfers or running_fit(state):
+    if not transfers or describe_round_progress(state):
         return format_experiment(state)
     number = min(state.rounds_completed + (state.rounds_failed or 0) + 1, state.rounds)
     return f"round {number} of {state.rounds}: {format_slowest_transfer(transfers)}"

@@ -28,6 +28,7 @@ from roost.dashboard.core.request_bodies import (
 )
 from roost.dashboard.core.response_models import ExperimentItem, RoundDetail, ScheduleItem, TaskItem
 from roost.protocol.round.messages import ModelName, ModelVersion
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.promotion import MAX_REASON_CHARS
 from roost.protocol.task.schedule import PauseSchedule, SetSchedule
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES
@@ -317,16 +318,17 @@ def _run_schedule(watch: LiveModelDep, name: str, wait: WaitSeconds = 0) -> Resp
 @router.post("/models", status_code=201, summary="Create a model")
 def _make_model(watch: LiveModelDep, new: NewModel) -> CreatedModel:
     """Publish version 0 of an MLP with random weights, of which it can have up to 16 million."""
-    from roost.client import models  # noqa: PLC0415 - load NumPy
+    from roost.client import model_choice, models  # noqa: PLC0415 - load NumPy
     from roost.client.tabular import model_builder  # noqa: PLC0415 - load NumPy
-    from roost.client.trees import architecture, initial_model  # noqa: PLC0415 - load NumPy
+    from roost.client.trees import initial_model  # noqa: PLC0415 - load NumPy
 
+    model_type = find_model_type(new.architecture)
     with limit_concurrency_and_map_errors(), watch.sharing.wire() as connection:
         if new.data is not None and new.layers is None:
             if new.sum_of is not None and new.min_category_rows is not None:
                 raise UsageError("`min_category_rows` cannot be combined with `sum_of`")
-            if new.architecture == "mlp":
-                architecture.check_masked_sum_size(new.sum_of)
+            if not model_type.is_fitted:
+                model_choice.check_masked_sum_size(new.sum_of)
             notes: list[str] = []
             survey = model_builder.QueryContext(connection, RESPONSE_TIMEOUT_S, notes.append)
             version = initial_model.publish_model_from_devices(
@@ -339,13 +341,13 @@ def _make_model(watch: LiveModelDep, new: NewModel) -> CreatedModel:
             raise UsageError("specify either `layers` or `data`, but not both")
         if new.sum_of is not None:
             raise UsageError("`sum_of` needs `data` instead of `layers`")
-        if new.architecture != "mlp":
-            raise UsageError("boosted trees need `data` instead of `layers`")
+        if not model_type.has_dense_layers:
+            raise UsageError(f"{model_type.title} need `data` instead of `layers`")
         if sum(a * b for a, b in pairwise(new.layers)) > _MAX_WEIGHTS:
             raise UsageError(
                 "the model has more than 16 million weights; create it with `roost model init`"
             )
-        model = models.create_model("mlp", new.layers, 0)
+        model = models.create_model(new.architecture, new.layers, 0)
         return CreatedModel(
             **dict(models.publish_new_model(connection, new.name, model, RESPONSE_TIMEOUT_S))
         )

@@ -22,7 +22,7 @@ from roost.dashboard.core.prediction_models import (
     PredictionInput,
     Tensor,
 )
-from roost.protocol.round.messages import TREES
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.tables import InputColumn, TableError
 
 if TYPE_CHECKING:
@@ -40,8 +40,8 @@ router = APIRouter(tags=["Downloads and inference"])
 @router.get("/models/{name}/versions/{version}/shape", summary="Get a model's inputs and outputs")
 def _shape(watch: LiveModelDep, name: str, version: VersionSelector) -> ModelSignature:
     """The model can be at most 128 MB."""
-    from roost.modeling.dense_layers import dense_layers  # noqa: PLC0415 - loads NumPy
     from roost.modeling.inference import default_class_names, require_schema  # noqa: PLC0415
+    from roost.modeling.runtimes.registry import runtime_of  # noqa: PLC0415 - loads NumPy
 
     number, model = _load_model(watch, name, version)
     shape = ModelSignature(
@@ -52,24 +52,23 @@ def _shape(watch: LiveModelDep, name: str, version: VersionSelector) -> ModelSig
             for key, tensor in model.tensors.items()
         ],
     )
-    if _is_graph(model):
+    if _takes_samples(model):
         from roost.dashboard.adapters.graph_predictions import add_signature  # noqa: PLC0415
 
         with suppress(TableError):  # Without a usable description, it can only be downloaded.
             add_signature(shape, model)
         return shape
-    sizes: list[int] = []
-    if model.metadata.get("architecture") != TREES or "schema" not in model.metadata:
-        try:
-            layers = dense_layers(model)
-        except RoostError:
-            return shape
-        shape.layers = sizes = [layers[0].inputs, *(layer.outputs for layer in layers)]
+    try:
+        sizes = runtime_of(model).layer_sizes(model)
+    except RoostError:
+        return shape
+    if sizes:
+        shape.layers = sizes
     if "schema" in model.metadata:
         schema = require_schema(model)
         shape.takes, shape.inputs = "row", [_input(column) for column in schema.inputs]
         shape.label, shape.classes = schema.output.name, list(schema.output.classes)
-    else:
+    elif sizes:
         is_digit = (sizes[0], sizes[-1]) == (LAYERS[0], LAYERS[-1])
         shape.takes = "digit" if is_digit else "numbers"
         shape.classes = list(default_class_names(sizes[-1]))
@@ -81,13 +80,14 @@ def _predict(
     watch: LiveModelDep, name: str, version: VersionSelector, body: PredictionInput
 ) -> Prediction:
     """Predict on one sample. This changes nothing, so viewers may use it too."""
-    from roost.modeling.inference import predict_one, read_decision_rule  # noqa: PLC0415 - loads NumPy
+    from roost.modeling.inference import predict_one  # noqa: PLC0415 - loads NumPy
+    from roost.modeling.table_metadata import read_decision_rule  # noqa: PLC0415 - loads NumPy
 
     if sum(value is not None for _, value in body) != 1:
         detail = "specify exactly one of `row`, `numbers`, `image`, `text` and `readings`"
         raise HTTPException(HTTPStatus.UNPROCESSABLE_ENTITY, detail)
     number, model = _load_model(watch, name, version)
-    if _is_graph(model):
+    if _takes_samples(model):
         from roost.dashboard.adapters.graph_predictions import predict_graph  # noqa: PLC0415
 
         with limit_concurrency_and_map_errors(*_GUEST_LIMIT):
@@ -123,8 +123,8 @@ def _predict(
     )
 
 
-def _is_graph(model: "Model") -> bool:
-    return model.metadata.get("architecture") == "graph"
+def _takes_samples(model: "Model") -> bool:
+    return find_model_type(model.metadata.get("architecture")).takes_samples
 
 
 def _input(column: InputColumn) -> InputItem:

@@ -14,7 +14,9 @@ from roost.client.state.table_queries import is_table_query
 from roost.dashboard.core.response_models import DataEgress
 from roost.protocol.phone.messages import BridgeCard
 from roost.protocol.phone.topics import CARD
-from roost.protocol.round.messages import TREES, ExperimentState, UpdateType
+from roost.protocol.round.messages import ExperimentState, UpdateType
+from roost.protocol.round.model_types.registry import find_model_type
+from roost.protocol.round.model_types.survey import may_survey
 from roost.protocol.round.privacy import explain_epsilon, format_epsilon
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
@@ -94,13 +96,13 @@ def experiment_egress(site: ReadModel, state: ExperimentState) -> DataEgress | N
             _PROGRESS,
         ]
         readers, caution = _PLAIN_READERS, _UPDATE_LEAK_WARNING
-    if order.get("architecture") == TREES:
+    if find_model_type(order.get("architecture")).is_fitted:
         caution = _HISTOGRAM_LEAK_WARNING
         if order.get("unmasked_histograms"):
             leaves[:2] = f"{_HISTOGRAMS}, unmasked", _ROUNDED_TABLE
         else:
             leaves[0] += f": {_HISTOGRAMS.lower()}"
-        leaves += [] if order.get("sum_of") else [_SURVEY]
+        leaves += [_SURVEY] if may_survey(order) else []
     if is_noised:
         leaves[0] += "; all with noise added to obscure individual rows"
     if is_noised and state.privacy is not None:

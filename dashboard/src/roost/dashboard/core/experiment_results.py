@@ -28,11 +28,8 @@ from roost.dashboard.core.model_version_history import (
 from roost.dashboard.core.rankings import Ranking, experiment_ranking, index_ranking
 from roost.dashboard.core.response_models import BestVersion, Verdict
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
-from roost.protocol.round.model_types.tree_progress import (
-    describe_fit_progress,
-    describe_fit_result,
-    running_fit,
-)
+from roost.protocol.round.model_types.registry import describe_round_progress
+from roost.protocol.round.model_types.tree_progress import describe_fit_result
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
@@ -370,8 +367,8 @@ def _progress_text(state: ExperimentState, left: TimeEstimate | None) -> str:
     if is_local_baseline(state.current_round or ""):
         return f"training each device alone, after {format_count(done, 'federated round')}"
     current = f"round {min(rounds, done + 1):,} of {rounds:,}"
-    if fit := running_fit(state):
-        current += f" ({describe_fit_progress(fit)})"
+    if progress := describe_round_progress(state):
+        current += f" ({progress})"
     if state.state is ExperimentStatus.STOPPING:
         return f"stopping after {current}"
     return f"{current} {state.message}" if state.waits else append_time_left(current, left) + reason

@@ -18,6 +18,7 @@ from roost.dashboard.core.model_version_history import (
 from roost.dashboard.core.response_builders import experiment_id_of_round
 from roost.dashboard.core.response_models import Epsilon, ResponseModel
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundComplete
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import applicable_objective
 from roost.protocol.round.privacy import explain_epsilon
 from roost.protocol.round.publish_ids import is_rollback_publish_id
@@ -94,7 +95,7 @@ def describe_version(site: ReadModel, name: str, number: int) -> VersionDetails 
         key=natural_sort_key,
     )
     metrics = version.test or version.evaluation
-    unit = "sample" if version.architecture == "graph" else "row"
+    unit = "sample" if type_of_version(version).takes_samples else "row"
     return VersionDetails(
         model=name,
         version=number,

@@ -14,7 +14,8 @@ from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import follows_model
 from roost.client.trainable_models import open_for_inference
-from roost.modeling.inference import read_decision_rule, with_decision_rule
+from roost.modeling.inference import with_decision_rule
+from roost.modeling.table_metadata import read_decision_rule
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.formats.model_label import read_label
 from roost.protocol.round.formats.update import NUM_SAMPLES

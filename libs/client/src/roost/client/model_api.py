@@ -16,6 +16,7 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
+from roost.client.model_choice import TableArchitecture, check_architecture
 from roost.client.model_download import resumable_download, save_model
 from roost.client.model_serving import check_deployment, serving_request
 from roost.client.model_storage import delete_model, promote_version, retain_version
@@ -51,7 +52,6 @@ from roost.client.tabular.model_builder import (
 )
 from roost.client.tabular.model_extension import publish_extension
 from roost.client.tasks import Tasks
-from roost.client.trees.architecture import TableArchitecture, check_architecture
 from roost.client.trees.initial_model import publish_model_from_devices
 from roost.modeling.architectures import MAX_WIDTH
 from roost.modeling.example_input import InputOptions
@@ -60,7 +60,8 @@ from roost.modeling.pretrained.conversion import model_from_pretrained
 from roost.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.protocol.round.formats.model import Model, parse_model
 from roost.protocol.round.formats.tensorfile import Array
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelVersion
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.promotion import Promotion
 from roost.protocol.task.state import TaskState
 from roost.tables import PredictionType, PublicColumns, ReadOptions, open_table, read_sample
@@ -231,9 +232,10 @@ class Models:
             columns = columns_from_dictionary(study, label, leave_out)
             require_unused_name(wire, name)
             schema = columns.schema()
-            if arch != TREES and (midpoints or self._measure_scaling is None):
+            is_scaled = find_model_type(arch).scales_inputs
+            if is_scaled and (midpoints or self._measure_scaling is None):
                 log_notice(MIDPOINTS_NOTICE)
-            elif arch != TREES and self._measure_scaling is not None:
+            elif is_scaled and self._measure_scaling is not None:
                 schema = self._measure_scaling(
                     self._connect, schema, study, log_notice, data, participants
                 )

@@ -18,6 +18,7 @@ from roost.client.state.queries import model_index
 from roost.protocol.round.formats.model import Model, ModelFormat, parse_model
 from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES
 from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.topics import MODEL
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.json import read_json
@@ -193,7 +194,8 @@ def save_model(
     if not {CONFIG, ADAPTER_CONFIG} & files.keys():
         check_complete(model, path)
         modules = {name.partition(".")[0] for name in model.tensors}
-        if "graph" in model.metadata and {"backbone", "head"} <= modules:
+        is_converted = find_model_type(model.metadata.get("architecture")).takes_samples
+        if is_converted and {"backbone", "head"} <= modules:
             warn(
                 "`from_pretrained` cannot load this converted model, and would use random weights; "
                 "load it into its module with `fl.load`, or write ONNX with `roost model export`"

@@ -15,10 +15,9 @@ from roost.client.requests.defaults import default_image
 from roost.client.rounds import RESPONSE_TIMEOUT_S
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
-from roost.client.trainable_models import RUNNABLE_ARCHITECTURES
 from roost.datasets import ModelInput
-from roost.modeling.graph_models import GRAPH
 from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Restart
 from roost.protocol.task.services.rolling_update import UpdateState
@@ -140,9 +139,10 @@ def _check_guest_can_serve(
         return
     metadata = fetch_header(wire, version, RESPONSE_TIMEOUT_S).metadata
     fix = f"a project that calls `fl.serve`: `roost model serve {name} FOLDER`"
-    if metadata.get("architecture") not in RUNNABLE_ARCHITECTURES:
+    model_type = find_model_type(metadata.get("architecture"))
+    if not model_type.is_built_in:
         raise UsageError(f"only its script defines the network of {name}; serve it with {fix}")
-    kind = ModelInput.from_metadata(metadata).kind if GRAPH in metadata else None
+    kind = ModelInput.from_metadata(metadata).kind if model_type.takes_samples else None
     if kind == "text":
         raise UsageError(f"the built-in guest cannot tokenize text; serve {name} with {fix}")
     if kind == "image":

@@ -1,15 +1,13 @@
 """Streaming inference: predicting one row at a time with a model's newest version."""
 
-from roost.boosting.model import is_tree_model
 from roost.client.errors import UsageError
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.trainable_models import open_for_inference
-from roost.modeling.graph_models import GRAPH
 from roost.modeling.inference import predict_record, require_schema
 from roost.modeling.loaded_graph import LoadedGraph
+from roost.modeling.runtimes.registry import runtime_of
 from roost.modeling.sample_inference import predict_sample
-from roost.modeling.tree_models import read_trained_trees
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.tables import TableError
@@ -44,17 +42,16 @@ class LatestModelPredictor:
         self.close()
         version = find_version(self._wire, self._name, self._which)
         model = open_for_inference(self._wire, version, self._timeout_s)
-        if is_tree_model(model.tensors):
-            try:
-                read_trained_trees(model, require_schema(model))
-            except UsageError:
-                if is_first or self._graph is not None:
-                    raise
-                return  # The current version continues until a fit publishes the next one.
+        runtime = runtime_of(model)
+        try:
+            runtime.check_trained(model)
+        except UsageError:
+            if is_first or self._graph is not None:
+                raise
+            return  # The current version continues until training publishes the next one.
         self._version, self._model = version, model
-        is_graph = self._model.metadata.get("architecture") == GRAPH
-        self._graph = LoadedGraph(self._model) if is_graph else None
-        if not is_graph:
+        self._graph = LoadedGraph(model) if runtime.model_type.takes_samples else None
+        if self._graph is None:
             require_schema(self._model)
 
     def predict_line(self, line: str) -> dict[str, object]:

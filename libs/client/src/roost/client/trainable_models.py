@@ -9,15 +9,12 @@ from roost.client.model_download import fetch_header, open_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
 from roost.modeling.dense_layers import Layer, ScriptModelError, dense_layers  # noqa: F401 - released
-from roost.modeling.graph_models import GRAPH
 from roost.protocol.round.formats.model import Model, ModelFormat
-from roost.protocol.round.messages import TREES, ModelVersion
-from roost.protocol.round.model_types.detector import DETECTOR
+from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.timeouts import is_large_model
 from roost.wire.blob import INLINE_LIMIT
 
-RUNNABLE_ARCHITECTURES: Final = ("mlp", GRAPH, TREES, DETECTOR.name)
-"""The kinds of safetensors models that run without a script."""
 _GUEST_TENSOR_NAME: Final = re.compile(r"layers\.\d+\.(weight|bias)")
 _FETCH_TIMEOUT_S: Final = 60.0
 
@@ -28,7 +25,7 @@ def open_for_inference(wire: BrokerConnection, version: ModelVersion, timeout_s:
     Raises:
         RoostError: If it is a large model from a script, which is not downloaded.
     """
-    is_runnable = version.form == ModelFormat.JSON or version.architecture in RUNNABLE_ARCHITECTURES
+    is_runnable = version.form == ModelFormat.JSON or type_of_version(version).is_built_in
     if version.size > INLINE_LIMIT and not is_runnable:
         raise ScriptModelError.for_model(version.topic)
     return open_version(wire, version, timeout_s).widened()
@@ -49,16 +46,18 @@ def check_guest_can_train(wire: BrokerConnection, model_uri: str) -> Mapping[str
     version = index.find(model_uri) if index else None
     if version is None or version.form != ModelFormat.SAFETENSORS:
         return None
-    if version.architecture == TREES:
+    model_type = type_of_version(version)
+    if model_type.is_fitted:
         raise UsageError(
-            f"{version.topic} consists of boosted trees, which rounds of gradient descent cannot "
-            "train: use `roost experiment start --dataset NAME --arch trees`, or another --model"
+            f"{version.topic} consists of {model_type.title}, which rounds of gradient descent "
+            f"cannot train: use `roost experiment start --dataset NAME --arch {model_type.name}`, "
+            "or another --model"
         )
-    if version.architecture == "mlp" and not is_large_model(version.size):
+    if model_type.has_dense_layers and not is_large_model(version.size):
         return None  # If it has BF16 tensors, the guest reports that within seconds.
     header = fetch_header(wire, version, _FETCH_TIMEOUT_S)
     foreign = next((name for name in header.dtypes if not _GUEST_TENSOR_NAME.fullmatch(name)), None)
-    if foreign is not None and version.architecture != GRAPH:
+    if foreign is not None and not model_type.takes_samples:
         raise UsageError(
             f"{version.topic} is a script's model (it has a tensor {foreign!r}), which the "
             "built-in training guest cannot train: choose another --model, or train it with its "

@@ -9,6 +9,7 @@ from pydantic import ValidationError
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import GeneratedId, generate_id, require_id
+from roost.client.model_choice import check_masked_sum_size, resolve_architecture
 from roost.client.model_references import split_model_reference
 from roost.client.models import find_version, production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
@@ -35,11 +36,10 @@ from roost.client.state.service_faults import Notify
 from roost.client.submissions import draft_submission
 from roost.client.tabular.model_builder import QueryContext, prepare_tabular_request
 from roost.client.tabular.model_extension import extend_for_training
-from roost.client.trees.architecture import check_masked_sum_size, resolve_architecture
 from roost.client.trees.request import check_tree_options, complete_tree_fields
 from roost.protocol.round.feature_compatibility import Features
-from roost.protocol.round.messages import TREES, EvaluationStart, ExperimentStart, RoundStart
-from roost.protocol.round.model_types.base import DEFAULT_ROUNDS
+from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.round.model_types.base import DEFAULT_ROUNDS as DEFAULT_ROUNDS  # noqa: PLC0414
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
 from roost.protocol.round.promotion import PRODUCTION
@@ -81,7 +81,7 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
         raise UsageError(summarize_validation_error(error)) from None
     name = require_id(kind, given.get(f"{kind}_id", GeneratedId(generate_id(kind[0]))))
     fields = {**resolve_program(given), f"{kind}_id": name}
-    if fields.get("architecture") == TREES:
+    if find_model_type(fields.get("architecture")).is_fitted:
         check_tree_options(fields)
     elif fields.get("project") or PROGRAM_SCHEME in str(fields.get("task_wasm_image")):
         fields.pop("architecture", None)  # A script defines its own network.
@@ -128,7 +128,7 @@ def complete_fields(
     given = resolve_alias(wire, given)
     if "experiment_id" in given:
         given = resolve_architecture(wire, given, note)
-        if given.get("architecture") == TREES:
+        if find_model_type(given.get("architecture")).is_fitted:
             return _complete_fit(QueryContext(wire, timeout_s, note), given, extra, is_dry_run)
     check_masked_sum_size(given.get("sum_of"))
     given = deliver_for_training(wire, given, tell)
@@ -193,7 +193,8 @@ def report_experiment_notes(
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
     for problem in filter(None, problems):
         note.warn(problem)
-    if request.architecture != TREES:  # A fit needs all of its devices, and has its own notice.
+    # A fit needs all of its devices, and has its own notice.
+    if not find_model_type(request.architecture).is_fitted:
         report_secure_sum_requirements(note, request, given)
     report_outdated_sum_devices(note, wire, request)
 

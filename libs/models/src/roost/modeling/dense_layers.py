@@ -5,10 +5,9 @@ from typing import NamedTuple
 
 import numpy as np
 from roost.chassis.user_errors import RoostError
-from roost.modeling.graph_models import GRAPH
 from roost.protocol.round.formats.model import Model, ModelFormat
 from roost.protocol.round.formats.tensorfile import Array
-from roost.protocol.round.model_types.detector import DETECTOR
+from roost.protocol.round.model_types.mlp import MLP
 
 
 class ScriptModelError(RoostError):
@@ -53,22 +52,12 @@ def dense_layers(model: Model) -> list[Layer]:
     Tensor names are not enough: a script may use the same names with other activations.
 
     Raises:
-        RoostError: If the model is neither.
+        ScriptModelError: If the model is neither.
     """
-    if model.metadata.get("architecture") == GRAPH:
-        raise RoostError(
-            "the model was converted from PyTorch: export it with `roost model export`, or run it "
-            "with `roost model predict`"
-        )
-    if model.metadata.get("architecture") == DETECTOR.name:
-        raise RoostError(
-            "an anomaly detector has no network: run it with `roost model predict` or "
-            "`roost model serve`"
-        )
     tensors, layers = model.tensors, []
     if model.form is ModelFormat.JSON and set(tensors) == {"w", "b"}:
         layers = [Layer(np.atleast_2d(tensors["w"]), np.atleast_1d(tensors["b"]))]
-    elif model.metadata.get("architecture") == "mlp":
+    elif model.metadata.get("architecture") == MLP.name:
         names = [(f"layers.{n}.weight", f"layers.{n}.bias") for n in range(len(tensors) // 2)]
         if {name for pair in names for name in pair} == set(tensors):
             layers = [Layer(tensors[weight], tensors[bias]) for weight, bias in names]

@@ -13,23 +13,14 @@ from typing import Any, BinaryIO, Final, NamedTuple, Self
 
 import numpy as np
 from numpy.typing import NDArray
-from roost.boosting.model import is_tree_model
 from roost.chassis.csv_output import write_rows
 from roost.chassis.user_errors import UsageError
-from roost.modeling.architectures import compute_scores
-from roost.modeling.dense_layers import dense_layers
-from roost.modeling.series_models import compute_anomaly_scores
-from roost.modeling.tree_models import compute_tree_scores, read_trained_trees
+from roost.modeling.architectures import compute_scores  # noqa: F401 - released
+from roost.modeling.dense_layers import dense_layers  # noqa: F401 - released
+from roost.modeling.runtimes.registry import runtime_of
+from roost.modeling.table_metadata import read_decision_rule, read_schema
 from roost.protocol.round.formats.model import Model
-from roost.protocol.round.model_types.detector import DETECTOR
-from roost.tables import (
-    OutputColumn,
-    ReadOptions,
-    Schema,
-    TableError,
-    encode_record,
-    schema_from_json,
-)
+from roost.tables import OutputColumn, ReadOptions, Schema, TableError, encode_record
 from roost.tables.decision_rule import DecisionRule
 from roost.tables.inference.reader import TableFormat
 from roost.tables.inference.table_source import TableInput
@@ -101,26 +92,7 @@ def require_schema(model: Model) -> Schema:
     Raises:
         UsageError: If the model has no schema.
     """
-    text = model.metadata.get("schema")
-    if text is None:
-        raise UsageError(
-            "the model has no column schema: only tabular models have one "
-            "(`roost model init --dataset`)"
-        )
-    schema = schema_from_json(text)
-    return schema.for_trees() if is_tree_model(model.tensors) else schema
-
-
-def read_decision_rule(model: Model) -> DecisionRule | None:
-    """Return a tabular model's positive class and threshold; None for regression.
-
-    Raises:
-        UsageError: If the model has no schema, or the stored values are invalid.
-    """
-    try:
-        return DecisionRule.of(require_schema(model).output.classes, model.metadata)
-    except TableError as error:
-        raise UsageError(f"invalid model metadata: {error}") from None
+    return runtime_of(model).adapt_schema(read_schema(model))
 
 
 def with_decision_rule(model: Model, positive: str | None, threshold: float | None) -> Model:
@@ -232,21 +204,21 @@ def predict_one(
         UsageError: If the input is of the wrong kind or length for the model.
         TableError: If one of the model's input columns is missing or has an invalid value.
     """
-    is_trees, unknown = is_tree_model(model.tensors), dict[str, str]()
-    layers = [] if is_trees else dense_layers(model)
+    runtime, unknown = runtime_of(model), dict[str, str]()
+    sizes = runtime.layer_sizes(model)
     if isinstance(about, Mapping):
         schema = require_schema(model)
         inputs = _encode_record(model, about, schema, unknown, [] if notes is None else notes)
         output = schema.output
-    elif is_trees or "schema" in model.metadata:
+    elif not sizes or "schema" in model.metadata:
         names = ", ".join(column.name for column in require_schema(model).inputs)
         raise UsageError(f"the model expects a row with the columns {names}, not a vector")
-    elif len(about) != layers[0].inputs:
-        raise UsageError(f"the model takes {layers[0].inputs} numbers, got {len(about)}")
+    elif len(about) != sizes[0]:
+        raise UsageError(f"the model takes {sizes[0]} numbers, got {len(about)}")
     else:
-        inputs, output = list(about), OutputColumn("", default_class_names(layers[-1].outputs))
+        inputs, output = list(about), OutputColumn("", default_class_names(sizes[-1]))
     with np.errstate(all="ignore"):
-        scores = _score_rows(model, np.array([inputs]))
+        scores = runtime.score_rows(model, np.array([inputs]))
     if not np.isfinite(scores).all():
         raise UsageError(_TOO_LARGE)
     if not output.classes:
@@ -257,17 +229,6 @@ def predict_one(
     probabilities = dict(zip(output.classes, map(float, _softmax(scores)[0]), strict=True))
     (index,) = _choose_classes(scores, DecisionRule.of(output.classes, model.metadata))
     return DetailedPrediction(output.classes[index], probabilities, "", unknown)
-
-
-def _score_rows(model: Model, x: NDArray[np.float64]) -> Floats:
-    """Return the logits or standardized predictions for encoded rows."""
-    if model.metadata.get("architecture") == DETECTOR.name:
-        output = require_schema(model).output
-        return (compute_anomaly_scores(model.tensors, x) - output.mean) / output.scale
-    if not is_tree_model(model.tensors):
-        return compute_scores(model.tensors, x.astype(np.float32))
-    schema = require_schema(model)
-    return compute_tree_scores(read_trained_trees(model, schema), schema, x)
 
 
 def _prediction_name(schema: Schema) -> str:
@@ -392,7 +353,7 @@ def _predict_block(
     model: Model, inputs: list[list[float]], output: OutputColumn, rule: DecisionRule | None
 ) -> list[Prediction]:
     """Predict a class and probability, or a regression value, per row of column-major `inputs`."""
-    scores = _score_rows(model, np.array(inputs).T)
+    scores = runtime_of(model).score_rows(model, np.array(inputs).T)
     if rule is None:
         return [
             Prediction(float(value))

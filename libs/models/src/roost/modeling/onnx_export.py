@@ -4,16 +4,31 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
-from roost.boosting.model import is_tree_model
-from roost.modeling.dense_layers import Layer, dense_layers
-from roost.modeling.inference import read_decision_rule, require_schema
+from roost.chassis.user_errors import UsageError
+from roost.modeling.dense_layers import dense_layers  # noqa: F401 - released
+from roost.modeling.inference import require_schema
 from roost.modeling.onnx_writer import ElementType, Graph
-from roost.modeling.tree_models import read_trained_trees
-from roost.modeling.tree_onnx import add_category_codes, add_trees
+from roost.modeling.runtimes.registry import RUNTIMES, runtime_of
+from roost.modeling.table_metadata import read_decision_rule
+from roost.modeling.tree_onnx import add_category_codes
 from roost.protocol.round.formats.model import Model
 from roost.tables import InputColumn, Schema
 from roost.tables.decision_rule import DecisionRule
 from roost.tables.parsing.categories import CategoryLookup
+
+
+def export_model(model: Model, name: str, file_format: str) -> bytes:
+    """Convert a model to ONNX, or to a file format of its type's own.
+
+    Raises:
+        RoostError: If the model's type cannot be exported in that format.
+    """
+    if exporter := runtime_of(model).exporters.get(file_format):
+        return exporter(model, name)
+    if file_format != "onnx":
+        titles = " or ".join(r.model_type.title for r in RUNTIMES if file_format in r.exporters)
+        raise UsageError(f"only {titles} can be exported as {file_format}; use --format onnx")
+    return export_onnx(model, name)
 
 
 def export_onnx(model: Model, name: str) -> bytes:
@@ -27,13 +42,11 @@ def export_onnx(model: Model, name: str) -> bytes:
     Raises:
         RoostError: If the model belongs to a script, which alone defines its architecture.
     """
-    is_trees, graph = is_tree_model(model.tensors), Graph()
-    layers = [] if is_trees else dense_layers(model)
-    if not is_trees and "schema" not in model.metadata:
-        scores = _add_layers(
-            graph, graph.input("inputs", ElementType.FLOAT, layers[0].inputs), layers
-        )
-        width = layers[-1].outputs
+    runtime, graph = runtime_of(model), Graph()
+    sizes = runtime.layer_sizes(model)
+    if sizes and "schema" not in model.metadata:
+        vectors, width = graph.input("inputs", ElementType.FLOAT, sizes[0]), sizes[-1]
+        scores = runtime.add_onnx_scores(graph, vectors, model)
         probabilities = (
             graph.add_operator("Softmax", scores, axis=1)
             if width > 1
@@ -52,12 +65,8 @@ def export_onnx(model: Model, name: str) -> bytes:
     encoded = [_encode_column(graph, *pair) for pair in zip(columns, schema.inputs, strict=True)]
     rule = read_decision_rule(model)
     inputs = graph.add_operator("Concat", *encoded, axis=1)
-    if is_trees:
-        margins = add_trees(graph, inputs, read_trained_trees(model, schema), schema.sizes[1])
-        unscaled = replace(schema.output, mean=0.0, scale=1.0)
-        _add_outputs(graph, margins, replace(schema, output=unscaled), rule)
-    else:
-        _add_outputs(graph, _add_layers(graph, inputs, layers), schema, rule)
+    scores = runtime.add_onnx_scores(graph, inputs, model)
+    _add_outputs(graph, scores, replace(schema, output=runtime.onnx_output(schema.output)), rule)
     metadata = {"schema": schema.to_json()}
     return graph.serialize(name, rule.store_in(metadata) if rule else metadata)
 
@@ -94,15 +103,6 @@ def _one_hot(graph: Graph, values: str, words: Sequence[str]) -> str:
     else:
         is_match = graph.add_operator("Equal", values, graph.string_constant(()))
     return graph.add_operator("Cast", is_match, to=ElementType.FLOAT)
-
-
-def _add_layers(graph: Graph, values: str, layers: Sequence[Layer]) -> str:
-    for index, layer in enumerate(layers):
-        weight, bias = (graph.constant(tensor, ElementType.FLOAT) for tensor in layer)
-        values = graph.add_operator(
-            "Gemm", graph.add_operator("Relu", values) if index else values, weight, bias, transB=1
-        )
-    return values
 
 
 def _apply_threshold(graph: Graph, scores: str, probabilities: str, rule: DecisionRule) -> str:

@@ -1,7 +1,6 @@
-"""Loading gradient-boosted trees, and their scores and feature importance."""
+"""Loading gradient-boosted trees."""
 
 import numpy as np
-from numpy.typing import NDArray
 from roost.boosting.errors import BoostingError
 from roost.boosting.model import COLUMN, COUNT, LEAF, START, VALUE, TreeModel, output_count
 from roost.chassis.user_errors import RoostError, UsageError
@@ -47,30 +46,3 @@ def _knows_categories(schema: Schema, trees: TreeModel) -> bool:
     counts = np.array([len(column.words) for column in schema.inputs])
     last = trees.categories[splits[:, START] + splits[:, COUNT] - 1]
     return bool((last < counts[splits[:, COLUMN]]).all())
-
-
-def compute_tree_scores(
-    trees: TreeModel, schema: Schema, x: NDArray[np.float64]
-) -> NDArray[np.float64]:
-    """Return what a table's MLP would: a logit per class, or the standardized prediction.
-
-    Args:
-        trees: The model.
-        schema: Its columns.
-        x: The raw inputs, of shape (rows, inputs). A row that is all infinite gets NaN.
-    """
-    with np.errstate(over="ignore"):
-        scores = trees.margins(x)
-    output = schema.output
-    if not output.classes:
-        scores = (scores - output.mean) / output.scale
-    elif scores.shape[1] < len(output.classes):
-        scores = np.hstack([np.zeros_like(scores), scores])
-    scores[np.isinf(x).all(axis=1)] = np.nan
-    return scores
-
-
-def feature_importance(model: Model, schema: Schema) -> dict[str, float]:
-    """Return each column's share of the total gain of a tree model's splits, largest first."""
-    shares = zip(schema.inputs, read_trees(model, schema).importance.tolist(), strict=True)
-    return {column.name: share for column, share in sorted(shares, key=lambda pair: -pair[1])}

@@ -5,9 +5,8 @@ from itertools import accumulate
 from typing import Any, Final
 
 import numpy as np
-from roost.boosting.model import COLUMN, LEAF, LEFT, MISSING_LEFT, VALUE, TreeModel, is_tree_model
-from roost.chassis.user_errors import UsageError
-from roost.modeling.inference import read_decision_rule, require_schema
+from roost.boosting.model import COLUMN, LEAF, LEFT, MISSING_LEFT, VALUE, TreeModel
+from roost.modeling.table_metadata import read_decision_rule, read_schema
 from roost.modeling.tree_models import read_trained_trees
 from roost.protocol.round.formats.model import Model
 from roost.tables import InputColumn
@@ -18,14 +17,8 @@ _CERTAIN_LOGIT: Final = -100.0
 
 
 def export_xgboost(model: Model) -> bytes:
-    """Convert a tree model to a file that `xgboost.Booster` loads. It has no node counts.
-
-    Raises:
-        UsageError: If the model does not consist of boosted trees.
-    """
-    if not is_tree_model(model.tensors):
-        raise UsageError("only boosted trees can be exported for XGBoost; use --format onnx")
-    schema = require_schema(model)
+    """Convert a tree model to a file that `xgboost.Booster` loads. It has no node counts."""
+    schema = read_schema(model).for_trees()
     trees, classes = read_trained_trees(model, schema), schema.output.classes
     outputs, count = len(trees.base), len(trees.roots)
     base = [_CERTAIN_LOGIT] if len(classes) == 1 else trees.base.tolist()

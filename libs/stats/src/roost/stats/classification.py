@@ -7,7 +7,7 @@ from typing import Any, Final, Self
 import numpy as np
 from roost.client.errors import RoostError, UsageError
 from roost.client_wasm.stats_vectors import REAL_DIGITS
-from roost.protocol.round.messages import TREES
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.task.secure_sum.sum_thresholds import CellRule
 from roost.stats.inference import Array
 from roost.stats.options import check_integer, check_range
@@ -35,7 +35,7 @@ class Classifier:
         is_private: Whether it was trained with DP-SGD, which holds out other rows.
         is_regression: Whether it began as a published `glm`, which holds out no rows.
         rule: Its stored positive class and threshold; None means the last class and 0.5.
-        is_trees: Whether it consists of boosted trees.
+        new_guest_feature: What only the current statistics guest can score, or None.
     """
 
     topic: str
@@ -43,7 +43,7 @@ class Classifier:
     is_private: bool = False
     is_regression: bool = False
     rule: DecisionRule | None = None
-    is_trees: bool = False
+    new_guest_feature: str | None = None
 
     @classmethod
     def from_metadata(
@@ -52,8 +52,9 @@ class Classifier:
         """Describe a version by its metadata, which must have a schema."""
         schema = schema_from_json(metadata["schema"])
         rule = DecisionRule.of(schema.output.classes, metadata)
-        is_trees = metadata.get("architecture") == TREES
-        return cls(topic, schema, is_private, METADATA_KEY in metadata, rule, is_trees)
+        model_type = find_model_type(metadata.get("architecture"))
+        feature = f"a model of {model_type.title}" if model_type.is_fitted else None
+        return cls(topic, schema, is_private, METADATA_KEY in metadata, rule, feature)
 
 
 @dataclass(frozen=True)
@@ -85,8 +86,8 @@ def roc(
     index, threshold = _choose_rule(model, positive, threshold)
     all_rows |= model.is_regression
     required = _required_inputs(study, model)
-    if model.is_trees:
-        study.require_current_guest("a model of boosted trees", is_new=True)
+    if model.new_guest_feature:
+        study.require_current_guest(model.new_guest_feature, is_new=True)
     query: dict[str, Any] = {"op": "scores", "bins": bins, "positive": output.classes[index]}
     query["rows"] = "all" if all_rows else "held_out_private" if model.is_private else "held_out"
     if holdout is not None:

@@ -49,6 +49,7 @@ from roost.client.decision_rules import advise_on_version
 from roost.client.errors import NotFound, UsageError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_api import push_model
+from roost.client.model_choice import check_masked_sum_size
 from roost.client.model_download import (
     fetch_header,
     resumable_download,
@@ -75,23 +76,23 @@ from roost.client.state.serving_status import ServingDevice
 from roost.client.streaming_inference import LatestModelPredictor
 from roost.client.tabular.dictionaries import load_site_mapping
 from roost.client.tabular.model_builder import QueryContext, model_from_sample
-from roost.client.trainable_models import (
-    RUNNABLE_ARCHITECTURES,
-    ScriptModelError,
-    open_for_inference,
-)
-from roost.client.trees.architecture import check_masked_sum_size
+from roost.client.trainable_models import open_for_inference
 from roost.client.trees.initial_model import publish_model_from_devices
 from roost.datasets import ModelInput
 from roost.modeling.architectures import MAX_WIDTH
-from roost.modeling.graph_models import GRAPH
-from roost.modeling.graph_onnx.export import export_graph_onnx
+from roost.modeling.dense_layers import ScriptModelError
 from roost.modeling.inference import predict_rows, require_schema, with_decision_rule
-from roost.modeling.onnx_export import export_onnx
-from roost.modeling.xgboost_export import export_xgboost
+from roost.modeling.onnx_export import export_model
+from roost.modeling.runtimes.registry import RUNTIMES, runtime_of
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.formats.tensorfile import Buffer
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelIndex, ModelVersion
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelIndex, ModelVersion
+from roost.protocol.round.model_types.registry import (
+    DEFAULT_ARCHITECTURE,
+    find_model_type,
+    table_architectures,
+    type_of_version,
+)
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.topics import MODEL, model_name
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES
@@ -147,7 +148,7 @@ _new_model_option = click.option(
 )
 @click.option(
     "--arch",
-    type=click.Choice(["mlp", "linear", TREES]),
+    type=click.Choice([*table_architectures(), "linear"]),
     help="Architecture of the model. Gradient-boosted trees need --dataset, --dictionary or "
     "--table instead of --layers.",
 )
@@ -241,9 +242,9 @@ def init(  # noqa: PLR0913 - an option each
     reference, midpoints = sample.pop("dictionary"), sample.pop("midpoints")
     conversion = model_torch.pop_options(sample)
     has_columns = (reference, table, mount) != (None, None, None)
-    architecture = TREES if arch == TREES else "mlp"
+    architecture = arch if arch in table_architectures() else DEFAULT_ARCHITECTURE
     is_network = layers or conversion or seed or (hidden, kind) != (DEFAULT_HIDDEN, "F32")
-    _check_tree_options(arch, sum_of, has_columns=has_columns, is_network=bool(is_network))
+    _check_type_options(architecture, sum_of, has_columns=has_columns, is_network=bool(is_network))
     if has_columns and arch == architecture:
         arch = None  # It selects the kind of table model, and needs no --layers.
     if reference is not None:
@@ -298,18 +299,23 @@ def init(  # noqa: PLR0913 - an option each
     return 0
 
 
-def _check_tree_options(
-    arch: str | None, sum_of: int | None, *, has_columns: bool, is_network: bool
+def _check_type_options(
+    architecture: str, sum_of: int | None, *, has_columns: bool, is_network: bool
 ) -> None:
-    """Reject options that boosted trees do not accept, or that only they do."""
-    if arch != TREES:
+    """Reject the options that a type of model does not accept."""
+    model_type = find_model_type(architecture)
+    if not model_type.is_fitted:
         check_masked_sum_size(sum_of)
-    elif not has_columns:
-        raise UsageError("--arch trees needs columns; add --dataset, --dictionary or --table")
-    elif is_network:
+    if model_type.has_dense_layers:
+        return
+    if not has_columns:
         raise UsageError(
-            "--arch trees builds no network; omit --layers, --hidden, --seed, --type, --torch and "
-            "--pretrained"
+            f"--arch {architecture} needs columns; add --dataset, --dictionary or --table"
+        )
+    if is_network:
+        raise UsageError(
+            f"--arch {architecture} builds no network; omit --layers, --hidden, --seed, --type, "
+            "--torch and --pretrained"
         )
 
 
@@ -423,14 +429,15 @@ def _describe_signature(
     call: CommandContext, connection: BrokerConnection, version: ModelVersion
 ) -> Row:
     """Return the inputs, output and classes that a version's metadata names."""
-    if version.architecture not in RUNNABLE_ARCHITECTURES and version.form != "json":
+    model_type = type_of_version(version)
+    if not model_type.is_built_in and version.form != "json":
         return {}
     metadata = fetch_header(connection, version, call.timeout_s).metadata
     if "schema" in metadata:
         schema = schema_from_json(metadata["schema"])
         inputs = [column.name for column in schema.inputs]
         return {"inputs": inputs, "output": schema.output.name, "classes": schema.output.classes}
-    if version.architecture == GRAPH:
+    if model_type.takes_samples:
         sample = ModelInput.from_metadata(metadata)
         shape = f"{sample.kind or 'array'} of shape {'x'.join(map(str, sample.shape))}"
         return {"inputs": sample.columns or [shape], "classes": sample.classes}
@@ -489,7 +496,7 @@ def _download(
 @click.option(
     "--format",
     "file_format",
-    type=click.Choice(["onnx", "xgboost"]),
+    type=click.Choice(sorted({"onnx"}.union(*(runtime.exporters for runtime in RUNTIMES)))),
     show_default="xgboost if boosted trees go to a .json file, else onnx",
     help="File format. Only boosted trees can be exported as XGBoost's JSON.",
 )
@@ -523,12 +530,10 @@ def _export(
     file_format: str | None,
 ) -> None:
     stem = version.topic.rpartition("/")[2]
-    is_json = output is not None and output.suffix.lower() == ".json"
-    if file_format == "xgboost" or (not file_format and is_json and version.architecture == TREES):
-        _save(call, version, export_xgboost(loaded), output or Path(f"{stem}.xgboost.json"))
-        return
-    convert = export_graph_onnx if loaded.metadata.get("architecture") == GRAPH else export_onnx
-    _save(call, version, convert(loaded, stem), output or Path(f"{stem}.onnx"))
+    suffixes, given = runtime_of(loaded).format_suffixes, output.suffix.lower() if output else ""
+    file_format = file_format or next((f for f, end in suffixes.items() if end == given), "onnx")
+    default = Path(f"{stem}.{file_format}{suffixes.get(file_format, '')}")
+    _save(call, version, export_model(loaded, stem, file_format), output or default)
 
 
 def _select_to_read(
@@ -619,7 +624,7 @@ def predict(
         ):
             mapping = load_site_mapping(connection, dataset, call.timeout_s)
     with convert_table_errors(*paths), open_output_file(output) as out:
-        if model.metadata.get("architecture") == GRAPH:
+        if type_of_version(version).takes_samples:
             predictions = model_graph_predict.predict(call, model, paths, given, options)
             model_graph_predict.write_predictions(predictions, out, as_json=call.out.as_json)
             rows = len(predictions)

@@ -15,7 +15,7 @@ from roost.client.tabular.dictionary_model import (
     check_scaling_options,
     model_from_dictionary,
 )
-from roost.protocol.round.messages import TREES
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.tables.model_dictionary import columns_from_dictionary
 
 options = combine_options(
@@ -72,7 +72,7 @@ def init(  # noqa: PLR0913 - an option each
         require_unused_name(connection, name)
         if midpoints:
             call.out.note(MIDPOINTS_NOTICE)
-        elif architecture != TREES:
+        elif find_model_type(architecture).scales_inputs:
             schema = measure_scaling(
                 call.connect, schema, dictionary, call.out.note, dataset, devices
             )

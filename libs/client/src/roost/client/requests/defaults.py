@@ -49,7 +49,7 @@ from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
 from roost.client.trainable_models import check_guest_can_train
 from roost.client_wasm import guest_digest
-from roost.modeling.graph_models import GRAPH, check_graph_allows_dp
+from roost.modeling.graph_models import check_graph_allows_dp
 from roost.protocol.round import feature_compatibility
 from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.forecast_baseline import is_forecast
@@ -123,7 +123,6 @@ def apply_defaults(
     filled = request_objective_metric(fill_round_defaults(wire, chosen))
     base = find_base_version(wire, str(filled["model_uri"]))
     model_type = type_of_version(base)
-    is_graph = base is not None and base.architecture == GRAPH
     if "task_wasm_image" not in given:
         cards = list_retained(wire, PRESENCE, Presence)
         filled = add_fallback_guest_images(
@@ -137,7 +136,7 @@ def apply_defaults(
     if problem := find_base_conflict(base, filled):
         raise UsageError(problem)
     guest_trains = given.get("task_wasm_image", default_image()) == default_image()
-    if base is not None and is_graph:
+    if base is not None and model_type.takes_samples:
         filled = apply_model_defaults(wire, filled, base)
         if is_private:
             check_graph_allows_dp(check_guest_can_train(wire, base.topic) or {}, base.topic)
@@ -176,7 +175,7 @@ def _with_sum_encoding(
     """Choose the encoding for secure aggregation. Only the wide one omits a frozen backbone."""
 
     def has_frozen_backbone() -> bool:
-        if base is None or base.architecture != GRAPH:
+        if base is None or not type_of_version(base).takes_samples:
             return False
         return bool(declared_frozen(check_guest_can_train(wire, base.topic) or {}))
 

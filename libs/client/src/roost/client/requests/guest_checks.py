@@ -11,7 +11,6 @@ from roost.client.requests.privacy_notices import model_schema
 from roost.client.requests.validation import TrainingRequest
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
-from roost.modeling.graph_models import GRAPH
 from roost.modeling.local_guest import find_hyperparams_error
 from roost.protocol.round.messages import ExperimentStart, ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version
@@ -102,7 +101,7 @@ def _check_class_settings(
 
 def read_model_input(wire: BrokerConnection, version: ModelVersion) -> ModelInput | None:
     """Return a graph model's description of its input; None if it has no valid one."""
-    if version.architecture == GRAPH:
+    if type_of_version(version).takes_samples:
         with suppress(DatasetError):  # The devices report it when they train.
             return ModelInput.from_metadata(fetch_header(wire, version, _FETCH_TIMEOUT_S).metadata)
     return None

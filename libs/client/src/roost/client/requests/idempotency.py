@@ -15,12 +15,12 @@ from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.modeling.default_hyperparams import DICTIONARY_HYPERPARAMS, RISK_HYPERPARAMS
 from roost.protocol.round.messages import (
-    TREES,
     ExperimentStart,
     ExperimentState,
     RoundComplete,
     RoundStart,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.privacy import DP_SGD
@@ -106,9 +106,10 @@ def _with_recorded_architecture(
 ) -> Mapping[str, object]:
     """Drop `--arch mlp` and a `--sum-of` below 3, which no request records."""
     fields = dict(user_fields)
-    if fields.get("architecture") == "mlp":
+    if "architecture" in fields and not find_model_type(fields["architecture"]).is_fitted:
         fields["architecture"] = None
-    if original.get("architecture") == TREES and fields.get("sum_of") in range(MIN_SUM_DEVICES):
+    is_fit = find_model_type(original.get("architecture")).is_fitted
+    if is_fit and fields.get("sum_of") in range(MIN_SUM_DEVICES):
         del fields["sum_of"]
     return fields
 

@@ -12,8 +12,8 @@ from roost.client.requests.secure_aggregation import apply_secure_aggregation_po
 from roost.client.requests.tree_notices import histogram_notice
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelVersion
-from roost.protocol.round.model_types.registry import type_of_version
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
+from roost.protocol.round.model_types.registry import find_model_type, type_of_version
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.pooled_metrics import AUC
@@ -99,9 +99,10 @@ def preview_disclosures(
         is_fresh, promote = bool(request.get("fresh")), bool(request.get("promote"))
         name = select_base_topic(name, index.models[name], is_fresh=is_fresh, promote=promote)
     version = index.find(name) if index else None
-    if (request.get("architecture") or (version and version.architecture)) == TREES:
-        has_trees = version is not None and version.architecture == TREES
-        return _preview_fit(request, model_schema(wire, name) if has_trees else None)
+    stored = type_of_version(version)
+    model_type = find_model_type(request.get("architecture") or stored.name)
+    if model_type.is_fitted:
+        return _preview_fit(request, model_schema(wire, name) if stored is model_type else None)
     is_new = mount is not None and "/" not in name
     if not is_new:
         cards = list_retained(wire, PRESENCE, Presence)

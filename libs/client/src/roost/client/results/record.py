@@ -9,8 +9,9 @@ from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.state.device_rows import Row
 from roost.client.state.queries import collect_in_batches, model_index
 from roost.protocol.round.formats.update import NUM_SAMPLES
-from roost.protocol.round.messages import TREES, CurvePoint, ExperimentState
+from roost.protocol.round.messages import CurvePoint, ExperimentState
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
+from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import Split, metric_of
 from roost.protocol.round.provenance import ModelCode
 from roost.protocol.round.result_table import ExperimentResults, ScoreRecord, SiteComparison
@@ -125,16 +126,15 @@ def _read_importance(
 ) -> dict[str, float] | None:
     index = model_index(connection) if state.fit and state.rounds_completed else None
     version = index.find(state.model_topic or "") if index else None
-    if version is None or version.architecture != TREES:
+    if version is None or not type_of_version(version).is_fitted:
         return None
     # These imports load NumPy.
     from roost.client.model_download import open_version  # noqa: PLC0415
-    from roost.modeling.inference import require_schema  # noqa: PLC0415
-    from roost.modeling.tree_models import feature_importance  # noqa: PLC0415
+    from roost.modeling.runtimes.registry import runtime_of  # noqa: PLC0415
 
     try:
         model = open_version(connection, version, _DOWNLOAD_TIMEOUT_S)
-        return feature_importance(model, require_schema(model))
+        return runtime_of(model).feature_importance(model)
     except RoostError:
         return None
 

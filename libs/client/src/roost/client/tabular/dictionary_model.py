@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.service_faults import Notify
-from roost.client.tabular.model_builder import model_from_schema
+from roost.client.tabular.model_builder import model_from_schema, with_public_columns
 from roost.modeling.architectures import init_mlp
 from roost.modeling.default_hyperparams import (
     DICTIONARY_HYPERPARAMS,
@@ -20,7 +20,7 @@ from roost.modeling.default_hyperparams import (
     RISK_HYPERPARAMS,
 )
 from roost.protocol.round.formats.model import Model
-from roost.protocol.round.messages import TREES
+from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, find_model_type
 from roost.tables import PublicColumns, Schema
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
 from roost.tables.schemas.schema import SchemaSource
@@ -45,10 +45,11 @@ _OUTPUT_GAIN: Final = 0.25
 
 def check_scaling_options(architecture: str, *, midpoints: bool, selects_tables: bool) -> None:
     """Raise `UsageError` if a dataset or devices are selected although no device is asked."""
-    if architecture == TREES and (midpoints or selects_tables):
+    model_type = find_model_type(architecture)
+    if not model_type.scales_inputs and (midpoints or selects_tables):
         raise UsageError(
-            "boosted trees need no means; omit --dataset, --on and --midpoints (in Python, `data`, "
-            "`participants` and `midpoints`)"
+            f"{model_type.title} need no means; omit --dataset, --on and --midpoints (in Python, "
+            "`data`, `participants` and `midpoints`)"
         )
     if midpoints and selects_tables:
         raise UsageError(
@@ -63,15 +64,15 @@ def model_from_dictionary(
     schema: Schema,
     hidden: Sequence[int],
     seed: int,
-    architecture: str = "mlp",
+    architecture: str = DEFAULT_ARCHITECTURE,
 ) -> Model:
     """Build an untrained model. `schema` is that of `columns`, with any measured scaling."""
-    if architecture == TREES:
-        model = model_from_schema(schema, (), seed, dictionary, architecture=TREES)
-        return replace(model, metadata={**model.metadata, COLUMNS_KEY: columns.to_json()})
+    if not find_model_type(architecture).has_dense_layers:
+        model = model_from_schema(schema, (), seed, dictionary, architecture=architecture)
+        return with_public_columns(model, columns)
     if gives_risk(schema) and not hidden:
         schema = require_categories(schema)
-    model = model_from_schema(schema, hidden, seed, dictionary)
+    model = model_from_schema(schema, hidden, seed, dictionary, architecture=architecture)
     if gives_risk(schema) and hidden:
         model = replace(model, tensors=init_risk_mlp(schema, hidden, seed))
     has_midpoints = schema.source is not SchemaSource.SECURE_SUM and any(

@@ -4,9 +4,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from roost.boosting.errors import BoostingError
-from roost.boosting.layout import read_layout
-from roost.boosting.model import TreeModel
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
@@ -35,14 +32,13 @@ from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.client.trainable_models import check_guest_can_train
-from roost.modeling.architectures import init_mlp
-from roost.modeling.graph_models import GRAPH
-from roost.modeling.series_models import describe_task, init_detector, init_forecaster
+from roost.modeling.architectures import init_mlp  # noqa: F401 - released
+from roost.modeling.runtimes.registry import choose_runtime
+from roost.modeling.series_models import describe_task
 from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.formats.model import Model, ModelFormat
-from roost.protocol.round.formats.tensorfile import Array
-from roost.protocol.round.messages import TREES, ModelVersion
-from roost.protocol.round.model_types.detector import DETECTOR
+from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, type_of_version
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -52,7 +48,6 @@ from roost.tables.decision_rule import positive_class_metadata
 from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
 from roost.tables.schemas.column_statistics import schema_for_devices
-from roost.tables.series_rows import forecast_of, is_anomaly_label
 from roost.wire.name_lists import abbreviate_names
 
 __all__ = [
@@ -80,7 +75,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     test_on: str | None = None,
     protection: PrivacyProtection = NO_PROTECTION,
     min_category_rows: int | None = None,
-    architecture: str = "mlp",
+    architecture: str = DEFAULT_ARCHITECTURE,
 ) -> tuple[ModelVersion, list[str]]:
     """Build a model for the devices' tables in a mount, and publish it as version 0.
 
@@ -95,7 +90,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
         protection: The privacy protection of the request, which limits what devices send.
         min_category_rows: Without protection, the fewest rows of a category whose name leaves a
             device; None uses the default.
-        architecture: `mlp` or `trees`. Trees ignore `hidden` and `seed`.
+        architecture: The name of the model's type, which may ignore `hidden` and `seed`.
 
     Returns:
         The version, and the devices whose tables are compatible with it.
@@ -109,8 +104,10 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     require_unused_name(survey.wire, name)
     builder = SchemaBuilder(survey, name, mount, protection, min_category_rows, architecture)
     schema, fitting = builder.build(names, test_on)
-    if protection.has_noise and is_anomaly_label(schema.output.name):
-        raise UsageError(str(DETECTOR.find_conflict({}, {Feature.DP})))
+    model_type = choose_runtime(architecture, schema).model_type
+    has_noise = protection.has_noise and not model_type.is_fitted  # A fit only rounds statistics.
+    if has_noise and (problem := model_type.find_conflict({}, {Feature.DP})):
+        raise UsageError(problem)
     survey.tell(f"{name} {describe_task(schema)}")
     used = set(fitting)
     presences = (p for p in list_retained(survey.wire, PRESENCE, Presence) if p.proplet_id in used)
@@ -247,7 +244,7 @@ def _find_compatible_devices(
         metadata = fetch_header(wire, version, survey.timeout_s).metadata
     schema_text = metadata.get("schema")
     names = online_proplets(wire, draining=False)
-    if version.architecture == GRAPH and names:
+    if type_of_version(version).takes_samples and names:
         return _find_devices_with_data(survey, mount, names)
     if schema_text is None or not names:
         return None
@@ -286,7 +283,7 @@ def _assume_compatible(
     if metadata is None:
         metadata = fetch_header(survey.wire, version, survey.timeout_s).metadata
     names = online_proplets(survey.wire, draining=False)
-    is_checked = version.architecture == GRAPH or "schema" in metadata
+    is_checked = type_of_version(version).takes_samples or "schema" in metadata
     return _find_devices_with_data(survey, mount, names) if names and is_checked else None
 
 
@@ -332,12 +329,16 @@ def model_from_sample(
     columns: PublicColumns,
     hidden: Sequence[int],
     seed: int,
-    dictionary: DataDictionary | None = None,
     *,
-    architecture: str = "mlp",
+    architecture: str = DEFAULT_ARCHITECTURE,
 ) -> Model:
     """Build an untrained model from public columns, which are stored in its metadata."""
-    model = model_from_schema(columns.schema(), hidden, seed, dictionary, architecture=architecture)
+    model = model_from_schema(columns.schema(), hidden, seed, architecture=architecture)
+    return with_public_columns(model, columns)
+
+
+def with_public_columns(model: Model, columns: PublicColumns) -> Model:
+    """Return a model that records the dictionary's or sample's columns from which it was built."""
     return replace(model, metadata={**model.metadata, COLUMNS_KEY: columns.to_json()})
 
 
@@ -347,37 +348,20 @@ def model_from_schema(
     seed: int,
     dictionary: DataDictionary | None = None,
     *,
-    architecture: str = "mlp",
+    architecture: str = DEFAULT_ARCHITECTURE,
 ) -> Model:
-    """Create an untrained MLP, boosted trees or anomaly detector for a schema.
+    """Create an untrained model for a schema.
 
     Args:
         schema: The model's inputs and output. It is stored in the model's metadata.
         hidden: The number of neurons in each hidden layer.
         seed: The seed for the random weights.
         dictionary: The definitions of the inputs, which the model then carries.
-        architecture: `mlp` or `trees`. Trees ignore `hidden` and `seed`.
+        architecture: The name of the model's type, which may ignore `hidden` and `seed`.
     """
-    inputs, outputs = schema.sizes
-    if architecture == TREES:
-        tensors = _init_trees(schema)
-    elif is_anomaly_label(schema.output.name):
-        architecture, tensors = DETECTOR.name, init_detector(schema)
-    elif forecast_of(schema.output.name) and not schema.output.classes:
-        tensors = init_forecaster(schema, hidden, seed)
-    else:
-        tensors = init_mlp([inputs, *hidden, outputs], seed)
-    metadata = {"architecture": architecture, "schema": schema.to_json()}
+    runtime = choose_runtime(architecture, schema)
+    tensors = runtime.init_tensors(schema, hidden, seed)
+    metadata = {"architecture": runtime.model_type.name, "schema": schema.to_json()}
     metadata |= dictionary_metadata(dictionary, schema)
     metadata |= positive_class_metadata(schema.output.classes)
     return Model(ModelFormat.SAFETENSORS, tensors, metadata)
-
-
-def _init_trees(schema: Schema) -> Mapping[str, Array]:
-    if is_anomaly_label(schema.output.name):
-        raise UsageError("boosted trees need a label, which anomaly detection lacks; omit --arch")
-    try:
-        outputs = read_layout(schema.to_json()).outputs
-    except BoostingError as error:
-        raise UsageError(str(error)) from None
-    return TreeModel.untrained(len(schema.inputs), outputs).to_tensors()

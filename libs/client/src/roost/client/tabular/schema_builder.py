@@ -22,7 +22,7 @@ from roost.client.tabular.device_queries import (
 )
 from roost.client.tabular.summed_summaries import sum_table_summaries
 from roost.client.tabular.table_disagreements import describe_disagreements
-from roost.protocol.round.messages import TREES
+from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, find_model_type
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
@@ -59,10 +59,10 @@ class QueryContext:
     tell: Notify
 
 
-def init_from_sample_command(model: str, architecture: str = "mlp") -> str:
+def init_from_sample_command(model: str, architecture: str = DEFAULT_ARCHITECTURE) -> str:
     """Return the command that builds a model without asking any device."""
     command = f"roost model init --table SAMPLE.csv --label COLUMN --model {shlex.quote(model)}"
-    return command if architecture == "mlp" else f"{command} --arch {architecture}"
+    return command if architecture == DEFAULT_ARCHITECTURE else f"{command} --arch {architecture}"
 
 
 @dataclass(frozen=True)
@@ -84,7 +84,7 @@ class SchemaBuilder:
     mount: str
     protection: PrivacyProtection
     min_category_rows: int | None = None
-    architecture: str = "mlp"
+    architecture: str = DEFAULT_ARCHITECTURE
 
     def build(self, participants: Sequence[str], test_on: str | None) -> tuple[Schema, list[str]]:
         """Return the common schema of the participants' tables, and the devices that fit it.
@@ -99,7 +99,8 @@ class SchemaBuilder:
             return self._merge(self._ask(TableQuery.DESCRIBE, participants), participants, test_on)
         if (sum_of := self.protection.sum_of) is not None:
             self._require_devices(participants, sum_of)
-            if self.architecture == TREES and self._answers_only_in_sums(participants):
+            is_fitted = find_model_type(self.architecture).is_fitted
+            if is_fitted and self._answers_only_in_sums(participants):
                 return self._build_from_sum(participants, test_on), [*participants]
         elif not self._can_sum(participants):
             return self._build_rounded(participants, test_on)

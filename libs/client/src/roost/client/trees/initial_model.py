@@ -3,13 +3,14 @@
 from collections.abc import Sequence
 
 from roost.client.errors import UsageError
+from roost.client.model_choice import check_architecture
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.state.queries import online_proplets
 from roost.client.tabular.model_builder import publish_tabular_model
 from roost.client.tabular.schema_builder import QueryContext
-from roost.client.trees.architecture import check_architecture
 from roost.client.trees.devices import choose_sum_size, select_capable_devices, setup_protection
-from roost.protocol.round.messages import TREES, ModelVersion
+from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model_types.registry import find_model_type
 
 
 def publish_model_from_devices(
@@ -30,7 +31,7 @@ def publish_model_from_devices(
     """
     check_architecture(architecture)
     protection = PrivacyProtection.of({"sum_of": sum_of})
-    if architecture == TREES:
+    if find_model_type(architecture).is_fitted:
         if min_category_rows is not None:
             raise UsageError(
                 "--min-category-rows cannot be combined with --arch trees; to include rare "

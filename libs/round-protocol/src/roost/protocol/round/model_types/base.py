@@ -64,6 +64,11 @@ class ModelType:
         name: The `architecture` in the metadata of its models.
         title: Its name in messages and in the manual.
         origin: How a user gets such a model, for the manual.
+        is_table_choice: Whether `--arch` can choose it for a table.
+        has_dense_layers: Whether it is a stack of dense layers, whose sizes the user chooses.
+        takes_samples: Whether it takes images, texts or other samples that its metadata describes
+            (`roost.datasets.ModelInput`), instead of a table's rows. It then has its own tensor
+            names and default hyperparameters.
         conflicts: What a request that trains it cannot use (COMPAT-006).
         notes: The manual's remarks on features that it supports only in part.
         extension: How its models follow the devices' tables; None if they cannot be extended.
@@ -79,6 +84,9 @@ class ModelType:
     name = ""
     title = "a script's model"
     origin = ""
+    is_table_choice = False
+    has_dense_layers = False
+    takes_samples = False
     conflicts: tuple[TypeConflict, ...] = ()
     notes: Mapping[Feature, str] = MappingProxyType({})
     extension: ExtensionRules | None = None
@@ -87,6 +95,16 @@ class ModelType:
     guest_feature: str | None = None
     supports_class_weight = True
     describes_participants = False
+
+    @property
+    def is_built_in(self) -> bool:
+        """Whether the built-in guests and the SDK can run its models without a script."""
+        return bool(self.name)
+
+    @property
+    def scales_inputs(self) -> bool:
+        """Whether its models need the means and scales of their numeric inputs."""
+        return self.extension is None or self.extension.scales_inputs
 
     def find_conflict(self, fields: Fields, extra: Features = frozenset()) -> str | None:
         """Return why a request cannot train this type, with the fix; None if it can.

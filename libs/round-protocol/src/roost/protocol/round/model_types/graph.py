@@ -13,6 +13,7 @@ class Graph(ModelType):
     name = "graph"
     title = "a converted PyTorch model"
     origin = "`roost model init --torch` or `--pretrained`"
+    takes_samples = True
     notes = MappingProxyType({Feature.DP: "The network must not have batch normalization."})
     guest_feature = "models converted from PyTorch"
     supports_class_weight = False

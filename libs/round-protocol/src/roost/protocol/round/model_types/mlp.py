@@ -11,6 +11,8 @@ class Mlp(ModelType):
     name = "mlp"
     title = "an MLP"
     origin = "`--arch mlp`, the default for a table"
+    is_table_choice = True
+    has_dense_layers = True
     extension = ExtensionRules(surveyed_origins=frozenset({"plain"}))
 
 

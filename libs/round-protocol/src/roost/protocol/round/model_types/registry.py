@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.messages import ExperimentState, ModelVersion
 from roost.protocol.round.model_types.base import Fields, ModelType
 from roost.protocol.round.model_types.detector import DETECTOR
 from roost.protocol.round.model_types.graph import GRAPH
@@ -27,6 +27,16 @@ def find_model_type(architecture: object) -> ModelType:
 def type_of_version(version: ModelVersion | None) -> ModelType:
     """Return the type of a stored version. None, for a missing version, has no rules."""
     return find_model_type(version and version.architecture)
+
+
+def table_architectures() -> list[str]:
+    """Return the names that `--arch` accepts for a table."""
+    return [model_type.name for model_type in MODEL_TYPES if model_type.is_table_choice]
+
+
+def describe_round_progress(state: ExperimentState) -> str | None:
+    """Describe the progress within an experiment's round; None if only rounds are counted."""
+    return next(filter(None, (known.describe_progress(state) for known in MODEL_TYPES)), None)
 
 
 def find_base_conflict(base: ModelVersion | None, fields: Fields) -> str | None:

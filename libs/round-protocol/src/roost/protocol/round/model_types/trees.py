@@ -41,6 +41,7 @@ class Trees(ModelType):
     name = messages.TREES
     title = "boosted trees"
     origin = "`--arch trees`"
+    is_table_choice = True
     conflicts = (
         TypeConflict((Feature.DP,), "histograms have no noise"),
         TypeConflict(

@@ -1,6 +1,6 @@
-"""Deciding whether a request trains an MLP or boosted trees, and under which model name."""
+"""Deciding which type of model a request trains, and under which model name."""
 
-from typing import Any, Final, Literal, TypeAlias, get_args
+from typing import Any, Final, Literal, TypeAlias
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
@@ -8,20 +8,26 @@ from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, TREES, ModelIndex
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelIndex
+from roost.protocol.round.model_types.base import ModelType
+from roost.protocol.round.model_types.registry import (
+    find_model_type,
+    table_architectures,
+    type_of_version,
+)
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.tables.public_columns import COLUMNS_KEY
 
 TableArchitecture: TypeAlias = Literal["mlp", "trees"]
-TABLE_ARCHITECTURES: Final = get_args(TableArchitecture)
 _FETCH_TIMEOUT_S: Final = 60.0
 
 
 def check_architecture(architecture: object) -> None:
     """Raise `UsageError` unless Roost can build this kind of model for a table."""
-    if architecture not in TABLE_ARCHITECTURES:
-        raise UsageError(f"the architecture must be 'mlp' or 'trees', got {architecture!r}")
+    if architecture not in table_architectures():
+        choices = " or ".join(map(repr, table_architectures()))
+        raise UsageError(f"the architecture must be {choices}, got {architecture!r}")
 
 
 def check_masked_sum_size(sum_of: object) -> None:
@@ -36,10 +42,10 @@ def check_masked_sum_size(sum_of: object) -> None:
 def resolve_architecture(
     wire: BrokerConnection, given: dict[str, Any], tell: Notify
 ) -> dict[str, Any]:
-    """Return a request whose `architecture` is `trees` if it uses boosted trees, or else absent.
+    """Return a request that has an `architecture` only if its type is fitted, as trees are.
 
-    Without an architecture, the model decides. If the model named like the dataset is of the other
-    kind, the request moves to `DATASET-trees` or `DATASET-mlp`.
+    Without an architecture, the model decides. If the model named like the dataset is of another
+    type, the request moves to `DATASET-ARCHITECTURE`.
 
     Raises:
         UsageError: If the architecture is unknown, or contradicts a model that the user named.
@@ -50,16 +56,17 @@ def resolve_architecture(
         return fields  # Its model is named after the project.
     model = str(fields.get("model_uri") or fields.get("data") or DEFAULT_MODEL_NAME)
     index = model_index(wire) or ModelIndex()
-    has_trees = _has_trees(index, model)
-    if wanted is None:
-        return {**fields, "architecture": TREES} if has_trees else fields
-    check_architecture(wanted)
-    is_trees = wanted == TREES
-    if has_trees is (not is_trees):
+    stored = _find_type(index, model)
+    if wanted is not None:
+        check_architecture(wanted)
+    model_type = stored if wanted is None else find_model_type(wanted)
+    if stored and model_type and _excludes(stored, model_type):
         name = model_name(unquantized_topic(model)) if "/" in model else model
         other = f"{name}-{wanted}"
-        conflict = f"the model {name} {'has' if has_trees else 'does not have'} boosted trees"
-        is_taken = _has_trees(index, other) is has_trees
+        conflict = f"the model {name} " + (
+            f"has {stored.title}" if stored.is_fitted else f"does not have {model_type.title}"
+        )
+        is_taken = _excludes(_find_type(index, other) or model_type, model_type)
         if fields.get("model_uri") or not fields.get("data") or is_taken:
             raise UsageError(
                 f"{conflict}, and its architecture cannot change; omit --arch to continue it, or "
@@ -73,7 +80,11 @@ def resolve_architecture(
             )
         tell(f"{conflict}, so this experiment trains {other}")
         fields["model_uri"] = other
-    return {**fields, "architecture": TREES} if is_trees else fields
+    return (
+        {**fields, "architecture": model_type.name}
+        if model_type and model_type.is_fitted
+        else fields
+    )
 
 
 def _has_public_columns(wire: BrokerConnection, name: str) -> bool:
@@ -82,11 +93,16 @@ def _has_public_columns(wire: BrokerConnection, name: str) -> bool:
     return COLUMNS_KEY in fetch_header(wire, version, _FETCH_TIMEOUT_S).metadata
 
 
-def _has_trees(index: ModelIndex, model: str) -> bool | None:
-    """Return whether a model, given by name or topic, has boosted trees; None if it is unknown."""
+def _excludes(stored: ModelType, wanted: ModelType) -> bool:
+    """Return whether a model contradicts `--arch`. A detector or a graph passes for a network."""
+    return stored is not wanted and (stored.is_table_choice or wanted.is_fitted)
+
+
+def _find_type(index: ModelIndex, model: str) -> ModelType | None:
+    """Return the type of a model, given by name or topic; None if it does not exist."""
     if "/" in model:
         version = index.find(unquantized_topic(model))
     else:
         line = index.models.get(model)
         version = line.versions[-1] if line and line.versions else None
-    return None if version is None else version.architecture == TREES
+    return None if version is None else type_of_version(version)
