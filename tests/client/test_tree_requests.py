@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 from roost.boosting.settings import BoostingSettings
+from roost.cli.rounds.settings_export import format_settings
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import ModelHeader
 from roost.client.privacy_protection import PrivacyProtection
@@ -161,6 +162,15 @@ def test_either_spelling_of_secure_aggregation_stops_the_survey(
         assert request["update_type"] == "sum"
         decisions.append(may_survey(request))
     assert set(decisions) == {is_surveyed}
+
+
+@pytest.mark.parametrize("options", [{}, {"update_type": "sum"}])
+def test_the_settings_file_of_a_fit_states_secure_aggregation_only_if_the_user_did(start, options):
+    """Otherwise, repeating a fit from its file would stop the survey."""
+    flags = "--secure-aggregation" if options else ""
+    (request,) = start(f"--dataset t {flags}", {"data": "t", **options})[0].published
+    settings = format_settings(Mock(order=request), {})
+    assert ("secure-aggregation = true" in settings) is bool(options)
 
 
 def test_a_scheduled_fit_waits_for_its_devices_by_default(start):

@@ -15,7 +15,9 @@ from roost.protocol.round.messages import (
     MAX_PARTICIPANTS,
     ExperimentStart,
     ExperimentState,
+    UpdateType,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
 from roost.protocol.round.topics import MODEL, unquantized_topic
@@ -73,6 +75,9 @@ def _without_defaults(request: Mapping[str, Any]) -> dict[str, Any]:
         for name, value in request.items()
         if value is not None and name not in _DERIVED_FIELDS
     }
+    is_asked = find_model_type(request.get("architecture")).asks_for_secure_aggregation(request)
+    if fields.get("update_type") == UpdateType.SUM and not is_asked:
+        del fields["update_type"]  # The type's default. Stating it would stop the survey.
     if fields.pop(TIMEOUT_IS_DEFAULT, request.get("deadline_s")):
         fields.pop("timeout_s", None)
     if request.get(TIMEOUT_IS_DEFAULT) and fields.keys() & {"cron", "idle", "on_power"}:
