@@ -16,16 +16,16 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.scratch import require_free_space, scratch_directory
 from roost.client.state.queries import model_index
 from roost.protocol.round.formats.model import Model, ModelFormat, parse_model
-from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES
+from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES, header_end, read_header
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.topics import MODEL
 from roost.wire.blob import INLINE_LIMIT
-from roost.wire.json import read_json
+from roost.wire.refusal import RejectedError
 
 _MAX_VERIFIED_FOR_HEADER: Final = 8 * 2**20
 _USUAL_HEADER_BYTES: Final = 256 * 1024
-_LENGTH_BYTES: Final = 8
+_MAX_HEADER_END: Final = 8 + MAX_HEADER_BYTES
 _FILE_SUFFIXES: Final = (".safetensors", ".json", ".bin", ".pt", ".pth", ".st", ".model")
 _FORMAT_SUFFIXES: Final = frozenset(
     {".ckpt", ".gguf", ".h5", ".joblib", ".json", ".keras", ".npy", ".npz", ".onnx", ".pkl", ".pt",
@@ -58,14 +58,14 @@ def fetch_header(wire: BrokerConnection, version: ModelVersion, timeout_s: float
             return ModelHeader({}, parse_model(content).metadata)
     else:
         content = wire.fetch_prefix(version.topic, _USUAL_HEADER_BYTES, timeout_s)
-    end = _LENGTH_BYTES + min(int.from_bytes(content[:_LENGTH_BYTES], "little"), MAX_HEADER_BYTES)
-    if end > len(content):
-        content = wire.fetch_prefix(version.topic, end, timeout_s)
+    if len(content) < (end := header_end(content)):
+        content = wire.fetch_prefix(version.topic, min(end, _MAX_HEADER_END), timeout_s)
     try:
-        header = read_json(content[_LENGTH_BYTES:end])
-        metadata = dict(header.pop("__metadata__", {}))
-        return ModelHeader({name: entry["dtype"] for name, entry in header.items()}, metadata)
-    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        tensors, metadata = read_header(content)
+        return ModelHeader(
+            {name: entry["dtype"] for name, entry in tensors.items()}, dict(metadata)
+        )
+    except (RejectedError, ValueError, LookupError, TypeError) as error:
         raise RoostError(f"cannot read the header of {version.topic}: {error}") from error
 
 

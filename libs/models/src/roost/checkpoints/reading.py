@@ -25,6 +25,8 @@ from roost.protocol.round.formats.tensorfile import (
     MAX_HEADER_BYTES,
     Array,
     Buffer,
+    header_end,
+    read_header,
     read_layout,
     view,
 )
@@ -237,14 +239,11 @@ def _parse_json(file: Path, content: Buffer) -> dict[str, Any]:
 
 def _check_complete(file: Path, content: Buffer) -> None:
     """Raise `UsageError` if a safetensors file is shorter than its header declares."""
-    length = int.from_bytes(bytes(content[:8]), "little")
-    if length > MAX_HEADER_BYTES or is_json(content):
+    expected = header_end(content)
+    if expected > 8 + MAX_HEADER_BYTES or is_json(content):
         return
-    expected = 8 + length
-    with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
-        header = json.loads(bytes(content[8:expected]))
-        header.pop("__metadata__", None)
-        expected += max(entry["data_offsets"][1] for entry in header.values())
+    with contextlib.suppress(RejectedError, ValueError, LookupError, TypeError):
+        expected += max(entry["data_offsets"][1] for entry in read_header(content).tensors.values())
     if len(content) < expected:
         raise UsageError(
             f"{file} is truncated: it has {len(content):,} bytes but needs at least {expected:,}; "

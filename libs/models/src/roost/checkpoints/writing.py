@@ -17,7 +17,8 @@ from roost.checkpoints.attachments import ADAPTER_CONFIG, BUFFERS
 from roost.checkpoints.model_file import map_file, map_model, write_model
 from roost.checkpoints.reading import ADAPTER_WEIGHTS, INDEX, WEIGHTS
 from roost.protocol.round.formats.model import Model
-from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES
+from roost.protocol.round.formats.tensorfile import read_header
+from roost.wire.refusal import RejectedError
 from safetensors import SafetensorError, deserialize
 
 _WEIGHTS_SHARD: Final = "model-00001-of-00002.safetensors"
@@ -73,12 +74,10 @@ def check_complete(model: Model, folder: Path) -> None:
 
 def _stored_names(folder: Path) -> set[str]:
     """Return the names of the tensors in a checkpoint directory; empty if it has no valid one."""
-    with suppress(OSError, ValueError, LookupError, TypeError):
+    with suppress(OSError, RejectedError, ValueError, LookupError, TypeError):
         if not (folder / WEIGHTS).exists():
             return set(json.loads((folder / INDEX).read_bytes())["weight_map"])
-        content = map_file(folder / WEIGHTS)
-        length = min(int.from_bytes(content[:8], "little"), MAX_HEADER_BYTES)
-        return set(json.loads(bytes(content[8 : 8 + length]))) - {"__metadata__"}
+        return set(read_header(map_file(folder / WEIGHTS)).tensors)
     return set()
 
 

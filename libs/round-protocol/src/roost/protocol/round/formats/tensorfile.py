@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from mmap import mmap
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
 from roost.protocol.round.formats import floats
@@ -130,7 +130,30 @@ def _invalid_file(problem: str) -> RejectedError:
 
 def has_whole_header(head: bytes) -> bool:
     """Return whether the first bytes of a safetensors file contain its whole header."""
-    return _LENGTH_BYTES + int.from_bytes(head[:_LENGTH_BYTES], "little") <= len(head)
+    return header_end(head) <= len(head)
+
+
+def header_end(head: Buffer) -> int:
+    """Return the offset at which a safetensors file's header ends, given its first 8 bytes."""
+    return _LENGTH_BYTES + int.from_bytes(bytes(head[:_LENGTH_BYTES]), "little")
+
+
+class RawHeader(NamedTuple):
+    """The JSON values of a safetensors header, which are not validated."""
+
+    tensors: dict[str, Any]
+    metadata: Any
+
+
+def read_header(head: Buffer) -> RawHeader:
+    """Parse a header without checking its tensors, so that the file may be incomplete.
+
+    Raises:
+        RejectedError: If the header is truncated, or is not a JSON object (bad_model).
+    """
+    header = _parse_header(_header_text(head))
+    metadata = header.pop(_METADATA, {})
+    return RawHeader(header, metadata)
 
 
 def _header_text(content: Buffer) -> bytes:
