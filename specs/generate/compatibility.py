@@ -10,8 +10,10 @@ from roost.protocol.round.feature_compatibility import (
     Feature,
     FeatureConflict,
     Features,
+    RoundOption,
     find_conflict,
 )
+from roost.protocol.round.model_types.registry import MODEL_TYPES
 
 from specs.generate.tables import markdown
 
@@ -67,7 +69,24 @@ def feature_table() -> str:
         if feature in STRATEGIES:
             option += f": {', '.join(STRATEGIES[feature])}"
         rows.append((feature.title, option))
+    rows += [(option.title, option.option) for option in RoundOption]
     return markdown(("Feature", "Enabled by"), rows)
+
+
+def model_type_table() -> str:
+    """Return one row for each model type, with the way to get such a model."""
+    rows = [(each.title, f"`{each.name}`", each.origin) for each in MODEL_TYPES]
+    return markdown(("Model type", "Architecture", "Created by"), rows)
+
+
+def model_type_conflict_table() -> str:
+    """Return the reason for every conflict that a model type declares."""
+    rows = [
+        (f"{each.title} + {' or '.join(option.title for option in item.options)}", item.reason)
+        for each in MODEL_TYPES
+        for item in each.conflicts
+    ]
+    return markdown(("Pair", "Reason"), rows)
 
 
 def conflict_table() -> str:
@@ -81,8 +100,10 @@ def conflict_table() -> str:
 
 def note_table() -> str:
     """Return the conditions and limits of pairs that combine."""
-    return markdown(("Pair", "Note"), ((_both(*pair), note) for pair, note in NOTES.items()))
-
-
-def _both(first: Feature, second: Feature) -> str:
-    return f"{first.title} + {second.title}"
+    rows = [(f"{first.title} + {second.title}", note) for (first, second), note in NOTES.items()]
+    rows += [
+        (f"{each.title} + {feature.title}", note)
+        for each in MODEL_TYPES
+        for feature, note in each.notes.items()
+    ]
+    return markdown(("Pair", "Note"), rows)

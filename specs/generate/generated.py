@@ -112,6 +112,8 @@ def all_parts() -> Mapping[str, Callable[[], str]]:
         "features": compatibility.feature_table,
         "feature conflicts": compatibility.conflict_table,
         "feature notes": compatibility.note_table,
+        "model types": compatibility.model_type_table,
+        "model type conflicts": compatibility.model_type_conflict_table,
         "field types": alias_table,
         **{name: partial(tables.render, name) for name in MESSAGE_SECTIONS},
         **{name: partial(api_reference, page) for name, page in API_PAGES.items()},

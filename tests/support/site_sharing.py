@@ -26,6 +26,7 @@ GROUPS = (
         "tests/client/test_aio.py",
         "tests/client/test_inference.py",
         "tests/client/test_model_transfers.py",
+        "tests/client/test_model_types.py",
     ),
     (
         "tests/system/cli/test_external_broker.py",

@@ -1,5 +1,6 @@
 """The anomaly detector: the mean and covariance of a collected series (SERIES-020 ff.)."""
 
+from types import MappingProxyType
 from typing import Final
 
 from roost.protocol.round.feature_compatibility import Feature, RoundOption
@@ -31,6 +32,9 @@ class Detector(ModelType):
             ),
             "it needs the exact average of all devices' means and covariances",
         ),
+    )
+    notes = MappingProxyType(
+        {Feature.BUDGET: "The request is rejected, since a budget needs noise."}
     )
     guest_feature = "collected time series"
     describes_participants = True

@@ -45,7 +45,7 @@ class Trees(ModelType):
     conflicts = (
         TypeConflict((Feature.DP,), "histograms have no noise"),
         TypeConflict(
-            (Feature.QUANTIZED_UPDATES, Feature.TOP_K, RoundOption.STRATEGY),
+            (Feature.QUANTIZED_UPDATES, Feature.TOP_K, Feature.SCAFFOLD, RoundOption.STRATEGY),
             "devices send histograms, not model updates",
         ),
         TypeConflict((Feature.QUANTIZED_MODEL,), "rounding would change their splits"),
@@ -74,7 +74,6 @@ class Trees(ModelType):
     notes = MappingProxyType({
         Feature.SECURE_AGGREGATION: "It is the default. Asking for it also stops the survey of "
         "class and category names.",
-        Feature.SCAFFOLD: "Trees have no such hyperparameter, so the request is rejected.",
         Feature.BUDGET: "The request is rejected, because histograms have no noise.",
         Feature.ALLOWLIST: "The owner must run `roost data allow --trees`.",
         Feature.SITE: "Child sites are left out.",
