@@ -5,6 +5,7 @@ from roost.protocol.round.feature_compatibility import Feature, RoundOption, req
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelVersion
 from roost.protocol.round.model_types.detector import DETECTOR
+from roost.protocol.round.model_types.mlp import MLP
 from roost.protocol.round.model_types.registry import (
     MODEL_TYPES,
     describe_round_progress,
@@ -106,3 +107,13 @@ def test_only_a_running_fit_has_progress_within_its_round():
     assert describe_round_progress(state) is None
     fitting = state.model_copy(update={"fit": FitStatus()})
     assert describe_round_progress(fitting) == "choosing the bins"
+
+
+def test_other_types_leave_an_owners_terms_to_the_common_checks():
+    assert MLP.required_partners(None, "rows", None) == []
+    assert MLP.find_owner_refusal(None, "rows", None, ["a"]) is None
+
+
+def test_trees_that_get_a_class_become_untrained():
+    """TABLE-070."""
+    assert TREES.extension.untrained_tensors(4, 3)["trees.base"].tolist() == [0, 0, 0]

@@ -22,6 +22,8 @@ from roost.protocol.round.formats.tensorfile import (
     check_file,
     check_finite,
     digest_file,
+    header_end,
+    read_header,
     read_layout,
     shapes_digest,
     view,
@@ -233,3 +235,11 @@ def test_a_cached_header_is_checked_against_each_file_and_its_allowed_types() ->
         read_layout(content[:-1])
     with pytest.raises(RejectedError, match="F16"):
         read_layout(content, {"F32": "<f4"})
+
+
+def test_a_header_is_read_without_the_tensors_that_follow_it() -> None:
+    content = encode_safetensors({"w": np.zeros(3, np.float32)}, {"note": "x"})
+    tensors, metadata = read_header(content[: header_end(content)])
+    assert (tensors["w"]["shape"], metadata) == ([3], {"note": "x"})
+    with pytest.raises(RejectedError, match="header length"):
+        read_header(content[: header_end(content) - 1])
