@@ -484,7 +484,7 @@ class Models:
         """Publish a table model's version with more classes, and the weights that it has learned.
 
         Boosted trees that get a class are untrained until the next fit. Experiments extend a model
-        automatically, except under differential privacy, `sum_of` or an MLP's secure aggregation.
+        automatically, unless you ask for differential privacy or secure aggregation.
 
         Args:
             which: The version, as for `pull`; None is the one that a running experiment trains

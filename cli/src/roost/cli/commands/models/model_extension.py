@@ -40,8 +40,8 @@ def extend(
     Publishes VERSION with the new class and the weights that it has learned; boosted trees start
     again. VERSION defaults to the one that a running experiment trains next, or else the latest
     and the one in production. Training that would start from VERSION starts from the new version
-    instead. Experiments do this automatically, except under differential privacy, --sum-of or an
-    MLP's secure aggregation.
+    instead. Experiments do this automatically, unless you ask for differential privacy or secure
+    aggregation.
     """
     sizes = dict(map(_parse_scale, scales))
     pairs = [*map(_parse_category, categories)]
