@@ -18,7 +18,7 @@ def known(world: World) -> set[str]:
     return set(world.all("proplet"))
 
 
-def test_cleared_presence_evicts_a_proplet_unless_online_or_busy(world: World) -> None:
+def test_cleared_presence_evicts_a_proplet_unless_it_is_online(world: World) -> None:
     """TASK-095."""
     world.presence("gone")
     world.presence("busy")
@@ -27,7 +27,46 @@ def test_cleared_presence_evicts_a_proplet_unless_online_or_busy(world: World) -
     world.presence("online")
     for proplet in ("gone", "busy", "online", "stranger"):
         world.receive(f"proplets/{proplet}/presence", b"")
-    assert known(world) == {"busy", "online"}
+    assert known(world) == {"online"}
+
+
+def remove(world: World, name: str) -> None:
+    world.presence(name, "offline")
+    world.receive(f"proplets/{name}/presence", b"")
+
+
+def test_removing_a_proplet_fails_its_running_and_waiting_tasks(world: World) -> None:
+    """TASK-098."""
+    world.presence("west")
+    world.launch("running", proplet="west")
+    world.report("west", "running", 1, "running")
+    world.launch("dispatched", proplet="west")
+    world.presence("west", "offline")
+    world.launch("queued", proplet="west")
+    remove(world, "west")
+    for name in ("running", "dispatched", "queued"):
+        state = world.state(name)
+        assert (state["state"], state["reason"]) == ("failed", "proplet_removed")
+        assert state["message"] == "proplet 'west' was removed from the fleet"
+
+
+def test_task_that_any_proplet_may_run_moves_from_a_removed_proplet(world: World) -> None:
+    """TASK-098."""
+    world.presence("west")
+    world.launch("t")
+    world.presence("north")
+    remove(world, "west")
+    assert starts(world)[-1] == ("north", 2)
+
+
+def test_service_on_a_removed_proplet_is_cancelled_and_does_not_fail(world: World) -> None:
+    """TASK-098."""
+    world.presence("west", runtimes=["wasm", "services"])
+    world.launch("pinned", proplet="west", restart="always")
+    world.launch("declared", proplets="all", restart="always")
+    world.wait(10)
+    remove(world, "west")
+    assert world.state("pinned")["state"] == world.state("declared:west")["state"] == "cancelled"
 
 
 def test_only_proplets_without_presence_are_evicted_after_an_hour(world: World) -> None:

@@ -26,6 +26,7 @@ from roost.manager.core.task.model import (
     LeaseRenewed,
     ListedInPresence,
     PropletAssigned,
+    PropletRemoved,
     RetryRequested,
     ServiceVersionReplaced,
     StartResendDue,
@@ -99,6 +100,7 @@ def events(at: float) -> Iterator[TaskEvent]:
     yield LeaseRenewed(at, at + 30)
     yield AttemptLost(at, "gone")
     yield CancelRequested(at, "why")
+    yield PropletRemoved(at)
     yield ServiceVersionReplaced(at, REQUEST, None)
     yield DeadlinePassed(at)
     yield RetryRequested(at, 1)

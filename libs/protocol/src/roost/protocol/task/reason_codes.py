@@ -4,6 +4,10 @@ On the wire they are optional strings: earlier releases omit them, and later one
 """
 
 from enum import StrEnum
+from typing import Final
+
+PROPLET_REMOVED: Final = "proplet_removed"
+"""The `reason` of a task that failed because an operator removed the only proplet for it."""
 
 
 class MessageCode(StrEnum):

@@ -418,7 +418,7 @@ def _reclaim_tasks(
     for task in changes.tasks_at(proplet.id):
         sent = task.status is TaskStatus.DISPATCHED and not task.accepted
         if sent and (task.id, task.number) not in held:
-            _lose(changes, task, at, proplet.unavailable_reason)
+            lose_attempt(changes, task, at, proplet.unavailable_reason)
         elif task.awaits_dispatch and task.message != proplet.unavailable_reason:
             waiting = replace(
                 task,
@@ -483,7 +483,7 @@ def _reassign_from_paused(changes: ManagerChanges, proplet: Proplet, at: float) 
     """Reassign the unpinned tasks that a paused device has not started."""
     for task in changes.tasks_at(proplet.id):
         if task.status is TaskStatus.DISPATCHED and not task.pinned:
-            _lose(
+            lose_attempt(
                 changes, task, at, f"proplet '{proplet.id}' was paused before it started the task"
             )
 
@@ -637,7 +637,7 @@ def on_task_timer(changes: ManagerChanges, task: Task, at: float, heard_at: floa
         changes.emit(SetTimer(TIMER_PREFIX + task.id, at + _RECHECK_S))
         return
     if task.missing_at is not None and at >= task.missing_at:
-        _lose(changes, task, at, f"proplet '{task.proplet}' no longer has the task")
+        lose_attempt(changes, task, at, f"proplet '{task.proplet}' no longer has the task")
         return
     if task.lease_at is not None and at >= task.lease_at:
         task = _check_lease(changes, task, at, heard_at)
@@ -653,10 +653,12 @@ def _check_lease(changes: ManagerChanges, task: Task, at: float, heard_at: float
     silent_since = quiet_since(changes.proplet(task.proplet or ""), changes.link)
     expires_at = silent_since + LEASE_S if changes.link.up else at + LEASE_S
     if expires_at <= heard_at:
-        return _lose(changes, task, at, f"proplet '{task.proplet}' stopped sending heartbeats")
+        return lose_attempt(
+            changes, task, at, f"proplet '{task.proplet}' stopped sending heartbeats"
+        )
     if _is_better_elsewhere(changes, task, at, heard_at):
         reason = f"proplet '{task.proplet}' did not start the task within {LEASE_S:g} s"
-        return _lose(changes, task, at, reason)
+        return lose_attempt(changes, task, at, reason)
     return changes.advance_task(task, LeaseRenewed(at, min(expires_at, at + LEASE_S)))
 
 
@@ -674,7 +676,8 @@ def _is_better_elsewhere(changes: ManagerChanges, task: Task, at: float, heard_a
     return other is not None and other.id not in _tried(task)
 
 
-def _lose(changes: ManagerChanges, task: Task, at: float, why: str) -> Task:
+def lose_attempt(changes: ManagerChanges, task: Task, at: float, why: str) -> Task:
+    """Give up a task's current attempt, and dispatch the next attempt if there is one."""
     lost = changes.advance_task(task, AttemptLost(at, why))
     if lost.status is TaskStatus.QUEUED:
         return try_dispatch(changes, lost, at)

@@ -4,7 +4,6 @@ from typing import Final
 
 from roost.chassis.effects import note
 from roost.manager.core.changes import ManagerChanges
-from roost.manager.core.events import PresenceCleared
 from roost.manager.core.fleet import proplet_records
 from roost.manager.core.placement.proplet import PROPLET, Proplet
 
@@ -15,16 +14,14 @@ EVICTION_SLACK: Final = 1_000
 """The excess over the limit that triggers eviction before the hourly cleanup."""
 
 
-def on_presence_cleared(changes: ManagerChanges, event: PresenceCleared) -> None:
-    """Evict a proplet whose presence was cleared, unless it is online or has tasks."""
-    known = changes.proplet(event.proplet)
-    if known is not None and known.online(event.at):
-        return
-    proplet_records.delete_record(changes, event.proplet)
+def evict_removed(changes: ManagerChanges, proplet_id: str, at: float) -> None:
+    """Forget a proplet that an operator removed, or only its presence while it still has tasks."""
+    known = changes.proplet(proplet_id)
+    proplet_records.delete_record(changes, proplet_id)
     if known is not None and not changes.tasks_at(known.id):
         _evict(changes, known, "cleared")
     elif known is not None:  # Without a presence, it matches no selector.
-        changes.put(PROPLET, known.id, Proplet(known.id, heard_at=event.at))
+        changes.put(PROPLET, known.id, Proplet(known.id, heard_at=at))
 
 
 def evict_if_full(changes: ManagerChanges, at: float) -> None:

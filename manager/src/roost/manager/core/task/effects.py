@@ -38,6 +38,7 @@ _PUBLISHED_TRIGGERS: Final = frozenset(
         TransitionTrigger.FAILURE_STANDS,
         TransitionTrigger.LOST,
         TransitionTrigger.GIVEN_UP,
+        TransitionTrigger.PROPLET_REMOVED,
         TransitionTrigger.CANCELLED,
         TransitionTrigger.DEADLINE,
         TransitionTrigger.SPREAD,
@@ -54,6 +55,7 @@ _STOPS: Final = {
     TransitionTrigger.FAILURE_HELD: StopReason.RECORDED,
     TransitionTrigger.LOST: StopReason.STALE,
     TransitionTrigger.GIVEN_UP: StopReason.STALE,
+    TransitionTrigger.PROPLET_REMOVED: StopReason.STALE,
     TransitionTrigger.CANCELLED: StopReason.CANCELLED,
     TransitionTrigger.DEADLINE: StopReason.EXPIRED,
 }

@@ -59,6 +59,7 @@ class TransitionTrigger(StrEnum):
     RETRY_REQUESTED = "retry_requested"
     FAILURE_STANDS = "failure_stands"
     REPLACED = "replaced"
+    PROPLET_REMOVED = "proplet_removed"
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +92,7 @@ TRANSITIONS: Final = (
     Transition(_Q, TransitionTrigger.REPLACED, _Q, "new version"),
     Transition(_Q, TransitionTrigger.RETRY_REQUESTED, _Q, "held failure retried"),
     Transition(_Q, TransitionTrigger.FAILURE_STANDS, _BAD, "held failure not retried"),
+    Transition(_Q, TransitionTrigger.PROPLET_REMOVED, _BAD, "its proplet was removed"),
     Transition(_Q, TransitionTrigger.CANCELLED, _OFF, "cancelled"),
     Transition(_Q, TransitionTrigger.DEADLINE, _LATE, "deadline"),
     Transition(_D, TransitionTrigger.IMAGE_KNOWN, _D, "fallback image digest resolved"),
@@ -108,6 +110,7 @@ TRANSITIONS: Final = (
     Transition(_D, TransitionTrigger.LOST, _Q, "lost: next attempt"),
     Transition(_D, TransitionTrigger.GIVEN_UP, _BAD, "lost too often"),
     Transition(_D, TransitionTrigger.REPLACED, _Q, "new version"),
+    Transition(_D, TransitionTrigger.PROPLET_REMOVED, _BAD, "its proplet was removed"),
     Transition(_D, TransitionTrigger.CANCELLED, _OFF, "cancelled"),
     Transition(_D, TransitionTrigger.DEADLINE, _LATE, "deadline"),
     Transition(_R, TransitionTrigger.IMAGE_KNOWN, _R, "fallback image digest resolved"),
@@ -126,6 +129,7 @@ TRANSITIONS: Final = (
     Transition(_R, TransitionTrigger.MEMBERS_SUCCEEDED, _OK, "succeeded on all its proplets"),
     Transition(_R, TransitionTrigger.MEMBERS_FAILED, _BAD, "failed on some of its proplets"),
     Transition(_R, TransitionTrigger.REPLACED, _Q, "new version"),
+    Transition(_R, TransitionTrigger.PROPLET_REMOVED, _BAD, "its proplet was removed"),
     Transition(_R, TransitionTrigger.CANCELLED, _OFF, "cancelled"),
     Transition(_R, TransitionTrigger.DEADLINE, _LATE, "deadline"),
 )
@@ -373,6 +377,13 @@ class AttemptLost:
 
 
 @dataclass(frozen=True, slots=True)
+class PropletRemoved:
+    """An operator removed the proplet that the task is pinned to."""
+
+    at: float
+
+
+@dataclass(frozen=True, slots=True)
 class CancelRequested:
     """Cancellation of the task was requested."""
 
@@ -420,6 +431,7 @@ TaskEvent = (
     | ListedInPresence
     | LeaseRenewed
     | AttemptLost
+    | PropletRemoved
     | CancelRequested
     | RetryRequested
     | ServiceVersionReplaced

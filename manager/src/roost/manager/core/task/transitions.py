@@ -23,6 +23,7 @@ from roost.manager.core.task.model import (
     LeaseRenewed,
     ListedInPresence,
     PropletAssigned,
+    PropletRemoved,
     RetryRequested,
     ServiceVersionReplaced,
     StartResendDue,
@@ -36,7 +37,7 @@ from roost.manager.core.task.retries import (
     prepare_retry,
     retry_held_failure,
 )
-from roost.protocol.task.reason_codes import MessageCode
+from roost.protocol.task.reason_codes import PROPLET_REMOVED, MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.services.health import CRASH_LOOP_WINDOW_S, ServiceStatus
@@ -55,6 +56,7 @@ _PLAIN: Final = {
     StartResendDue: TransitionTrigger.START_DUE,
     LeaseRenewed: TransitionTrigger.LEASE_KEPT,
     CancelRequested: TransitionTrigger.CANCELLED,
+    PropletRemoved: TransitionTrigger.PROPLET_REMOVED,
     ServiceVersionReplaced: TransitionTrigger.REPLACED,
     DeadlinePassed: TransitionTrigger.DEADLINE,
     RetryRequested: TransitionTrigger.STALE,
@@ -89,7 +91,7 @@ def apply_event(task: Task, event: TaskEvent) -> TransitionResult:
 
 def classify_event(task: Task, event: TaskEvent) -> TransitionTrigger:
     """Return which trigger of the task transition table an event represents for this task."""
-    if task.is_failure_held:
+    if task.is_failure_held and not isinstance(event, PropletRemoved):
         return _classify_during_hold(task, event)
     return _classify_ordinary(task, event)
 
@@ -352,6 +354,13 @@ def _cancelled(task: Task, event: CancelRequested) -> Task:
     )
 
 
+def _proplet_removed(task: Task, _event: PropletRemoved) -> Task:
+    text = f"proplet '{task.request.proplet}' was removed from the fleet"
+    return replace(
+        task, is_failure_held=False, reason=PROPLET_REMOVED, message=text, message_code=None
+    )
+
+
 def _replaced(task: Task, event: ServiceVersionReplaced) -> Task:
     """Switch a long-running task to a new version, to be started as its next attempt.
 
@@ -426,6 +435,7 @@ _CHANGES: Final[Mapping[TransitionTrigger, Callable[[Task, Any], Task]]] = {
     TransitionTrigger.LOST: _lost,
     TransitionTrigger.GIVEN_UP: _given_up,
     TransitionTrigger.CANCELLED: _cancelled,
+    TransitionTrigger.PROPLET_REMOVED: _proplet_removed,
     TransitionTrigger.REPLACED: _replaced,
     TransitionTrigger.DEADLINE: _expired,
     TransitionTrigger.SPREAD: _spread,
