@@ -70,6 +70,7 @@ nav:
           - guides/training/tuning.md
           - guides/training/strategies.md
           - guides/training/stragglers.md
+          - guides/training/removed-devices.md
       - Training scripts:
           - guides/training/scripts.md
           - guides/training/simulation.md

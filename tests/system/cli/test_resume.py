@@ -1,8 +1,10 @@
 """A real experiment that was stopped in mid-round and then failed ends like an undisturbed one."""
 
+import os
 import sys
 from contextlib import closing
 from pathlib import Path
+from subprocess import DEVNULL
 
 import httpx
 import pytest
@@ -10,7 +12,9 @@ from roost.client import connect
 from safetensors.numpy import load_file
 
 from tests.support.cli import Roost, RunningRoost
-from tests.support.waiting import DEADLINE_S
+from tests.support.processes import Process
+from tests.support.tutorial import Page
+from tests.support.waiting import DEADLINE_S, wait_until
 
 SCRIPT = """
 import threading
@@ -67,3 +71,57 @@ def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
         load_file(tmp_path / f"{name}.safetensors")["w"] for name in ("resumed", "undisturbed")
     )
     assert resumed.tolist() == undisturbed.tolist()
+
+
+@pytest.mark.system
+def test_experiment_continues_without_a_removed_device_as_the_guide_shows(
+    running: RunningRoost, roost: Roost, tmp_path: Path
+) -> None:
+    """A device dies between two rounds of a run with server momentum (EXP-086, EXP-087)."""
+    page, at = Page("../guides/training/removed-devices.md"), running.at
+    instance = running.state.read_instance()
+    assert instance is not None
+
+    def follow(step: str) -> None:
+        def localize(text: str) -> str:
+            return text.replace("north,south", "proplet-1,proplet-2").strip()
+
+        result = roost(*localize(page.commands[step]).split()[1:], *at)
+        assert localize(page.outputs[step]) in result.out + result.err, result
+        assert result.code == 0
+
+    env = {
+        **os.environ,
+        "ROOST_BROKER": instance.broker,
+        "ROOST_PROPLET_ID": "west",
+        "ROOST_STATE_DIR": str(tmp_path / "state"),
+        "ROOST_DATA_DIR": str(running.state.mount("proplet-1", "train").parent),
+    }
+    site = connect(state=running.state.root)
+
+    def west_is(status: str) -> bool:
+        return any((d.name, d.status) == ("west", status) for d in site.proplets())
+
+    roost("model", "init", "--name", "gone", "--arch", "mlp", "--layers", "64,10", *at)
+    request = ["--model", "gone", "--on", "proplet-1,proplet-2,west", "--strategy", "fedavgm"]
+    with Process([sys.executable, "-m", "roost.proplet"], env=env, stderr=DEVNULL) as west:
+        try:
+            wait_until(lambda: west_is("online"), "west is online")
+            started = roost("experiment", "start", "--id", "gone", "--rounds", 1, *request, *at)
+        finally:
+            west.kill()
+    assert started.code == 0, started
+    wait_until(lambda: west_is("offline"), "west is offline")
+    assert roost("experiment", "resume", "gone", "--rounds", 4, "--detach", *at).code == 0
+    wait_until(lambda: roost("task", "show", "gone:0002:west", *at).out, "west has a task")
+
+    follow("remove device")
+    failed = roost("experiment", "watch", "gone", *at)
+    assert failed.code == 1
+    assert failed.out.count("roost experiment resume gone") == 1, failed
+    assert "proplet_removed" in roost("task", "show", "gone:0002:west", *at).out
+    assert "--on proplet-1,proplet-2" in roost("experiment", "resume", "gone", *at).err
+    follow("resume without device")
+    outcomes = [row["outcome"] for row in site.experiments("gone").rows()]
+    assert outcomes == ["completed", "failed", "completed", "completed", "completed"]
+    assert site.rounds.outcome("gone:0003").strategy_resumed

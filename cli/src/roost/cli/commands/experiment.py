@@ -24,6 +24,7 @@ from roost.cli.rounds.options import (
     TRAINING_SECTIONS,
     architecture_option,
     experiment_options,
+    resume_options,
     round_options,
 )
 from roost.cli.rounds.progress import (
@@ -273,6 +274,7 @@ def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> in
     type=click.FloatRange(min=0, min_open=True),
     help="New total privacy budget, including what was spent. Required to extend a private run.",
 )
+@resume_options
 @click.option("--detach", is_flag=True, help="Return when the experiment has been resumed.")
 @with_broker_options
 def resume(
@@ -281,15 +283,19 @@ def resume(
     rounds: int | None,
     epsilon: float | None,
     detach: bool,
+    **options: Any,
 ) -> int:
     """Continue a failed, stopped or completed experiment.
 
     It trains on from its last version, and keeps its curve, results, optimizer state and privacy
-    spend.
+    spend. To continue without a device that is gone, name the other devices with --on.
     """
+    selection = merge_request_fields(None, options)
     with call.connect() as connection:
         before = Experiment(experiment_id, lambda: nullcontext(connection)).state()
-        state = resume_experiment(connection, experiment_id, rounds, epsilon, call.timeout_s)
+        state = resume_experiment(
+            connection, experiment_id, rounds, epsilon, call.timeout_s, selection, call.out.note
+        )
     hints = f"experiment watch {experiment_id}", f"experiment stop {experiment_id}"
     with (
         call.connect() as connection,
@@ -572,7 +578,7 @@ def _resume_hint(state: ExperimentState) -> list[str]:
     has_trained = state.rounds_completed or any(
         failure.round_id for failure in state.device_failures
     )
-    if state.state is not ExperimentStatus.FAILED or not has_trained:
+    if state.state is not ExperimentStatus.FAILED or not has_trained or state.removed_devices:
         return []
     return [f"after a fix, continue with `roost experiment resume {state.experiment_id}`"]
 

@@ -345,6 +345,35 @@ round_options = combine_options(
 )
 # Options that only apply to experiments.
 experiment_options = combine_options(*field_options(ExperimentStart, _EXPERIMENT_OPTIONS))
+_UNCHANGED = "unchanged"
+# The participant and quorum options of `start`, which `resume` can change.
+resume_options = combine_options(
+    *field_options(
+        ExperimentStart,
+        {
+            "participants": on_option(
+                "--participants",
+                "A,B,…|K=V",
+                show_default=_UNCHANGED,
+                help="Continue with these proplets, or with those that have this label. The "
+                "experiment's quorum is lowered to fit them.",
+            ),
+            "participants_per_round": click.option(
+                "--per-round",
+                "participants_per_round",
+                metavar="N|N%",
+                callback=parse_per_round,
+                show_default=_UNCHANGED,
+                help="Client sampling: invite this many to each round, or a percentage (20%).",
+            ),
+            **{
+                name: spec._replace(default=_UNCHANGED)
+                for name in ("k_of_n", "at_least", "reserve", "on_timeout", "min_updates")
+                if isinstance(spec := _ROUND_OPTIONS[name], OptionSpec)
+            },
+        },
+    )
+)
 TRAINING_SECTIONS = {
     "Model and training": "--model --dataset --program --image --set --rounds --fresh",
     "Client selection and sampling": ("--on --per-round --choose --idle --on-power"),

@@ -80,6 +80,7 @@ from roost.coordinator.core.migrations import MIGRATIONS
 from roost.coordinator.core.model import ancestry, deletion, early_requests, ownership, rollbacks
 from roost.coordinator.core.model.state import CompletedRollback, OwnedModel, Rollback
 from roost.coordinator.core.model.tensor_shapes import BaseModelShapes
+from roost.coordinator.core.planning import removed_devices
 from roost.coordinator.core.planning.client_sampling import MAINS
 from roost.coordinator.core.planning.device_readiness import POWER, UNWRITABLE_UNTIL
 from roost.coordinator.core.round import (
@@ -167,6 +168,7 @@ _STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     ancestry.KIND: ancestry.Ancestry,
     device_speeds.KIND: device_speeds.PublishedDeviceSpeeds,
     STATUS: CoordinatorStatus,
+    removed_devices.KIND: tuple[str, ...],
     admission.KIND: RoundBindings,
     OPEN_PROBLEMS: OpenProblems,
 }
@@ -269,6 +271,8 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
 
 
 def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None:
+    if not event.offline:
+        removed_devices.record_return(changes, event.proplet_id)
     before = changes.get(kinds.PROPLET, event.proplet_id)
     is_away, since = event.offline or event.capabilities.asleep, before and before.unavailable_since
     labels = changes.get(kinds.OPERATOR_LABELS, event.proplet_id) or NO_LABELS
@@ -303,12 +307,22 @@ def _proplet_relabeled(changes: StateChanges, event: OperatorLabelsReceived) -> 
 
 def _fleet_page_read(changes: StateChanges, page: FleetPageRead) -> None:
     for event in page.events:
-        _HANDLERS[type(event)](changes, event)
+        if isinstance(event, PropletPresenceCleared):  # The broker may only have lost it.
+            _forget_proplet(changes, event)
+        else:
+            _HANDLERS[type(event)](changes, event)
     retained_messages.on_fleet_page(changes, page.at, is_listing=page.is_listing)
 
 
-def _proplet_gone(changes: StateChanges, event: PropletPresenceCleared) -> None:
-    """Forget a proplet removed by an operator, or mark it offline if it is in a running round."""
+def _proplet_removed(changes: StateChanges, event: PropletPresenceCleared) -> None:
+    removed_devices.record_removal(changes, event.proplet_id)
+    round_dispatch.dispatch_to_running_rounds(changes, event)
+    _forget_proplet(changes, event)
+    event_handlers.recheck_waiting(changes, event.at)
+
+
+def _forget_proplet(changes: StateChanges, event: PropletPresenceCleared) -> None:
+    """Forget a proplet without a presence, or mark it offline if it is in a running round."""
     proplet_id = event.proplet_id
     running = round_dispatch.running_rounds(changes)
     if changes.get(kinds.PROPLET, proplet_id) is None:
@@ -526,7 +540,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     ModelIndexReceived: _index_read,
     PropletPresenceReceived: _proplet_seen,
     FleetPageRead: _fleet_page_read,
-    PropletPresenceCleared: _proplet_gone,
+    PropletPresenceCleared: _proplet_removed,
     OperatorLabelsReceived: _proplet_relabeled,
     TelemetryReceived: _telemetry_received,
     ServiceFaultReported: storage_faults.record_service_fault,

@@ -8,6 +8,7 @@ from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.state import Experiment, Waiting
+from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
@@ -47,7 +48,7 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
     """Yield the current fault of each experiment and model that has one."""
     for experiment in state.all(kinds.EXPERIMENT).values():
         fault = _failing_rounds(experiment, at) or _long_wait(experiment)
-        fault = fault or _long_round(state, experiment) or _failing_devices(experiment)
+        fault = fault or _long_round(state, experiment) or _failing_devices(state, experiment)
         if fault := fault or _lost_datasets(state, experiment) or _skipped_rows(experiment):
             yield fault
     status = state.get(STATUS, "")
@@ -64,12 +65,12 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
         )
 
 
-def _failing_devices(experiment: Experiment) -> Fault | None:
+def _failing_devices(state: TypedChanges, experiment: Experiment) -> Fault | None:
     """Return the fault of an experiment that continues without devices that keep failing."""
     failing = {
         name: rounds
         for name, rounds in experiment.diagnostics.failing.items()
-        if rounds.count >= MIN_DEVICE_FAILURES
+        if rounds.count >= MIN_DEVICE_FAILURES and name not in list_removed(state)
     }
     if not failing or experiment.status.final:
         return None

@@ -53,12 +53,20 @@ class ExperimentStopOptions(StopReason):
 
 
 class ResumeOptions(BaseModel):
-    """The new totals of a resumed experiment's rounds and privacy budget."""
+    """The new totals of a resumed experiment's rounds and privacy budget, and its new devices."""
 
     model_config = ConfigDict(extra="forbid")
 
     rounds: int | None = Field(default=None, ge=1)
     epsilon: float | None = Field(default=None, gt=0)
+    participants: list[str] | None = None
+    labels: dict[str, str] | None = None
+    k_of_n: int | None = Field(default=None, ge=1)
+    at_least: int | None = Field(default=None, ge=1)
+    participants_per_round: int | float | str | None = None
+    reserve: list[str] | None = None
+    on_timeout: Literal["fail", "aggregate"] | None = None
+    min_updates: int | None = Field(default=None, ge=1)
 
 
 class RollbackTarget(BaseModel):
@@ -224,11 +232,15 @@ def _stop(
     summary="Resume a failed, stopped or completed experiment",
 )
 def _resume(watch: LiveModelDep, experiment_id: str, body: ResumeOptions | None = None) -> Response:
-    """`rounds` extends it to a new total. A private experiment then needs a new total `epsilon`."""
-    options = body or ResumeOptions()
+    """`rounds` extends it to a new total. A private experiment then needs a new total `epsilon`.
+
+    The other fields replace those of the request that started the experiment.
+    """
+    options = (body or ResumeOptions()).model_dump()
+    options |= {"k": options.pop("k_of_n"), "per_round": options.pop("participants_per_round")}
     with limit_concurrency_and_map_errors():
         experiment = watch.sharing.roost().experiments(experiment_id)
-        experiment.resume(rounds=options.rounds, epsilon=options.epsilon)
+        experiment.resume(**options)
     return entity_response(watch, EntityKind.EXPERIMENT, experiment_id)
 
 

@@ -1,17 +1,34 @@
 """The requests that stop and resume an experiment."""
 
-from pydantic import ValidationError
-from roost.client.errors import NotFound, RoostError, UsageError
+from roost.chassis.received_message import ReceivedMessage
+from roost.client.errors import NotFound, RoostError
 from roost.client.ids import generate_id, require_id
-from roost.client.mqtt.connection import BrokerConnection, await_state, decode_received
+from roost.client.mqtt.connection import (
+    BrokerConnection,
+    await_state,
+    decode_received,
+    get_retained,
+)
+from roost.client.requests.defaults import RequestFields
+from roost.client.requests.resume import prepare_resume, select_matching, stored_request
+from roost.client.state.queries import experiment_states, list_labeled_presences
+from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import (
-    ExperimentResume,
+    CoordinatorState,
     ExperimentState,
     ExperimentStatus,
     ExperimentStop,
+    UpdateType,
 )
-from roost.protocol.round.topics import EXPERIMENT_RESUME, EXPERIMENT_STATE, EXPERIMENT_STOP
-from roost.wire.message import summarize_validation_error
+from roost.protocol.round.planning.resume import advise_resume, find_needed_devices
+from roost.protocol.round.topics import (
+    COORDINATOR_STATE,
+    EXPERIMENT_RESUME,
+    EXPERIMENT_STATE,
+    EXPERIMENT_STOP,
+)
+from roost.protocol.task.presence import Presence
+from roost.wire.refusal import NEWER_VERSION
 
 
 def stop_experiment(
@@ -39,26 +56,50 @@ def stop_experiment(
 
 
 def resume_experiment(
-    wire: BrokerConnection, name: str, rounds: int | None, epsilon: float | None, timeout_s: float
+    wire: BrokerConnection,
+    name: str,
+    rounds: int | None,
+    epsilon: float | None,
+    timeout_s: float,
+    selection: RequestFields | None = None,
+    tell: Notify | None = None,
 ) -> ExperimentState:
-    """Resume an experiment, with new totals of `rounds` and `epsilon` if given; return its state.
+    """Resume an experiment, and return its state.
+
+    Args:
+        wire: The broker connection.
+        name: The experiment's id.
+        rounds: The new total number of rounds, or None to finish the planned rounds.
+        epsilon: The new total privacy budget, or None to keep it.
+        timeout_s: How long to wait for the coordinator.
+        selection: The participant and quorum options that change, as fields of a start request.
+        tell: Receives warnings about the selected devices. None logs them.
 
     Raises:
         NotFound: If the experiment is unknown.
-        UsageError: If `rounds` or `epsilon` is invalid.
-        RoostError: If the coordinator refuses.
+        UsageError: If an option is invalid.
+        RoostError: If the coordinator or the terms of the devices' owners rule the request out.
         WaitTimeoutError: If the coordinator does not respond in time.
     """
-    try:
-        request = ExperimentResume(request_id=generate_id("resume"), rounds=rounds, epsilon=epsilon)
-    except ValidationError as error:
-        raise UsageError(summarize_validation_error(error)) from None
-
-    def is_response(state: ExperimentState) -> bool:
-        return state.last_resume is not None and state.last_resume.request_id == request.request_id
-
     before = _read_state(wire, name)
-    wire.subscribe(EXPERIMENT_STATE.format(experiment_id=name))
+    fields = {"request_id": generate_id("resume"), "rounds": rounds, "epsilon": epsilon}
+    request = prepare_resume(
+        wire, stored_request(before) if before else None, fields, selection, tell
+    )
+    earlier = _count_version_refusals(get_retained(wire, COORDINATOR_STATE, CoordinatorState))
+
+    def is_response(received: ReceivedMessage) -> bool:
+        coordinator = decode_received(COORDINATOR_STATE, received, CoordinatorState)
+        if request.selection and _count_version_refusals(coordinator) > earlier:
+            raise RoostError(
+                f"cannot resume experiment '{name}' with other devices or another quorum, because "
+                "the coordinator runs Roost 0.5.0 or earlier; upgrade the coordinator first"
+            )
+        state = decode_received(EXPERIMENT_STATE, received, ExperimentState)
+        outcome = state.last_resume if state else None
+        return outcome is not None and outcome.request_id == request.request_id
+
+    wire.subscribe(EXPERIMENT_STATE.format(experiment_id=name), COORDINATOR_STATE.template)
     wire.publish(EXPERIMENT_RESUME.format(experiment_id=name), request)
     if before is not None:
         wire.raise_unless_owner(before.requested_by, f"resume experiment '{name}'")
@@ -66,10 +107,54 @@ def resume_experiment(
         f"experiment {name} has not been resumed; check that the coordinator is running and has "
         "this release of Roost"
     )
-    state = await_state(wire, EXPERIMENT_STATE, ExperimentState, is_response, timeout_s, problem)
+    state = ExperimentState.decode(wire.await_message(is_response, timeout_s, problem).payload)
     if state.last_resume and state.last_resume.problem:
         raise RoostError(state.last_resume.problem)
     return state
+
+
+def _count_version_refusals(state: CoordinatorState | None) -> int:
+    return state.refusals.get(NEWER_VERSION.name, 0) if state else 0
+
+
+def describe_affected_experiments(wire: BrokerConnection, device: str) -> list[str]:
+    """Explain how the removal of a device affects each experiment that has not ended.
+
+    Call this before the removal, while the device's labels are still known.
+    """
+    presences = list_labeled_presences(wire)
+    return [
+        f"experiment {state.experiment_id} {effect}"
+        for state in experiment_states(wire)
+        if not state.state.final and (effect := _describe_effect(state, device, presences))
+    ]
+
+
+def _describe_effect(state: ExperimentState, device: str, presences: list[Presence]) -> str | None:
+    """Explain how the removal of a device affects an experiment, or return None if it does not."""
+    name, request = state.experiment_id, stored_request(state)
+    if request is None:
+        return f"may use {device}; check with `roost experiment show {name}`"
+    selected = select_matching(request, presences)
+    if device not in (*selected, *(request.reserve or ()), request.test_on):
+        return None
+    # A listed device without a presence was removed earlier.
+    others = {other.proplet_id for other in presences} - {device}
+    removed = {*selected, *(request.reserve or ())} - others
+    if device in find_needed_devices(request, removed):
+        has_summed = state.fit and state.fit.sums and request.update_type is UpdateType.SUM
+        is_resumable = state.current_round is not None and not has_summed  # See EXP-082, EXP-088.
+        advice = advise_resume(request, removed) if is_resumable else "start a new experiment"
+        return f"needs {device}, so it fails by its next round; {advice}"
+    if request.among is not None and (left := len({*selected} - removed)) < (request.at_least or 0):
+        return (
+            f"now waits for another device; to continue with fewer, run `roost experiment stop "
+            f"{name} --now` and `roost experiment resume {name} --at-least {max(left, 1)}`"
+        )
+    retry = f"; if its current round fails, run `roost experiment resume {name}`"
+    may_fail = request.participants_per_round and request.at_least is None
+    scores = ", and so without test scores" if device == request.test_on else ""
+    return f"continues without {device}{scores}{retry if may_fail else ''}"
 
 
 def _read_state(wire: BrokerConnection, name: str) -> ExperimentState | None:

@@ -252,14 +252,36 @@ class Experiment:
         with self._connect() as wire:
             return stop_experiment(wire, self.experiment_id, reason, RESPONSE_TIMEOUT_S, now=now)
 
-    def resume(self, *, rounds: int | None = None, epsilon: float | None = None) -> ExperimentState:
+    def resume(  # noqa: PLR0913 - the options of `start`
+        self,
+        *,
+        rounds: int | None = None,
+        epsilon: float | None = None,
+        participants: Sequence[str] | None = None,
+        labels: Mapping[str, str] | None = None,
+        k: int | None = None,
+        at_least: int | None = None,
+        per_round: float | str | None = None,
+        reserve: Sequence[str] | None = None,
+        on_timeout: Literal["fail", "aggregate"] | None = None,
+        min_updates: int | None = None,
+    ) -> ExperimentState:
         """Continue a failed, stopped or completed experiment from its last version.
 
         It keeps its curve, results, optimizer state and privacy spend. `watch()` follows it again.
+        The arguments from `participants` on are those of `start`, and replace its settings.
 
         Args:
             rounds: The new total number of rounds. By default, the planned rounds are finished.
             epsilon: The new total privacy budget, which extending a private experiment requires.
+            participants: The devices to continue with. An inherited quorum is lowered to fit them.
+            labels: Instead of `participants`, select the devices that have all these labels.
+            k: The number of updates that closes a round.
+            at_least: The number of updates that suffices if other devices have left.
+            per_round: The number, fraction or percentage of participants to invite to each round.
+            reserve: The standby devices. An empty list removes the reserve.
+            on_timeout: The action to take if too few updates arrive in time.
+            min_updates: With `on_timeout="aggregate"`, the minimum number of updates to succeed.
 
         Raises:
             NotFound: If the experiment is unknown.
@@ -267,8 +289,20 @@ class Experiment:
             RoostError: If it cannot continue, for example while another one trains its model.
             WaitTimeoutError: If the coordinator does not respond in time.
         """
+        lists = {"participants": participants, "reserve": reserve}
+        selection = {
+            **{key: [names] if isinstance(names, str) else names for key, names in lists.items()},
+            "labels": labels and dict(labels),
+            "k_of_n": k,
+            "at_least": at_least,
+            "participants_per_round": per_round,
+            "on_timeout": on_timeout,
+            "min_updates": min_updates,
+        }
         with self._connect() as wire:
-            return resume_experiment(wire, self.experiment_id, rounds, epsilon, RESPONSE_TIMEOUT_S)
+            return resume_experiment(
+                wire, self.experiment_id, rounds, epsilon, RESPONSE_TIMEOUT_S, selection
+            )
 
     def rows(self) -> list[CurveRow]:
         """Return the learning curve: one row per round, with its number, outcome and metrics.

@@ -30,16 +30,32 @@ from roost.site.team_context import shared_site_login
 def remove(call: CommandContext, name: str, kind: str | None, folder: Path | None) -> None:
     """Remove device NAME, or withdraw its invitation.
 
-    This revokes its access, closes its connection and clears its retained messages. A phone's tasks
-    fail. To remove a proplet, run this command on the broker's machine.
+    This revokes its access, closes its connection and clears its retained messages. Its unfinished
+    tasks fail, and the command names the experiments that used it. To remove a proplet, run this
+    command on the broker's machine.
     """
     require_id("proplet" if kind == "proplet" else "device", name)
     if kind is None and folder is None:
         kind = _detect_kind(call, name)
+    # With --folder, the state folder's broker may belong to another site.
+    affected = _describe_experiments(call, name) if folder is None else []
     if kind == "phone":
         _remove_phone(call, name)
     else:
         _remove_proplet(call, name, folder)
+    for text in affected:
+        call.out.note(text)
+
+
+def _describe_experiments(call: CommandContext, name: str) -> list[str]:
+    """Explain the effect on each running experiment. A removal needs no running broker."""
+    # ImportError: an installation for devices lacks NumPy.
+    with suppress(RoostError, OSError, ImportError):
+        from roost.client.experiment_control import describe_affected_experiments  # noqa: PLC0415
+
+        with shared_site_login(call.state, call.broker), call.connect() as connection:
+            return describe_affected_experiments(connection, name)
+    return []
 
 
 def _detect_kind(call: CommandContext, name: str) -> str:

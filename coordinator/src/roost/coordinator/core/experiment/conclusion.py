@@ -1,12 +1,13 @@
 """The end of an experiment's training: its outcome, and the evaluation of its final version."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, note
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.experiment import early_stopping, phases
+from roost.coordinator.core.experiment.device_loss import describe_removal
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     idle_participants,
@@ -29,6 +30,7 @@ from roost.coordinator.core.round.reports import evaluating_participants, round_
 from roost.protocol.round.messages import ExperimentStart, ExperimentStatus
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind
+from roost.protocol.round.planning.resume import find_needed_devices
 
 _MIN_EVALUATION_TIMEOUT_S: Final = 30.0
 
@@ -72,6 +74,16 @@ def end(experiment: Experiment, outcome: ExperimentStatus, message: str | None) 
 def fail(experiment: Experiment, message: str) -> ExperimentChange:
     """Mark an experiment that cannot be carried out as failed."""
     return end(experiment, ExperimentStatus.FAILED, message)
+
+
+def fail_after_removal(experiment: Experiment, removed: Container[str]) -> ExperimentChange | None:
+    """Fail an experiment that needs removed devices (EXP-087), or return None if it needs none."""
+    needed = tuple(find_needed_devices(experiment.request, removed)) if removed else ()
+    if not needed:
+        return None
+    message = describe_removal(experiment, experiment.request, removed)
+    stranded = replace(experiment, devices=replace(experiment.devices, needed=needed))
+    return end(stranded, ExperimentStatus.FAILED, message)
 
 
 def finish(
@@ -146,10 +158,12 @@ def _failure_alerts(experiment: Experiment, message: str | None) -> tuple[SendAl
 
     A request that is rejected on arrival gets a response, and a scheduled round opens a problem.
     """
+    name, cause = experiment.experiment_id, (message or "").rstrip(".")
+    if experiment.devices.needed:  # The cause has the advice.
+        return (SendAlert(f"experiment {name} failed: {cause}"),)
     has_started = experiment.current_round is not None
     if isinstance(experiment.phase, Received) or (has_started and experiment.schedule is not None):
         return ()
-    name, cause = experiment.experiment_id, (message or "").rstrip(".")
     fix = f"continue with `roost experiment resume {name}`" if has_started else "start it again"
     return (SendAlert(f"experiment {name} failed: {cause}. After a fix, {fix}"),)
 

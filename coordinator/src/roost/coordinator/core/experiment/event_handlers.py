@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from roost.chassis.effects import note
+from roost.chassis.effects import SetTimer, note
 from roost.coordinator.core import kinds
 from roost.coordinator.core.aggregation.strategy_loader import strategy_class
 from roost.coordinator.core.events import (
@@ -34,10 +34,12 @@ from roost.coordinator.core.experiment.published_state import (
     state_message,
 )
 from roost.coordinator.core.experiment.results import initial_results, record_round
+from roost.coordinator.core.experiment.resumed_devices import record_unmasked_sum
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     experiment_id_of,
     publish_round_start,
+    timer_key,
 )
 from roost.coordinator.core.experiment.state import (
     Baselines,
@@ -238,7 +240,7 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         experiment = result_table.add_round(experiment, context)
         experiment = record_round(experiment, context, measured)
         experiment = record_wide_support(record_client_results(experiment, context), context)
-        experiment = record_appendix_support(experiment, context)
+        experiment = record_unmasked_sum(record_appendix_support(experiment, context), context)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
         causes = storage_faults.find_causes(context)
         if causes and lifecycle.can_repeat_round(experiment, round_):
@@ -313,6 +315,13 @@ def on_timer_fired(changes: StateChanges, experiment_id: str, at: float) -> None
     elif round_.status.final:
         # The round finished before the experiment requested it, so its id was already in use.
         on_round_ended(changes, round_, at)
+
+
+def recheck_waiting(changes: StateChanges, at: float) -> None:
+    """Check at once whether the experiments that wait for their next round can still continue."""
+    for name, experiment in changes.all(kinds.EXPERIMENT).items():
+        if isinstance(experiment.phase, Waiting):
+            changes.emit(SetTimer(timer_key(name), at))
 
 
 def on_index_read(changes: StateChanges, at: float) -> None:

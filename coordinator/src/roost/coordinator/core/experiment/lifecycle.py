@@ -122,6 +122,9 @@ def _after_failed_round(
 ) -> ExperimentChange:
     if round_.outcome.reason == CANCELLED.name:
         return _abort(experiment, f"{experiment.message} during round {round_.round_id}")
+    stranded = conclusion.fail_after_removal(experiment, fleet.removed)
+    if stranded is not None and not experiment.is_stopping:
+        return stranded
     reason = describe_result(round_) if is_own else "its id was used by a different request"
     reason = f"round {round_.round_id}: {reason}"
     detail = f": {round_.outcome.message}" if is_own and round_.outcome.message else ""

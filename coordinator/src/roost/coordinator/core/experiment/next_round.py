@@ -33,6 +33,8 @@ def request_next_round(
     """Request the next round, or wait for its time, its devices and the `storage_faults` to end."""
     request, round_id = experiment.request, round_id_of(experiment, experiment.rounds_ended + 1)
     after = continue_from_rollback(experiment)
+    if after.current_round and (stranded := conclusion.fail_after_removal(after, fleet.removed)):
+        return stranded
     if storage_faults and (reason := _storage_wait_reason(storage_faults, request, at, fleet)):
         return _wait(after, Waiting(storage_faults), RoundStartDelay(reason, RETRY_START_S), at)
     after, selection = participant_selection.select_participants(after, round_id, fleet, at)

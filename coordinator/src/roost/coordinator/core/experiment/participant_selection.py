@@ -25,7 +25,7 @@ def select_participants(
     request = experiment.request
     draw = client_sampling.sampling_id(round_id, experiment.devices.sampling_seed)
     if request.at_least is None:
-        return _select_listed(experiment, request, draw, fleet)
+        return _select_remaining(experiment, request, draw, fleet)
     if request.cron is None:
         return _select_ready(experiment, request, draw, fleet, at)
     wall = fleet.clock_steps.wall_time(at)
@@ -37,6 +37,26 @@ def select_participants(
         return replace(experiment, schedule=ScheduleState(wall)), selection
     hindrance = selection.reason.replace("waiting", "it was waiting", 1)
     return replace(experiment, schedule=replace(table, hindrance=hindrance)), selection
+
+
+def _select_remaining(
+    experiment: Experiment, request: ExperimentStart, draw: str, fleet: FleetSnapshot
+) -> Selection:
+    """Select from the request's participants, except those that an operator removed."""
+    left = tuple(name for name in request.participants if name not in fleet.removed)
+    ready = () if left == request.participants else left
+    devices = replace(experiment.devices, ready=ready, quorum=None)
+    experiment = replace(experiment, devices=devices)
+    if not ready:
+        return _select_listed(experiment, request, draw, fleet)
+    # The quorum exceeds the devices only if fewer updates suffice at the timeout.
+    k_of_n = min(request.k_of_n, len(left) + len(request.reserve or ()))
+    request = request.model_copy(update={"participants": left, "k_of_n": k_of_n})
+    experiment, selection = _select_listed(experiment, request, draw, fleet)
+    if isinstance(selection, Training):
+        sample = client_sampling.sample_uniformly(left, request.participants_per_round, draw)
+        selection = Training(selection.invited or sample, k_of_n)
+    return experiment, selection
 
 
 def _select_listed(
@@ -91,7 +111,8 @@ def _select_ready(
         return experiment, RoundStartDelay(f"waiting with {shortage}", RECHECK_INTERVAL_S)
     has_reconnected = experiment.timing.started_at < fleet.connected_at
     if has_reconnected and at < fleet.connected_at + _RECONNECT_S:
-        known, expected = fleet.proplets, devices.ready or hindered
+        known = fleet.proplets
+        expected = (name for name in devices.ready or hindered if name not in fleet.removed)
         if absent := [name for name in expected if name not in known or known[name].offline]:
             reason = f"waiting for devices to reconnect: {abbreviate_names(absent, 3)}"
             return experiment, RoundStartDelay(reason, RECHECK_INTERVAL_S)

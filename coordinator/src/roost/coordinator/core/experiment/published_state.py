@@ -107,6 +107,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         waits=waits if experiment.devices.ready or waits else None,
         end_time=format_time(ended_at, "UTC") if ended_at else None,
         last_resume=experiment.last_resume,
+        removed_devices=experiment.devices.needed or None,
         next_round_at=schedule.next_at if schedule and waits else None,
         message=_progress_message(experiment),
         ignored_fields=experiment.origin.ignored_fields or None,

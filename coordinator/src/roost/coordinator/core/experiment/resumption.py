@@ -14,8 +14,10 @@ from roost.coordinator.core.events import ExperimentResumeRequested
 from roost.coordinator.core.experiment import early_stopping, promotion, resumed_privacy
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.published_state import published_status, state_message
+from roost.coordinator.core.experiment.resumed_devices import change_devices
 from roost.coordinator.core.experiment.start_requests import experiment_id_of, round_id_of
 from roost.coordinator.core.experiment.state import Ended, Experiment, Patience, Timing
+from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.formats.model_label import has_same_content
@@ -90,6 +92,7 @@ def _resume(
     total = options.rounds or declared
     remaining = _count_remaining(ended, total)
     experiment = _skip_used_round_ids(changes, _choose_base(changes, ended, index))
+    experiment = change_devices(experiment, options, FleetSnapshot.of(changes))
     plan = resumed_privacy.plan_rounds(
         changes,
         experiment,
@@ -99,7 +102,7 @@ def _resume(
         is_extended=total > declared,
     )
     experiment = replace(experiment, rounds=experiment.rounds_ended + plan.rounds)
-    request, notices = _drop_met_criteria(ended)
+    request, notices = _drop_met_criteria(ended, experiment.request)
     request = request.model_copy(update={"rounds": total, "hyperparams": plan.hyperparams})
     planned = request.model_copy(update={"rounds": experiment.rounds})
     if problem := find_experiment_error(planned, strategy_class):
@@ -110,7 +113,7 @@ def _resume(
     clients = (experiment.devices.clients or {}) if has_history else None
     return replace(
         add_notices(experiment, notices),
-        payload=experiment.payload if request == ended.request else request.encode().decode(),
+        payload=experiment.payload if request == experiment.request else request.encode().decode(),
         is_stopping=False,
         is_cancelling=False,
         message=None,
@@ -201,9 +204,11 @@ def _require_version(index: ModelIndex, topic: str) -> ModelVersion:
     return version
 
 
-def _drop_met_criteria(ended: Experiment) -> tuple[ExperimentStart, list[Notice]]:
+def _drop_met_criteria(
+    ended: Experiment, request: ExperimentStart
+) -> tuple[ExperimentStart, list[Notice]]:
     """Return the request without the stopping criteria that would end it after one round."""
-    request, met = ended.request, early_stopping.find_lasting_criteria(ended)
+    met = early_stopping.find_lasting_criteria(ended)
     if request.until is None or not met:
         return request, []
     until = request.until.model_copy(update=dict.fromkeys(met))

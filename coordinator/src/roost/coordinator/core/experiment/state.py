@@ -200,13 +200,27 @@ class Timing:
 
 
 @dataclass(frozen=True, slots=True)
+class UnmaskedSum:
+    """A secure sum that may have been unmasked, although its round produced no version.
+
+    Attributes:
+        model_uri: The version that the round trained.
+        devices: The devices whose updates the sum contains.
+    """
+
+    model_uri: str
+    devices: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class DeviceHistory:
     """The facts about devices from earlier rounds that determine the next round's request.
 
     Attributes:
         sampling_seed: The seed of client sampling, or None if that follows from the round ids.
         invitations: The number of times each participant was invited, if selection depends on it.
-        ready: With `at_least`, the participants that were ready when the last round started.
+        ready: The participants that were ready when the last round started, with `at_least` or
+            after a removal. Otherwise empty.
         quorum: The k and n of the last training round, or None if they follow from the request.
         stragglers: The participants that are still training for an earlier round.
         straggler_models: The model versions that those participants are training from.
@@ -215,6 +229,8 @@ class DeviceHistory:
             with the round that first showed it.
         sum_appendix: The participants known to support a secure sum's appendix, each with the round
             that first showed it and the number of pooled values that this round needed.
+        unmasked_sum: The latest sum of a failed training round, or None.
+        needed: The removed devices without which the experiment failed, until it is resumed.
     """
 
     sampling_seed: int | None = None
@@ -226,6 +242,8 @@ class DeviceHistory:
     clients: Mapping[str, Client] | None = None
     wide_encoding: Mapping[str, str] = field(default_factory=dict)
     sum_appendix: Mapping[str, tuple[str, int]] = field(default_factory=dict)
+    unmasked_sum: UnmaskedSum | None = None
+    needed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from roost.chassis.wall_time import NO_STEPS, ClockSteps
 from roost.coordinator.core import kinds
 from roost.coordinator.core.external_state import PropletCapabilities, PropletInfo
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
+from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import (
@@ -53,6 +54,7 @@ class FleetSnapshot:
         task_limits: The size limits of a round's tasks, by start topic.
         unwritable_until: The end of each device's or service's last storage fault.
         connected_at: When the coordinator last connected to the broker, or 0 if it has not.
+        removed: The devices that an operator removed.
     """
 
     proplets: Mapping[str, PropletInfo]
@@ -63,6 +65,7 @@ class FleetSnapshot:
     task_limits: Mapping[str, Limits] = field(default_factory=dict)
     unwritable_until: Mapping[str, float] = field(default_factory=dict)
     connected_at: float = 0.0
+    removed: frozenset[str] = frozenset()
 
     @classmethod
     def of(cls, changes: StateChanges) -> "FleetSnapshot":
@@ -77,6 +80,7 @@ class FleetSnapshot:
             changes.get(kinds.TASK_LIMITS, "") or {},
             changes.all(UNWRITABLE_UNTIL),
             connection.connected_at if connection else 0.0,
+            frozenset(list_removed(changes)),
         )
 
     def is_unwritable(self, name: str, at: float) -> bool:
@@ -140,9 +144,9 @@ def check_participant_readiness(
 
 
 def selected_devices(request: ExperimentStart, fleet: FleetSnapshot) -> list[str]:
-    """Return the devices that a request names, or the sorted ones that match its labels."""
+    """Return the remaining devices that a request names, or the sorted ones with its labels."""
     if request.among is None:
-        return list(request.participants)
+        return [name for name in request.participants if name not in fleet.removed]
     labels = request.among.labels
     matching = (
         name

@@ -21,6 +21,7 @@ from roost.coordinator.core.external_state import (
 from roost.coordinator.core.model import ownership
 from roost.coordinator.core.model.tensor_shapes import BaseModelShapes, Tensors
 from roost.coordinator.core.model.versioning import versions_being_published
+from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round import download_queue
 from roost.coordinator.core.round.participants import (
     EMPTY,
@@ -305,8 +306,14 @@ class RoundContext:
         return (
             not self.has_presence_from(proplet_id)
             and not self.has_task_from_other_request(proplet_id)
+            and proplet_id not in list_removed(self.changes)
             and not self.has_participated(proplet_id)
         )
+
+    @property
+    def removed_participants(self) -> list[str]:
+        """The participants that an operator removed, before or during the round."""
+        return [name for name in list_removed(self.changes) if self.participant(name) is not None]
 
     def has_participated(self, proplet_id: str) -> bool:
         """Return whether the proplet had an update accepted in another round that is still stored.

@@ -146,7 +146,8 @@ def _guard_preparing(context: RoundContext) -> Transition | None:
     if refused is not None:
         return refused
     if connection is not None and is_listed and all_seen:
-        return _check_model_fits(context) or Transition(TransitionTrigger.READY)
+        impossible = _check_devices_remain(context) or _check_model_fits(context)
+        return impossible or Transition(TransitionTrigger.READY)
     if context.at < context.round.deadline:
         return None
     if connection is None:
@@ -186,6 +187,16 @@ def _check_can_open(context: RoundContext, *, all_seen: bool, is_listed: bool) -
     if not is_listed and (waited_enough or time_up):
         return Transition(TransitionTrigger.IMPOSSIBLE, UNKNOWN_MODEL, _not_listed_message(context))
     return None
+
+
+def _check_devices_remain(context: RoundContext) -> Transition | None:
+    """Return a failure if so many participants were removed that the round cannot complete."""
+    round_, removed = context.round, context.removed_participants
+    able = round_.tally.invited + len(round_.policy.reserve) - len(removed)
+    if not removed or able >= round_.policy.sufficient_update_count:
+        return None
+    message = f"removed proplets: {_format_names(removed)}"
+    return Transition(TransitionTrigger.IMPOSSIBLE, UNKNOWN_PARTICIPANT, message)
 
 
 def _check_model_fits(context: RoundContext) -> Transition | None:

@@ -442,10 +442,14 @@ def min_sum_size(context: RoundContext) -> int:
     return sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES
 
 
+def fewest_helpers(context: RoundContext) -> int:
+    """Return how many participants must help to unmask a secure sum: more than two thirds."""
+    return 2 * context.round.tally.invited // 3 + 1
+
+
 def fewest_to_unmask(context: RoundContext) -> int:
     """Return the fewest masked updates with which a round's secure sum can be unmasked."""
-    helpers = 2 * context.round.tally.invited // 3 + 1  # More than two thirds must help.
-    return max(min_sum_size(context), helpers)
+    return max(min_sum_size(context), fewest_helpers(context))
 
 
 def failure_reasons(context: RoundContext) -> dict[str, str]:

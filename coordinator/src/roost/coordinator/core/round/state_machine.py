@@ -20,6 +20,7 @@ from roost.coordinator.core.events import (
     BaseModelRead,
     BaseModelUnavailable,
     EvaluationArrived,
+    PropletPresenceCleared,
     SecureSumFinished,
     SecureTotalArrived,
     SecureTotalManifestArrived,
@@ -53,6 +54,7 @@ from roost.coordinator.core.round.lifecycle import (
     check_base_exists,
 )
 from roost.coordinator.core.round.participants import AcceptedUpdate
+from roost.coordinator.core.round.removed_participants import on_device_removed
 from roost.coordinator.core.round.reports import base_evaluation, mean_metrics
 from roost.coordinator.core.round.secure_aggregation import (
     store_exclusion,
@@ -355,6 +357,7 @@ _ANY_STATUS_HANDLERS: Final[_Handlers] = {
 }
 _RUNNING_HANDLERS: Final[_Handlers] = {
     Connected: _connected,
+    PropletPresenceCleared: on_device_removed,
     TimerFired: _timer_fired,
     BaseModelRead: _base_read,
     BaseModelUnavailable: _base_unavailable,

@@ -21,6 +21,7 @@ from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round.fit.steps import close_fit, open_fit
 from roost.coordinator.core.round.objective import declared_objective, experiment_of
 from roost.coordinator.core.round.pooling import discard_pooled_values, record_pooled_metrics
+from roost.coordinator.core.round.removed_participants import exclude_removed_participants
 from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
@@ -57,6 +58,7 @@ def _open(context: RoundContext) -> None:
         return
     transfers.scale_default_timeout(context)
     exclude_unfit_participants(context)
+    exclude_removed_participants(context)
     admission.decide(context.changes, round_.start_sha256, accepted=True)
     confirm_held_tasks(context)
     policy = context.round.policy

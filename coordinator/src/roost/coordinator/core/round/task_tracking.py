@@ -12,8 +12,10 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.round.participants import Participant
 from roost.coordinator.core.round.state import Round
+from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.refusals import CANCELLED, MODEL_TOO_LARGE, OTHER_LAUNCH
 from roost.protocol.round.topics import COORDINATOR, ROUND_EVALUATE, ROUND_START, model_name
+from roost.protocol.task.reason_codes import PROPLET_REMOVED
 from roost.protocol.task.request import CancelTask
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
@@ -31,6 +33,12 @@ OWN_REQUEST: Final = ((SENDER_PROPERTY, COORDINATOR),)
 _CANCEL_EXPIRY_S: Final = 60.0
 # Later failures are reported by reason code only, to bound the size of the outcome and state.
 MAX_DETAILED_FAILURES: Final = 50
+REMOVED_FAILURE: Final = f"{PROPLET_REMOVED}: an operator removed the device"
+_EXCLUSIONS: Final = {
+    MODEL_TOO_LARGE.name: "the model does not fit on the device",
+    PROPLET_REMOVED: "the device was removed",
+}
+"""The failures that can precede a participant's task, each with the reason for cancelling it."""
 
 
 def missing_data_timer_key(round_: Round) -> str:
@@ -63,12 +71,14 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
             schedule_missing_data_check_by(context, event.at + UPDATE_TRANSIT_S)
     elif participant.accepted is None and task.status.final:
         record_task_failure(context, proplet_id, task)
-    elif participant.accepted is None and (participant.failed or "").startswith(
-        MODEL_TOO_LARGE.name
-    ):
-        context.emit(build_cancel_request(task, "the model does not fit on the device"))
+    elif participant.accepted is None and (why := _EXCLUSIONS.get(_failure_code(participant))):
+        context.emit(build_cancel_request(task, why))
     elif _may_confirm(round_, participant, task):
         context.emit(_build_resend_request(task))
+
+
+def _failure_code(participant: Participant) -> str:
+    return (participant.failed or "").partition(":")[0]
 
 
 def record_task_failure(context: RoundContext, proplet_id: str, task: TaskInfo) -> None:
@@ -123,12 +133,20 @@ def build_cancel_request(task: TaskInfo, reason: str) -> Publish:
     return Publish(topic, payload, expiry_s=_CANCEL_EXPIRY_S, properties=OWN_REQUEST)
 
 
+def abandons_sum(context: RoundContext) -> bool:
+    """Return whether a round that has failed keeps its secure sum masked, if the sum is still open.
+
+    Otherwise the sum server would unmask the updates that it already has. A resume then trains the
+    same version again, and the difference between the two sums could reveal an update.
+    """
+    round_ = context.round
+    is_resumable = round_.outcome.reason == CANCELLED.name or bool(context.removed_participants)
+    return round_.policy.is_summed and round_.status is RoundStatus.FAILED and is_resumable
+
+
 def cancel_running_tasks(context: RoundContext, spare: Container[str] = ()) -> None:
     """Cancel the running tasks whose updates are no longer needed, except those in `spare`."""
-    round_ = context.round
-    # Otherwise the sum server would unmask the updates that it already has.
-    abandons_sum = round_.policy.is_summed and round_.outcome.reason == CANCELLED.name
-    reason = ABANDON_SUM if abandons_sum else f"round {round_.status}"
+    reason = ABANDON_SUM if abandons_sum(context) else f"round {context.round.status}"
     for proplet_id, _ in context.participants_without_update():
         task = context.task(proplet_id)
         if task is not None and not task.status.final and proplet_id not in spare:

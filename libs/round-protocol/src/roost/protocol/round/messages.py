@@ -4,7 +4,7 @@ Updates and models, which also have binary formats, are defined in ``update`` an
 """
 
 from enum import StrEnum
-from typing import Annotated, Final, Literal, Self, TypeAlias
+from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias
 
 from pydantic import (
     Field,
@@ -12,6 +12,7 @@ from pydantic import (
     ValidationError,
     ValidatorFunctionWrapHandler,
     WrapValidator,
+    model_validator,
 )
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.model_ranking import Candidate, select_best
@@ -925,7 +926,13 @@ class ExperimentStop(Message):
 
 
 class ExperimentResume(Message):
-    """Request to continue an experiment that has failed, stopped or completed."""
+    """Request to continue an experiment that has failed, stopped or completed.
+
+    The fields from `participants` on replace those of the experiment's request. They need `v` 2, so
+    that an earlier coordinator rejects the request instead of ignoring them.
+    """
+
+    VERSION: ClassVar[int] = 2
 
     request_id: Id | None = Field(
         default=None, description="identifies the response in `last_resume`, and a repeated request"
@@ -942,6 +949,26 @@ class ExperimentResume(Message):
         description="new total privacy budget, including what was spent; required to extend a "
         "private experiment",
     )
+    participants: Annotated[tuple[Id, ...], Field(max_length=MAX_PARTICIPANTS)] | None = None
+    among: Among | None = None
+    k_of_n: int | None = Field(default=None, ge=1, le=MAX_SAFE_INT)
+    at_least: int | None = Field(default=None, ge=1, le=MAX_PARTICIPANTS)
+    participants_per_round: int | None = Field(default=None, ge=1, le=MAX_PARTICIPANTS)
+    reserve: Annotated[tuple[Id, ...], Field(max_length=MAX_RESERVE)] | None = None
+    on_timeout: OnTimeout | None = Field(default=None, strict=False)
+    min_updates: int | None = Field(default=None, ge=1, le=MAX_SAFE_INT)
+
+    @property
+    def selection(self) -> dict[str, Any]:
+        """The participant and quorum settings that the request changes, by field name."""
+        own = ("v", "request_id", "rounds", "epsilon")
+        return {name: value for name, value in self if value is not None and name not in own}
+
+    @model_validator(mode="after")
+    def _check_version(self) -> Self:
+        if self.selection and self.v == 1:
+            raise ValueError(f'{next(iter(self.selection))} requires "v": 2')
+        return self
 
 
 class ResumeOutcome(MessagePart):
@@ -1028,6 +1055,11 @@ class ExperimentState(Message):
     )
     last_resume: ResumeOutcome | None = Field(
         default=None, description="response to the latest request to resume it"
+    )
+    removed_devices: tuple[Id, ...] | None = Field(
+        default=None,
+        description="the removed devices without which it could not continue; `message` then has "
+        "the command that resumes it",
     )
     next_round_at: str | None = Field(
         default=None, description="next scheduled time, in the request's time zone"

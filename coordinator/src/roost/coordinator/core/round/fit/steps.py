@@ -8,6 +8,7 @@ from roost.chassis.core import Connected, TimerFired
 from roost.chassis.effects import ClearTimer, note
 from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropSpools
+from roost.coordinator.core.events import PropletPresenceCleared
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit import attempts, supervision
 from roost.coordinator.core.round.fit.effects import (
@@ -26,6 +27,7 @@ from roost.coordinator.core.round.fit.state import FIT, SUM_REPORTS, TOTAL, FitR
 from roost.coordinator.core.round.participants import AcceptedUpdate
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
+    REMOVED_FAILURE,
     build_cancel_request,
     record_failure,
 )
@@ -200,6 +202,13 @@ def _task_changed(context: RoundContext, event: SumTaskChanged) -> None:
         attempts.retry(context, f"{name}: {task.failure_text}", may_be_cache_miss=is_exit)
 
 
+def _device_removed(context: RoundContext, event: PropletPresenceCleared) -> None:
+    """Fail a fit that has lost a device, because all its sums must be over the same devices."""
+    if context.participant(event.proplet_id) is not None:
+        record_failure(context, event.proplet_id, REMOVED_FAILURE)
+        attempts.update_run(context, failure=f"{event.proplet_id} was removed")
+
+
 def _describe_refusal(context: RoundContext, device: str, failure_text: str) -> str:
     """Explain a refusal. Only an owner's consent to trees allows the topics of fits."""
     if _REFUSED_TOPIC not in failure_text:
@@ -264,6 +273,7 @@ HANDLERS: Final[Mapping[type[Any], Callable[[RoundContext, Any], None]]] = {
     AnswerOffered: _offered,
     AnswerArrived: _arrived,
     Connected: _connected,
+    PropletPresenceCleared: _device_removed,
     TimerFired: _timer_fired,
 }
 """The handlers of an open round that is a fit."""

@@ -1,0 +1,124 @@
+"""Building a request to resume an experiment, with the device selection and checks of a start."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from roost.client.errors import UsageError
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.defaults import (
+    RequestFields,
+    build_request,
+    parse_sample_size,
+    resolve_labels,
+)
+from roost.client.requests.partners import check_training_partners
+from roost.client.requests.sum_quorum import check_sum_quorum
+from roost.client.requests.validation import (
+    assume_approved,
+    check_devices,
+    check_required_secure_aggregation,
+)
+from roost.client.state.queries import list_labeled_presences
+from roost.client.state.service_faults import Notify
+from roost.protocol.round.messages import ExperimentResume, ExperimentStart, ExperimentState
+from roost.protocol.round.planning.quorum import count_sample, dataset_name, exclude_spare_devices
+from roost.protocol.round.planning.resume import apply_resume, apply_sum_policies
+from roost.protocol.task.presence import Presence
+from roost.protocol.task.projects import project_digest
+
+_SAMPLE: Final = "participants_per_round"
+
+
+def stored_request(state: ExperimentState) -> ExperimentStart | None:
+    """Return an experiment's request, or None if the request is too large for its state."""
+    try:
+        fields = {**(state.order or {}), "experiment_id": state.experiment_id}
+        return build_request(ExperimentStart, fields)
+    except UsageError:
+        return None
+
+
+def select_matching(request: ExperimentStart, presences: Iterable[Presence]) -> list[str]:
+    """Return the devices that a request names, or the known ones that match its selector."""
+    if (among := request.among) is None:
+        return list(request.participants)
+    matching = (
+        device.proplet_id
+        for device in presences
+        if device.has_labels(among.labels) and among.mount in (None, *device.mounts)
+    )
+    return exclude_spare_devices(matching, request.test_on, request.reserve or ())
+
+
+def prepare_resume(
+    wire: BrokerConnection,
+    earlier: ExperimentStart | None,
+    fields: RequestFields,
+    selection: RequestFields | None,
+    tell: Notify | None,
+) -> ExperimentResume:
+    """Build a request to resume an experiment, and check the devices that it selects.
+
+    Args:
+        wire: The broker connection.
+        earlier: The experiment's request. If it is None, only the coordinator checks the devices.
+        fields: The request's id and its new totals.
+        selection: The participant and quorum options that change, as fields of a start request.
+        tell: Receives warnings about devices that cannot take part.
+
+    Raises:
+        RoostError: If the request is invalid or bound to fail.
+    """
+    given = {name: value for name, value in (selection or {}).items() if value is not None}
+    if not given:
+        return build_request(ExperimentResume, fields)
+    presences = list_labeled_presences(wire)
+    given = _resolve_selector(wire, earlier, parse_sample_size(given))
+    fields = {**fields, **given, "v": ExperimentResume.VERSION}
+    if isinstance(share := given.get(_SAMPLE, 1), float | None):  # None means all devices.
+        if earlier is None:
+            raise UsageError("this experiment lists so many devices that --per-round needs a count")
+        changed = apply_resume(earlier, build_request(ExperimentResume, {**fields, _SAMPLE: None}))
+        count = len(select_matching(changed, presences))
+        fields[_SAMPLE] = count_sample(share or count, count)
+    options = build_request(ExperimentResume, fields)
+    if earlier is not None:
+        _check_devices(wire, apply_resume(earlier, options), presences, tell)
+    return options
+
+
+def _resolve_selector(
+    wire: BrokerConnection, earlier: ExperimentStart | None, given: RequestFields
+) -> RequestFields:
+    """Turn labels into a selector if devices are chosen before each round, and else into names."""
+    stored = earlier.model_dump(mode="json") if earlier else {}
+    if not (labels := given.pop("labels", None)):
+        return given
+    if "participants" in given:
+        raise UsageError("specify either labels or participants, not both")
+    if given.get("at_least") or stored.get("at_least"):
+        mount = stored["hyperparams"].get("dataset") if stored else None
+        return {**given, "among": {**(stored.get("among") or {"mount": mount}), "labels": labels}}
+    image = stored.get("task_wasm_image")
+    query = {
+        "labels": labels,
+        "test_on": stored.get("test_on"),
+        "reserve": given.get("reserve", stored.get("reserve")),
+        "task_wasm_image": None if image and project_digest(image) else image,
+    }
+    return {**given, "participants": resolve_labels(wire, query)["participants"]}
+
+
+def _check_devices(
+    wire: BrokerConnection, request: ExperimentStart, known: list[Presence], tell: Notify | None
+) -> None:
+    """Apply the checks of a start to the known devices of a resumed request."""
+    mount, names = dataset_name(request), set(select_matching(request, known))
+    selected = [device for device in known if device.proplet_id in names]
+    request = apply_sum_policies(request, (device.sums_of.get(mount, 0) for device in selected))
+    preview = request.model_copy(update={"participants": tuple(d.proplet_id for d in selected)})
+    presences = assume_approved(preview, known)
+    check_sum_quorum(preview, tell, is_at_least_explicit=False)
+    check_required_secure_aggregation(preview, presences)
+    check_devices(preview, presences, tell=tell)
+    check_training_partners(wire, preview, presences, mount)

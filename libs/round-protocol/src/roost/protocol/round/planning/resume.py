@@ -1,0 +1,93 @@
+"""The participants and quorum of a resumed experiment, for clients and the coordinator."""
+
+from collections.abc import Container, Iterable
+from typing import Any, Final
+
+from roost.protocol.round.messages import (
+    MAX_PARTICIPANTS,
+    ExperimentResume,
+    ExperimentStart,
+    UpdateType,
+)
+from roost.protocol.round.planning.quorum import choose_quorum, find_required_sum_size, has_quorum
+from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
+
+_MAX_NAMES_IN_COMMAND: Final = 20
+
+
+def apply_resume(request: ExperimentStart, options: ExperimentResume) -> ExperimentStart:
+    """Return a request with the participant and quorum settings of a resume (EXP-086).
+
+    A quorum of all participants stays that. Any other count that the resume omits is lowered to
+    what its devices can reach. The size of a secure sum is never lowered.
+    """
+    given = options.selection
+    if not given:
+        return request
+    after = request.model_copy(update=_choose_devices(request, options) | given)
+    devices = len(after.participants) if after.among is None else MAX_PARTICIPANTS
+    available = devices + len(after.reserve or ())
+    sample = options.participants_per_round or _at_most(request.participants_per_round, devices)
+    k_of_n = options.k_of_n
+    if k_of_n is None and not _needs_all(request):
+        k_of_n = min(request.k_of_n, sample or available)
+    # With a readiness rule, the number of devices is known only when a round starts.
+    quorum = choose_quorum(MAX_PARTICIPANTS if after.at_least else devices, sample, k_of_n)
+    at_least = options.at_least or _at_most(request.at_least, options.k_of_n or available)
+    min_updates = min(request.min_updates, quorum.k_of_n, at_least or quorum.k_of_n)
+    counts = {"at_least": at_least, "min_updates": options.min_updates or min_updates}
+    standby = {} if after.reserve else {"reserve": None, "reserve_after_s": None}
+    return after.model_copy(update={**quorum._asdict(), **counts, **standby})
+
+
+def _choose_devices(request: ExperimentStart, options: ExperimentResume) -> dict[str, Any]:
+    """Return the settings that a new list of participants, or a new selector, replaces."""
+    if options.participants is None:
+        return {} if options.among is None else {"participants": ()}
+    reserve = tuple(name for name in request.reserve or () if name not in options.participants)
+    return {"among": None, "reserve": reserve}
+
+
+def _needs_all(request: ExperimentStart) -> bool:
+    """Return whether a request's rounds wait for every device that they invite."""
+    invited = request.participants_per_round or len(request.participants)
+    return request.k_of_n in (invited, MAX_PARTICIPANTS)
+
+
+def _at_most(count: int | None, limit: int) -> int | None:
+    return count and min(count, limit)
+
+
+def apply_sum_policies(request: ExperimentStart, minimums: Iterable[int]) -> ExperimentStart:
+    """Return a request with secure sums as large as the `minimums` that owners require."""
+    size = find_required_sum_size(
+        minimums, request.sum_of, request.update_type, allows_stale=bool(request.max_staleness)
+    )
+    summed = {"update_type": UpdateType.SUM, "sum_of": size}
+    return request if size is None else request.model_copy(update=summed)
+
+
+def find_needed_devices(request: ExperimentStart, removed: Container[str]) -> list[str]:
+    """Return the removed devices that a request names, if it cannot continue without them."""
+    lost = [name for name in (*request.participants, *(request.reserve or ())) if name in removed]
+    unsampled = request.model_copy(update={"participants_per_round": None})  # Samples skip them.
+    has_participants = any(name not in removed for name in request.participants)
+    can_continue = request.among is not None or (
+        has_participants and has_quorum(unsampled, set(lost))
+    )
+    return [] if can_continue else lost
+
+
+def advise_resume(request: ExperimentStart, removed: Container[str]) -> str:
+    """Return the advice, with its command, for an experiment that needs removed devices."""
+    left = [name for name in request.participants if name not in removed]
+    is_summed = request.update_type is UpdateType.SUM
+    fewest = (request.sum_of or MIN_SUM_DEVICES) if is_summed else 1
+    command = f"roost experiment resume {request.experiment_id}"
+    if len(left) < fewest:
+        names = ",".join([*left, *["NEW"] * (fewest - len(left))])
+        cause = f"its secure sums need {fewest} devices, so " if is_summed else ""
+        return f"{cause}replace NEW with another device in `{command} --on {names}`"
+    is_short = len(left) <= _MAX_NAMES_IN_COMMAND
+    option = f"--on {','.join(left)}" if is_short else f"-k {len(left)}"
+    return f"continue with `{command} {option}`"

@@ -1,0 +1,143 @@
+"""The participant and quorum options of a resume, from each front end to the coordinator's core."""
+
+import pytest
+from roost.chassis.effects import Publish
+from roost.cli.options import CommandContext
+from roost.client.errors import RoostError
+from roost.client.experiment_control import describe_affected_experiments
+from roost.coordinator.core.events import ExperimentStopRequested, RequestRejected
+from roost.protocol.round import topics
+from roost.protocol.round.messages import ExperimentResume
+from roost.wire.refusal import RejectedError
+
+from tests.dashboard import messages
+from tests.dashboard.conftest import DashboardHarness
+
+from .test_plan_parity import V2, Site
+
+STATE = topics.EXPERIMENT_STATE.format(experiment_id="x")
+BY_LABEL = {"participants": (), "among": {"labels": {"room": "lab"}}, "at_least": 3}
+
+
+class ResumingSite(Site):
+    """A site whose coordinator also receives requests to resume."""
+
+    def start(self, *, is_stopped=True, **fields):
+        """Start the experiment `x` on a reset site, and return it."""
+        self.reset()
+        listed = {"participants": tuple("abcd"), "k_of_n": 4, "at_least": None}
+        image = {"task_wasm_image": "program:p", "model_uri": V2}
+        self.core.start_experiment(experiment_id="x", **{**listed, **image, **fields})
+        if is_stopped:
+            self.core.handle(ExperimentStopRequested(self.core.now, "x", "enough", now=True))
+        self._relay(STATE)
+        return self.harness.watch.sharing.roost().experiments("x")
+
+    def _receive(self, received, token):
+        super()._receive(received, token)
+        if topics.EXPERIMENT_RESUME.match(received.topic):
+            try:
+                event = self._decode(received, self.core.now)
+            except RejectedError as error:
+                event = RequestRejected(self.core.now, error.refusal, error.detail)
+            self.core.handle(event)
+            self._relay(STATE)
+            self._relay(topics.COORDINATOR_STATE.template)
+
+    def settings(self, names):
+        """Return some fields of the experiment's request."""
+        order = self.core.experiment("x").order
+        return {name: order.get(name) for name in names}
+
+
+@pytest.fixture(scope="module")
+def site():
+    return ResumingSite(DashboardHarness())
+
+
+@pytest.mark.parametrize(
+    ("flags", "keywords", "expected"),
+    [
+        ("--on a,b", {"participants": ["a", "b"]}, {"participants": ["a", "b"], "k_of_n": 2}),
+        ("--on room=lab", {"labels": {"room": "lab"}}, {"participants": list("abc"), "k_of_n": 3}),
+        (
+            "--on room=lab --at-least 2",
+            {"labels": {"room": "lab"}, "at_least": 2},
+            {"participants": [], "among": {"labels": {"room": "lab"}}, "at_least": 2},
+        ),
+        ("--per-round 60%", {"per_round": "60%"}, {"participants_per_round": 3, "k_of_n": 3}),
+        (
+            "--on a,b --reserve c -k 2 --on-timeout aggregate --min-updates 2",
+            {"participants": ["a", "b"], "reserve": ["c"], "k": 2}
+            | {"on_timeout": "aggregate", "min_updates": 2},
+            {"reserve": ["c"], "k_of_n": 2, "on_timeout": "aggregate", "min_updates": 2},
+        ),
+    ],
+)
+def test_command_sdk_and_rest_api_change_the_same_settings(
+    site, roost, monkeypatch, flags, keywords, expected
+):
+    """EXP-086."""
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    site.start()
+    result = roost("experiment", "resume", "x", "--detach", *flags.split())
+    assert (result.code, site.settings(expected)) == (0, expected), result
+
+    site.start().resume(**keywords)
+    assert site.settings(expected) == expected
+
+    site.start()
+    fields = {"k": "k_of_n", "per_round": "participants_per_round"}
+    body = {fields.get(name, name): value for name, value in keywords.items()}
+    response = site.harness.call("POST", "/api/v1/experiments/x/resume", json=body)
+    assert (response.status_code, site.settings(expected)) == (200, expected), response.text
+
+
+def test_added_device_whose_owner_requires_noise_is_rejected_before_the_request(site):
+    """EXP-086."""
+    experiment = site.start()
+    card = {"runtimes": ("program",), "programs": ("p",), "mounts": ("train",)}
+    budgets = {"train": {"epsilon": 3, "delta": 1e-5}}
+    site.harness.publish(messages.presence("strict", **card, budgets=budgets))
+    with pytest.raises(RoostError, match=r"strict cannot take part: .*privacy budget"):
+        experiment.resume(participants=["a", "strict"])
+    site.harness.broker.route(Publish("proplets/strict/presence", retain=True))
+    assert not [topic for topic in site.sent if topic.endswith("/resume")]
+
+
+def test_earlier_coordinator_refuses_new_devices_instead_of_ignoring_them(site, monkeypatch):
+    """EXP-086."""
+    experiment = site.start()
+    with monkeypatch.context() as patch:
+        patch.setattr(site, "_decode", lambda received, _: EarlierResume.decode(received.payload))
+        with pytest.raises(RoostError, match="upgrade the coordinator"):
+            experiment.resume(participants=["a"])
+    assert experiment.resume().state == "running"
+
+
+class EarlierResume(ExperimentResume):
+    """The request as Roost 0.5.0 reads its version."""
+
+    VERSION = 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "effect"),
+    [
+        (
+            {},
+            "needs c, so it fails by its next round; continue with `roost experiment resume x --on",
+        ),
+        ({"k_of_n": 3}, "continues without c"),
+        ({"k_of_n": 2, "participants_per_round": 2}, "continues without c; if its current round"),
+        ({"participants": ("a",), "k_of_n": 1, "test_on": "c"}, "continues without c, and so"),
+        (BY_LABEL, "now waits for another device; to continue with fewer, run"),
+        ({"participants": ("a",), "k_of_n": 1}, None),
+    ],
+)
+def test_removal_names_its_effect_on_each_running_experiment(site, fields, effect):
+    """EXP-087."""
+    site.start(is_stopped=False, **fields)
+    with site.harness.watch.sharing.wire() as wire:
+        lines = describe_affected_experiments(wire, "c")
+    assert [line.startswith(f"experiment x {effect}") for line in lines] == [True] * bool(effect)

@@ -1,0 +1,259 @@
+"""Rounds and experiments that lose a device permanently, and resuming them with other devices."""
+
+import pytest
+from roost.coordinator.core.effects import SendAlert
+from roost.coordinator.core.events import FleetPageRead, PropletPresenceCleared, SecureSumFinished
+from roost.coordinator.core.planning import removed_devices
+from roost.protocol.task.secure_sum.sums import ABANDON_SUM
+from roost.protocol.task.state import TaskStatus
+
+from tests.coordinator.fit_fleet import FitFleet
+from tests.coordinator.fleet import Fleet
+
+from .test_privacy_accounting import rounds
+from .test_resume import SCORE, cancellations, notices, play, private, resume, started, stop
+
+
+def remove(fleet, *names):
+    for name in names:
+        fleet.take_offline(name)
+        fleet.handle(PropletPresenceCleared(fleet.now, name))
+    return fleet
+
+
+def resume_on(fleet, devices, **options):
+    return resume(fleet, v=2, participants=tuple(devices), **options)
+
+
+def deliver_masked(fleet, devices, round_id="e:0001"):
+    for device in devices:
+        fleet.task(device, TaskStatus.SUCCEEDED, round_id)
+    return fleet
+
+
+def test_experiment_that_needs_a_removed_device_fails_at_once_with_the_command_to_continue():
+    """EXP-087, ROUND-038."""
+    fleet = remove(play(started("abc"), evaluation=SCORE), "c")
+    state = fleet.experiment("e")
+    advice = "it needs the removed device c; continue with `roost experiment resume e --on a,b`"
+    assert (state.state, state.message, state.measuring) == ("failed", advice, False)
+    assert state.removed_devices == ("c",)
+    assert [alert.text for alert in fleet.effects_of(SendAlert)] == [
+        f"experiment e failed: {advice}"
+    ]
+    assert "c: proplet_removed" in fleet.outcome("e:0002").message
+
+
+def test_resume_without_the_removed_device_keeps_the_record():
+    """EXP-086."""
+    fleet = remove(play(started("abc")), "c")
+    assert resume_on(fleet, "ab") is None
+    assert "a round now needs 2 updates from a, b" in notices(fleet)
+    assert fleet.starts["e:0003"].model_uri == fleet.versions[1].topic
+    state = play(fleet, 2).experiment("e")
+    assert (state.state, state.rounds_completed, state.removed_devices) == ("completed", 3, None)
+    assert (state.order["participants"], state.order["k_of_n"]) == (["a", "b"], 2)
+
+
+def test_resume_with_fewer_devices_keeps_the_privacy_spend():
+    """EXP-086."""
+    fleet = remove(play(private(total=50.0, devices="abc")), "c")
+    resume_on(fleet, "ab")
+    assert play(fleet, 2).versions[-1].privacy == rounds(4)
+
+
+def test_resume_that_still_needs_a_removed_device_is_refused_after_a_restart():
+    """EXP-087."""
+    fleet = started("abc")
+    stop(fleet)
+    remove(fleet, "c").restart()
+    fleet.connect_and_sync("a", "b")
+    assert "continue with `roost experiment resume e --on a,b`" in resume(fleet)
+    assert resume(fleet, v=2, k_of_n=2) is None
+    assert fleet.invited_names("e:0002") == "ab"
+
+
+@pytest.mark.parametrize(
+    ("fields", "problem"),
+    [
+        ({"participants": ("a", "typo")}, "unknown devices: typo"),
+        ({"reserve": ("typo",)}, "unknown devices: typo"),
+        ({"participants": ("a",), "k_of_n": 2}, "k_of_n is 2, but only 1 are invited"),
+    ],
+)
+def test_invalid_selection_is_refused_and_changes_nothing(fields, problem):
+    """EXP-086."""
+    fleet = started()
+    stop(fleet)
+    assert problem in resume(fleet, v=2, **fields)
+    assert fleet.experiment("e").order["participants"] == ["a", "b"]
+
+
+def test_device_that_is_enrolled_again_takes_part_again():
+    """ROUND-038."""
+    fleet = remove(started("abc"), "c", "c")
+    fleet.bring_online("c")
+    assert resume(fleet) is None
+    assert play(fleet, 3).experiment("e").state == "completed"
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"k_of_n": 2},
+        {"k_of_n": 2, "choose": "fair"},
+        {"k_of_n": 3, "on_timeout": "aggregate"},
+        {"k_of_n": 3, "at_least": 2},
+    ],
+    ids=str,
+)
+def test_later_rounds_do_not_invite_a_removed_device(fields):
+    """EXP-087."""
+    fleet = remove(started("abc", **fields), "c")
+    fleet.train("e:0001", "a", "b")
+    fleet.advance_time(2)
+    assert sorted(fleet.invited_names("e:0002")) == ["a", "b"]
+    assert play(fleet, 2).experiment("e").state == "completed"
+
+
+def test_samples_skip_a_removed_device():
+    """EXP-087."""
+    fleet = started("abc", participants_per_round=2, k_of_n=2, rounds=6)
+    (spare,) = set("abc") - set(fleet.invited_names("e:0001"))
+    play(remove(fleet, spare), 6)
+    assert not any(spare in start.participants for start in fleet.starts.values())
+
+
+def test_device_that_is_removed_after_its_update_fails_only_the_next_round():
+    """EXP-087."""
+    fleet = started()
+    fleet.train("e:0001", "b")
+    remove(fleet, "b").train("e:0001", "a")
+    state = fleet.experiment("e")
+    assert (state.state, state.rounds_completed, state.removed_devices) == ("failed", 1, ("b",))
+
+
+def test_scheduled_experiment_fails_without_waiting_for_its_next_time():
+    """EXP-087."""
+    fleet = started(at_least=2, cron="0 2 * * *")
+    remove(fleet, "b").advance_time(0.1)
+    assert fleet.experiment("e").removed_devices == ("b",)
+    assert resume_on(fleet, "a") is None
+    assert fleet.experiment("e").order["at_least"] == 1
+
+
+def test_round_continues_without_a_participant_that_was_removed_before_it_started():
+    """ROUND-038."""
+    fleet = remove(Fleet().connect_and_sync("a", "b"), "b")
+    fleet.start_round("r", "ab", 1)
+    fleet.task("b", TaskStatus.QUEUED, "r")
+    assert fleet.state("r").failed["b"].startswith("proplet_removed")
+    assert cancellations(fleet) == {"r:b": "the device was removed"}
+
+
+def test_round_that_needs_a_removed_participant_does_not_open():
+    """ROUND-038."""
+    fleet = remove(Fleet().connect_and_sync("a", "b"), "b")
+    fleet.start_round("r", "ab", 2)
+    assert fleet.outcome("r").message.startswith("removed proplets: b")
+    assert fleet.round("r").base is None
+
+
+def test_device_that_a_fleet_page_omits_is_not_removed():
+    """The manager omits a device whose presence the broker has lost (ROUND-038)."""
+    fleet = started()
+    fleet.handle(
+        FleetPageRead(fleet.now, (PropletPresenceCleared(fleet.now, "b"),), is_listing=False)
+    )
+    assert play(fleet, 3).experiment("e").state == "completed"
+
+
+def test_only_the_latest_removals_are_stored(monkeypatch):
+    """ROUND-038."""
+    monkeypatch.setattr(removed_devices, "MAX_REMOVED", 2)
+    assert remove(Fleet(), *"abc").states.get("removed", "") == ("b", "c")
+
+
+def test_sum_does_not_wait_for_a_removed_member_of_its_committee():
+    """ROUND-038."""
+    fleet = remove(deliver_masked(started("abc", update_type="sum"), "abc"), "c")
+    assert "too few devices remain to unmask" in fleet.outcome("e:0001").message
+    assert "need 3 devices, so replace NEW" in fleet.message
+    fleet.bring_online("d")
+    assert "needs at least 3 participants" in resume_on(fleet, "ab")
+    assert resume_on(fleet, "abd") is None
+
+
+def test_open_sum_stays_masked_when_a_removal_fails_its_round():
+    """EXP-088."""
+    fleet = remove(deliver_masked(started("abcde", update_type="sum"), "abc"), "e")
+    assert cancellations(fleet)["e:0001:d"] == ABANDON_SUM
+    assert resume_on(fleet, "abcd") is None
+
+
+def test_version_whose_sum_was_unmasked_is_not_summed_again_without_one_device():
+    """The second sum would reveal that device's update (EXP-088)."""
+    fleet = remove(deliver_masked(started("abcde", update_type="sum"), "abcd"), "e")
+    assert "could reveal the data of d" in resume_on(fleet, "abc")
+    for smaller in ({"k_of_n": 3}, {"at_least": 3}, {"participants_per_round": 3}):
+        assert "could reveal the data of" in resume_on(fleet, "abcd", **smaller)
+    assert resume_on(fleet, "abcd", k_of_n=4) is None
+
+
+def test_sum_over_enough_other_devices_reveals_no_single_update():
+    """EXP-088."""
+    fleet = remove(deliver_masked(started("abcde", update_type="sum"), "abcd"), "e")
+    fleet.bring_online(*"xyz")
+    assert "could reveal the data of x" in resume_on(fleet, "abcdx")
+    assert resume_on(fleet, "abcdxyz") is None
+
+
+def test_resume_with_the_same_devices_warns_of_an_earlier_sum_without_one():
+    """Released programs resume in this way after a fix (EXP-088)."""
+    fleet = deliver_masked(started("abcd", update_type="sum"), "abc")
+    fleet.task("d", TaskStatus.FAILED, "e:0001", "exit_code")
+    fleet.handle(SecureSumFinished(fleet.now, "e:0001", ("d",), None))
+    fleet.advance_time(3)
+    assert resume(fleet) is None
+    assert "could reveal the data of d" in notices(fleet)[0]
+
+
+def test_added_device_brings_its_owners_requirement_of_secure_sums():
+    """EXP-086."""
+    fleet = started("abc")
+    stop(fleet)
+    fleet.bring_online("d", min_sum_devices={"train": 4})
+    assert "needs at least 4 participants" in resume_on(fleet, "abd")
+    assert resume_on(fleet, "abcd") is None
+    assert (fleet.starts["e:0002"].update_type, fleet.starts["e:0002"].sum_of) == ("sum", 4)
+
+
+def test_masked_fit_is_not_repeated_without_a_device_that_was_in_its_sums(tmp_path):
+    """The difference between the two fits' histograms would be that device's (EXP-088)."""
+    fleet = FitFleet(folder=tmp_path, names="abcd").start_fit()
+    while not fleet.experiment("e").fit or not fleet.experiment("e").fit.sums:
+        fleet.run_sums()
+    remove(fleet, "stranger", "d")
+    assert "d was removed" in fleet.outcome("e:0001").message
+    assert "it cannot be resumed, because a secure sum over a, b, c, d" in fleet.message
+    assert "could reveal the data of d" in resume_on(fleet, "abc")
+
+
+def test_unmasked_fit_starts_again_without_a_removed_device(tmp_path):
+    """EXP-087."""
+    fleet = remove(FitFleet(folder=tmp_path, names="ab").start_fit(), "b")
+    assert fleet.message.endswith("`roost experiment resume e --on a`")
+    assert resume_on(fleet, "a") is None
+    fleet.advance_time(0)
+    assert fleet.requests[-1].devices == ("a",)
+
+
+@pytest.mark.parametrize(("devices", "counts_rows"), [("ab", False), ("abd", True)])
+def test_rows_are_counted_again_only_if_a_resume_adds_a_device(devices, counts_rows):
+    """EXP-086."""
+    fleet = remove(play(private(total=50.0, devices="abc")), "c")
+    fleet.bring_online("d")
+    assert resume_on(fleet, devices) is None
+    fleet.advance_time(2)
+    counts = [start for name, start in fleet.starts.items() if name.startswith("rows-")]
+    assert [start.participants for start in counts] == [tuple(devices)] * counts_rows
