@@ -38,7 +38,7 @@ def prepare(monkeypatch):
         monkeypatch.setattr(model_builder, "model_index", Mock())
         monkeypatch.setattr(model_builder, "check_guest_can_train", Mock(return_value=None))
         header = Mock(metadata=metadata)
-        monkeypatch.setattr(model_builder, "fetch_header", Mock(return_value=header))
+        monkeypatch.setattr("roost.client.requests.draft.fetch_header", Mock(return_value=header))
         notes = []
         request = {"model_uri": "fl/models/t_v0", "participants": ["a"]}
         model_builder.prepare_tabular_request(Mock(tell=notes.append), "t", request)

@@ -12,7 +12,8 @@ from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests import differential_privacy, guest_checks, model_defaults
 from roost.client.requests.defaults import apply_defaults
-from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.messages import ModelIndex, ModelLine, RoundComplete, RoundStatus
+from roost.protocol.round.privacy import Spent
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
@@ -89,7 +90,13 @@ def test_the_epsilon_notice_names_the_unit(
 ) -> None:
     """A row of a series is in many windows, so the guarantee does not hold for it (DP-019)."""
     serve_graph(monkeypatch, "mse", **declared)
-    monkeypatch.setattr(differential_privacy, "_count_rows", lambda *_, **__: (540.0, 1, ()))
+    counted = RoundComplete.model_construct(
+        outcome=RoundStatus.COMPLETED,
+        updates=1,
+        base_evaluation={"num_samples": 540.0},
+        privacy=Spent.model_construct(gaussian=()),
+    )
+    monkeypatch.setattr(differential_privacy, "round_changes", lambda *_, **__: [counted])
     notes: list[str] = []
     hyperparams = {"epochs": 0.5, "dp_sgd": {"clip": 2}}  # valid only before calibration
     apply_defaults(wire, {**REQUEST, "epsilon": 8, "hyperparams": hyperparams}, tell=notes.append)

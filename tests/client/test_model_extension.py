@@ -4,10 +4,13 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from roost.client import training_requests
 from roost.client.errors import UsageError
+from roost.client.requests.draft import Draft, QueryContext
 from roost.client.tabular import model_extension
 from roost.client.tabular.device_queries import TableQuery, TableQueryReplies
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
+from roost.protocol.round.planning.steps import Step
 from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.topics import MODEL
 from roost.tables import Schema
@@ -21,7 +24,11 @@ class _Site:
         self.tables, self.versions, self.classes, self.promotions = tables, [], [], ()
         self.surveyed, self.notes = [], []
         self.add(None, ("no", "yes"), "init")
-        cards = [SimpleNamespace(proplet_id=name, mounts=["m"], budgets={}) for name in tables]
+        cards = [
+            SimpleNamespace(proplet_id=name, mounts=["m"], budgets={}, sums_of={})
+            for name in tables
+        ]
+        self.cards = cards
         fakes = {
             "fetch_header": lambda _, version, __: Mock(metadata={"schema": self.schema(version)}),
             "find_version": lambda *_: self.versions[-1],
@@ -29,16 +36,19 @@ class _Site:
             "experiment_states": lambda _: [],
             "online_proplets": lambda *_, **__: [*tables],
             "list_retained": lambda *_: cards,
-            "required_secure_sum_devices": lambda *_: None,
             "find_incompatible_devices": self.check,
             "query_devices": self.survey,
-            "apply_defaults": Mock(),
             "_publish": lambda _, source, extension, __: self.add(
                 source.version, (*self.classes[source.version], *extension.classes), "extend-1"
             ),
         }
         for name, fake in fakes.items():
             monkeypatch.setattr(model_extension, name, fake)
+        monkeypatch.setattr("roost.client.requests.draft.fetch_header", fakes["fetch_header"])
+        self.complete = Mock()
+        monkeypatch.setattr(Draft, "complete", lambda draft: self.complete(draft.fields))
+        monkeypatch.setattr(training_requests, "fetch_common_dictionary", lambda *_: None)
+        monkeypatch.setitem(training_requests._TABLE_STEPS, Step.CHECK_TABLES, Mock())
 
     def add(self, parent, classes, publish_id):
         number, sha = len(self.versions), "11" * 32
@@ -77,8 +87,11 @@ class _Site:
         )
 
     def base_of(self, **request):
-        context = Mock(tell=self.notes.append)
-        return model_extension.extend_for_training(context, "m", request).get("model_uri")
+        """Run a request's plan, and return the version that it has moved to, if any."""
+        context = QueryContext(Mock(), 1, self.notes.append)
+        draft = Draft.of(context, {"data": "m", "model_uri": "m", **request})
+        training_requests._plan_tables(draft, "m").run()
+        return None if draft.model == "m" else draft.model
 
 
 def test_a_table_with_other_columns_causes_no_survey(monkeypatch):
@@ -94,11 +107,11 @@ def test_only_fitting_tables_are_surveyed_and_only_for_classes(monkeypatch):
 
 def test_a_refused_request_publishes_no_extension(monkeypatch):
     site = _Site(monkeypatch, a=["no", "jam"])
-    model_extension.apply_defaults.side_effect = UsageError("invalid hyperparameters")
+    site.complete.side_effect = UsageError("invalid hyperparameters")
     with pytest.raises(UsageError, match="invalid hyperparameters"):
         site.base_of(hyperparams={"lr": -1, "class_weight": {"jam": 2}})
     assert len(site.versions) == 1
-    checked = model_extension.apply_defaults.call_args.args[1]
+    checked = site.complete.call_args.args[0]
     assert checked["hyperparams"] == {"dataset": "m", "lr": -1}  # Version 0 lacks the class jam.
 
 
@@ -137,7 +150,6 @@ def trees(monkeypatch):
     replies = TableQueryReplies({"a": {"inputs": [ward], "output": {"name": "pay"}}})
     site.schema, site.publish = lambda _: schema.to_json(), Mock(return_value=site.versions[0])
     monkeypatch.setattr(model_extension, "_publish", site.publish)
-    monkeypatch.setattr(model_extension, "fetch_common_dictionary", lambda *_: None)
     answers = {("categories", "ward"): replies}
     monkeypatch.setattr(
         model_extension, "query_devices", lambda _, query, *__, inputs: answers[query, *inputs]
@@ -151,9 +163,9 @@ def test_a_refit_gains_a_new_category(trees):
     assert trees.publish.call_args.args[2].categories == {"ward": ("east",)}
 
 
-def test_a_refit_without_a_survey_names_the_manual_step(trees, monkeypatch):
+def test_a_refit_without_a_survey_names_the_manual_step(trees):
     """TABLE-078."""
-    monkeypatch.setattr(model_extension, "required_secure_sum_devices", lambda *_: 3)
+    trees.cards[0].sums_of["m"] = 3
     trees.base_of()
     assert "`roost model extend m --category COLUMN=NAME`" in trees.notes[0]
     for pair, problem in ((("wing", "a"), "one of ward"), (("ward", "West"), "would not change")):

@@ -6,17 +6,20 @@ from unittest.mock import Mock
 import pytest
 from roost.boosting.settings import BoostingSettings
 from roost.cli.rounds.settings_export import format_settings
+from roost.client import training_requests
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import ModelHeader
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.requests.privacy_notices import preview_disclosures
+from roost.client.tabular import model_builder, model_extension
 from roost.client.tabular.model_builder import model_from_schema
 from roost.client.training_requests import complete_fields
 from roost.dashboard.core.data_egress import experiment_egress
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelIndex, ModelLine
 from roost.protocol.round.model_types.survey import may_survey
+from roost.protocol.round.planning.steps import Step
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.runtimes import INT32_SUMS, SUMS
@@ -68,13 +71,14 @@ def start(front_ends, built, monkeypatch):
         front_ends.harness.publish(model_index(**{name: architecture}))
         return first_version(name, architecture), devices
 
-    for module in ("trees.request", "tabular.model_builder"):
-        monkeypatch.setattr(f"roost.client.{module}.publish_tabular_model", build)
+    monkeypatch.setattr(model_builder, "publish_tabular_model", build)
+    table = ModelHeader({}, {"schema": SCHEMA.to_json()})
+    monkeypatch.setattr("roost.client.requests.draft.fetch_header", lambda *_: table)
+    for module in (model_builder, model_extension):
+        monkeypatch.setattr(module, "find_incompatible_devices", lambda *_, **__: {})
     for module in ("trees.request", "requests.guest_checks"):
         monkeypatch.setattr(f"roost.client.{module}.model_schema", lambda *_: SCHEMA)
-    monkeypatch.setattr("roost.client.trees.request.find_incompatible_devices", lambda *_: {})
     monkeypatch.setattr("roost.client.model_choice.fetch_header", lambda *_: HEADER)
-    monkeypatch.setattr("roost.client.trees.request.extend_base_model", lambda *args, **_: args[2])
     monkeypatch.setitem(parity.FIELD_NAMES, "arch", "architecture")
 
     def run(flags, options, c=DEVICE, d=None):
@@ -150,18 +154,13 @@ def test_either_spelling_of_secure_aggregation_stops_the_survey(
     start, monkeypatch, flags, options, is_surveyed
 ):
     """The client and, from the published request, the coordinator agree (TABLE-071)."""
-    decisions = []
-
-    def record_decision(_context, _index, request, *_, **__):
-        decisions.append(may_survey(request))
-        return dict(request)
-
-    monkeypatch.setattr("roost.client.trees.request.extend_base_model", record_decision)
+    survey = Mock()
+    monkeypatch.setitem(training_requests._TABLE_STEPS, Step.SURVEY_TABLES, survey)
     for outcome in start(f"--dataset t {flags}", {"data": "t", **options}):
         (request,) = outcome.published
         assert request["update_type"] == "sum"
-        decisions.append(may_survey(request))
-    assert set(decisions) == {is_surveyed}
+        assert may_survey(request) == is_surveyed
+    assert survey.called == is_surveyed
 
 
 @pytest.mark.parametrize("options", [{}, {"update_type": "sum"}])
@@ -230,7 +229,7 @@ def test_a_privacy_budget_is_refused_before_any_query(start, built):
 
 def test_an_owner_who_requires_secure_sums_gets_no_unmasked_check(start, monkeypatch):
     check = Mock(return_value={})
-    monkeypatch.setattr("roost.client.trees.request.find_incompatible_devices", check)
+    monkeypatch.setattr(model_builder, "find_incompatible_devices", check)
     start("--dataset t", {"data": "t"}, c={**DEVICE, "sums_of": {"t": 3}})
     assert check.call_args.args[3] == ["a", "b"]
 

@@ -1,16 +1,20 @@
 """The analyst's view of a delivery (PROJ-030, PROJ-031)."""
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from roost.client.errors import UsageError
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.packing import Project
-from roost.client.projects.requests import deliver_for_training
+from roost.client.projects.requests import plan_training_delivery
+from roost.client.requests.draft import QueryContext
 from roost.client.state.read_model import ReadModel
 from roost.client.tasks import Tasks
+from roost.client.training_requests import plan_request
 from roost.dashboard.core.overview import build_overview
 from roost.proplet.adapters.last_will import offline_presence
+from roost.protocol.round.preparation import PreparationError
 from roost.protocol.task.presence import Presence, image_reader_id
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, can_run_image
@@ -31,6 +35,10 @@ def device(name: str, *projects: ProjectStatus, **fields: Any) -> Presence:
     return Presence.decode(presence(name, **fields).payload)
 
 
+def is_over(progress: ApprovalProgress) -> bool:
+    return progress.quorum.is_wait_over(progress.states, "", waited_s=0, met_s=0, timeout_s=1)
+
+
 def test_progress_names_each_device_that_is_not_ready() -> None:
     devices = [
         device("a"),
@@ -45,18 +53,19 @@ def test_progress_names_each_device_that_is_not_ready() -> None:
         assert text in progress.describe()
     progress.update(device("c", status("failed")))
     assert "c: installation failed: no alpha" in progress.describe()
-    assert (progress.is_possible, progress.has_enough) == (True, False)
+    assert not is_over(progress)
     progress.update(device("b", status("rejected")))
-    assert not progress.is_possible
+    with pytest.raises(PreparationError, match="too few devices can run"):
+        is_over(progress)
     progress.update(device("b", status("ready")))
-    assert progress.has_enough
+    assert is_over(progress)
 
 
 def test_test_device_is_required_but_not_counted() -> None:
     for ready in ("a", "t"):
         progress = ApprovalProgress(DIGEST, {"a": device("a"), "t": device("t")}, 1, ["t"], ["t"])
         progress.update(device(ready, status("ready")))
-        assert not progress.has_enough
+        assert not is_over(progress)
 
 
 def test_images_of_deliveries_and_projects() -> None:
@@ -67,14 +76,16 @@ def test_images_of_deliveries_and_projects() -> None:
 
 def test_json_request_cannot_name_a_server_folder() -> None:
     """PROJ-032."""
-    assert deliver_for_training(None, {"project": "."}, None) == {"project": "."}
+    wire = Mock(**{"collect.return_value": [], "retained.return_value": None})
+    named = {"project": ".", "participants": ["a"]}
+    assert plan_request(QueryContext(wire, 1, print), named).delivery is None
     with pytest.raises(UsageError, match="not an image reference"):
         Tasks(None).submit({"image": "."})
 
 
 def test_invalid_request_fails_before_any_review() -> None:
     with pytest.raises(UsageError, match="rounds"):
-        deliver_for_training(
+        plan_training_delivery(
             None, {"experiment_id": "e", "project": Project("."), "rounds": 0}, None
         )
 

@@ -72,29 +72,19 @@ class ModelExtender:
         rules = find_model_type(stored.get("architecture")).extension
         if rules is None or (text := stored.get("schema")) is None:
             return {}
-        # Only sites that train table models on a schedule load the table library.
+        # Only sites that schedule or resume table models load the table library.
         from roost.tables import TableError, schema_from_json  # noqa: PLC0415
         from roost.tables.model_extension import (  # noqa: PLC0415
-            categorical_inputs,
             extend_model,
-            needs_statistics,
             plan_extension,
+            read_survey_scope,
             require_two_classes,
-            schema_origin,
         )
 
         try:
-            schema = schema_from_json(text)
             if effect.surveys is None:
-                return {
-                    "classes": len(schema.output.classes),
-                    "needs_statistics": needs_statistics(schema, is_scaled=rules.scales_inputs),
-                    "extensible_inputs": categorical_inputs(schema)
-                    if rules.gains_categories
-                    else (),
-                    "is_extended": schema.is_extended,
-                    "is_private": schema_origin(stored) not in rules.surveyed_origins,
-                }
+                return read_survey_scope(stored, rules)._asdict()
+            schema = schema_from_json(text)
             model = parse_model(self.models.path(effect.digest).read_bytes())
             extension = plan_extension(
                 schema, _parse(effect.surveys), is_scaled=rules.scales_inputs

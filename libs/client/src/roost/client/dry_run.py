@@ -1,32 +1,47 @@
 """Dry runs: an experiment's plan, worked out without running a task or sending a request."""
 
-from collections.abc import Iterator
 from typing import Final
 
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
+from roost.client.model_download import fetch_header
 from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.projects.requests import TrainingDelivery
 from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.draft import QueryContext
 from roost.client.requests.large_fleet import sample_large_fleet
+from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import setup_notice
-from roost.client.state.queries import list_proplets, model_index
+from roost.client.state.queries import list_proplets, model_index, online_proplets
 from roost.client.state.service_faults import Notify
-from roost.client.submissions import SubmissionDraft, draft_submission
-from roost.client.training_requests import complete_fields, report_experiment_notes, resolve_alias
-from roost.protocol.round.initial_model import find_program
-from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ModelIndex
-from roost.protocol.round.planning.approvals import READY, RECEIVING, Approval, assess_approval
+from roost.client.tabular.model_extension import (
+    has_owner_terms,
+    list_table_holders,
+    read_table_traits,
+)
+from roost.client.training_requests import plan_request, report_experiment_notes, resolve_alias
+from roost.protocol.round.messages import ExperimentStart, ModelIndex
+from roost.protocol.round.model_types.registry import type_of_version
+from roost.protocol.round.planning.approvals import RECEIVING, Approval, assess_approval
+from roost.protocol.round.planning.quorum import dataset_name
+from roost.protocol.round.planning.steps import (
+    Occasion,
+    Plan,
+    PlanRequest,
+    Step,
+    TableTraits,
+    plan_steps,
+)
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import PresenceStatus
+from roost.tables.model_extension import SurveyScope
 from roost.wire.name_lists import abbreviate_names
 
-_MAX_NAMES_SHOWN: Final = 10
 _UNSENT: Final = Approval("unsent", "not sent yet")
 
 
@@ -44,6 +59,31 @@ def plan_experiment(
     Raises:
         RoostError: If the request would be rejected.
     """
+    note, notes = _collect_notes(tell)
+    context = QueryContext(wire, timeout_s, note)
+    with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
+        planned = plan_request(context, fields, may_submit=True)
+        request = build_request(ExperimentStart, planned.assume_success())
+        check_coordinator_accepts(wire, without_epsilon(request))
+    report_experiment_notes(note, wire, request, given)
+    if given.get("participants") and (offline := _list_offline(wire, request)):
+        note(f"offline now: {offline}. A round waits for the participants that it needs")
+    base = _classify_base(model_index(wire) or ModelIndex(), request, given)
+    steps, protection = planned.plan.steps, PrivacyProtection.of(dict(request))
+    table = planned.facts.table
+    if Step.BUILD_MODEL in steps:
+        table = SurveyScope(classes=2)  # Only the devices know whether it will be a classifier.
+        if protection.is_private or request.unmasked_histograms:
+            note(setup_notice(protection, has_secure_sum=protection.sum_of is not None))
+    elif table is None and request.cron:
+        table = _read_table(context, request)
+    scheduled = _plan_later_round(wire, Occasion.SCHEDULED_ROUND, request, table)
+    plan = ExperimentPlan.of(request, base, steps, scheduled.steps if request.cron else (), notes)
+    return _add_approvals(plan, planned.delivery) if planned.delivery else plan
+
+
+def _collect_notes(tell: Notify | None) -> tuple[NoticeReporter, list[str]]:
+    """Return a reporter for `tell`, and the list to which it adds each displayed note."""
     notes: list[str] = []
 
     def collect(text: str) -> None:
@@ -51,52 +91,40 @@ def plan_experiment(
         if tell is not None:
             tell(text)
 
-    note = NoticeReporter(collect)
-    with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
-        draft = draft_submission(wire, fields, note, is_dry_run=True)
-        filled = complete_fields(
-            wire,
-            draft.fields if draft else fields,
-            timeout_s,
-            note,
-            is_deferred=True,
-            is_dry_run=True,
-        )
-        request = build_request(ExperimentStart, filled)
-        check_coordinator_accepts(wire, without_epsilon(request))
-    report_experiment_notes(note, wire, request, given)
-    if given.get("participants") and (offline := _list_offline(wire, request)):
-        names = abbreviate_names(offline, _MAX_NAMES_SHOWN)
-        note(f"offline now: {names}. A round waits for the participants that it needs")
-    base = _classify_base(model_index(wire) or ModelIndex(), request, given)
-    protection = PrivacyProtection.of(filled)
-    if base == "new" and draft is None and (protection.is_private or request.unmasked_histograms):
-        note(setup_notice(protection, has_secure_sum=protection.sum_of is not None))
-    approvals = _assess_approvals(draft.delivery) if draft and draft.delivery else {}
-    changed = request.model_dump(exclude={"experiment_id"}, exclude_defaults=True).keys()
-    return ExperimentPlan(
-        model=request.model_uri,
-        base=base,
-        image=request.task_wasm_image,
-        rounds=request.rounds,
-        participants=request.participants,
-        labels=None if request.among is None else request.among.labels,
-        participants_per_round=request.participants_per_round,
-        k_of_n=None if request.k_of_n == MAX_PARTICIPANTS and request.at_least else request.k_of_n,
-        at_least=request.at_least,
-        sum_of=protection.sum_of,
-        epsilon=request.epsilon,
-        approvals={name: state.code for name, state in approvals.items()},
-        steps=tuple(_list_steps(request, given, draft, base, approvals)),
-        notes=tuple(notes),
-        request=request.model_dump(mode="json", include=set(changed), exclude_none=True),
+    return NoticeReporter(collect), notes
+
+
+def _read_table(context: QueryContext, request: ExperimentStart) -> SurveyScope | None:
+    """Return the traits of a request's base version, if the coordinator would read them."""
+    base = find_base_version(context.wire, request.model_uri)
+    if not (base and type_of_version(base).extension and "dataset" in request.hyperparams):
+        return None
+    return read_table_traits(base, fetch_header(context.wire, base, context.timeout_s).metadata)
+
+
+def _plan_later_round(
+    wire: BrokerConnection,
+    occasion: Occasion,
+    request: ExperimentStart,
+    table: TableTraits | None,
+    earlier: ExperimentStart | None = None,
+) -> Plan:
+    """Return the coordinator's plan for a resume or a scheduled round, with today's devices."""
+    mount, fields = dataset_name(request), dict(request)
+    holders = [] if table is None else list_table_holders(wire, mount, fields)
+    if holders and request.among is not None:
+        matching = online_proplets(wire, labels=request.among.labels)
+        holders = [holder for holder in holders if holder.proplet_id in matching]
+    terms = has_owner_terms(holders, mount)
+    return plan_steps(
+        PlanRequest.of(occasion, fields, table, has_owner_terms=terms, earlier=earlier)
     )
 
 
-def _list_offline(wire: BrokerConnection, request: ExperimentStart) -> list[str]:
+def _list_offline(wire: BrokerConnection, request: ExperimentStart) -> str:
     named = frozenset(request.participants)
     devices = (device for device in list_proplets(wire) if device.name in named)
-    return [device.name for device in devices if device.status is PresenceStatus.OFFLINE]
+    return abbreviate_names([d.name for d in devices if d.status is PresenceStatus.OFFLINE])
 
 
 def _classify_base(index: ModelIndex, request: ExperimentStart, given: RequestFields) -> str:
@@ -120,36 +148,14 @@ def _classify_base(index: ModelIndex, request: ExperimentStart, given: RequestFi
     return "production" if request.promote and line.production else "newest"
 
 
-def _assess_approvals(delivery: TrainingDelivery) -> dict[str, Approval]:
-    """Return each device's state with a project before it is sent again."""
+def _add_approvals(plan: ExperimentPlan, delivery: TrainingDelivery) -> ExperimentPlan:
+    """Add each device's state with a project, before it is sent again, to the plan's first step."""
     digest, states = delivery.project.digest, dict[str, Approval]()
     for name, device in delivery.progress.devices.items():
         is_offline = device.status is not PresenceStatus.ONLINE
         state = assess_approval(device, digest, (), is_offline=is_offline)
         states[name] = _UNSENT if state == RECEIVING else state
-    return states
-
-
-def _list_steps(
-    request: ExperimentStart,
-    given: RequestFields,
-    draft: SubmissionDraft | None,
-    base: str,
-    approvals: dict[str, Approval],
-) -> Iterator[str]:
-    """Yield the steps that a dry run skips, and whose results may change the plan."""
-    if draft and (delivery := draft.delivery):
-        summary = delivery.progress.quorum.describe(approvals, _MAX_NAMES_SHOWN)
-        wait = "" if set(approvals.values()) == {READY} else " and wait for approvals"
-        yield f"send project {delivery.project}{wait}: {summary}"
-        if draft.preparation["base"] == "fresh":
-            yield "if the code or its settings change the tensors, create a new model instead"
-    if find_program(request.task_wasm_image):
-        if base == "new":
-            yield "run the program on one device to create the model"
-    elif base == "new":
-        yield "ask the devices for their columns, build the model, and leave out other tables"
-    elif given.get("data") and not given.get("participants"):
-        yield "leave out the devices whose data does not fit the model"
-    if request.epsilon is not None:
-        yield "count the devices' rows with noise, within epsilon, and calibrate the noise"
+    summary = f"{delivery.project}: {delivery.progress.quorum.describe(states)}"
+    steps = (f"{plan.steps[0]} ({summary})", *plan.steps[1:])
+    codes = {name: state.code for name, state in states.items()}
+    return plan.model_copy(update={"approvals": codes, "steps": steps})

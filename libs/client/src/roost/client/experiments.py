@@ -46,12 +46,7 @@ from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.submissions import report_late_notices
 from roost.client.tabular.model_builder import require_online_table
 from roost.client.time_zone import local_time_zone
-from roost.client.training_requests import (
-    DEFAULT_ROUNDS,  # noqa: F401 - released
-    parse_request,
-    prepare_experiment,
-    publish_request,
-)
+from roost.client.training_requests import parse_request, prepare_experiment, publish_request
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.messages import (
     CurvePoint,
@@ -60,6 +55,7 @@ from roost.protocol.round.messages import (
     ExperimentStatus,
     RoundComplete,
 )
+from roost.protocol.round.model_types.base import DEFAULT_ROUNDS  # noqa: F401 - released
 from roost.protocol.round.publish_ids import is_extension_publish_id, is_rollback_publish_id
 from roost.protocol.round.topics import (
     EXPERIMENT_CURVE,

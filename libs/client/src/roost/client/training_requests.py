@@ -1,8 +1,10 @@
 """The path from a user's options to a round or experiment request, shared by all front ends.
 
-`parse_request` needs no broker. `prepare_round` and `prepare_experiment` complete its result.
+`parse_request` needs no broker. `plan_request` derives the steps that its result needs, and then
+either this client runs them, or the coordinator does, or a dry run prints them (EXP-068).
 """
 
+from dataclasses import dataclass
 from typing import Final, Literal
 
 from pydantic import ValidationError
@@ -13,11 +15,12 @@ from roost.client.model_choice import check_masked_sum_size, resolve_architectur
 from roost.client.model_references import split_model_reference
 from roost.client.models import find_version, production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.projects.requests import deliver_for_training
+from roost.client.projects.packing import Project
+from roost.client.projects.requests import TrainingDelivery, await_approvals, plan_training_delivery
 from roost.client.requests.defaults import (
     RequestFields,
-    apply_defaults,
     build_request,
+    check_options,
     parse_sample_size,
     resolve_labels,
     resolve_program,
@@ -26,28 +29,59 @@ from roost.client.requests.device_warnings import (
     report_secure_sum_requirements,
     warn_offline_devices,
 )
+from roost.client.requests.draft import Draft
+from roost.client.requests.initial_model_creation import (
+    check_model_name,
+    ensure_program_model,
+    find_model_creators,
+)
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.readiness_rule import save_device_selector
 from roost.client.requests.sum_plan_version import report_outdated_sum_devices
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
+from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
-from roost.client.submissions import draft_submission
-from roost.client.tabular.model_builder import QueryContext, prepare_tabular_request
-from roost.client.tabular.model_extension import extend_for_training
-from roost.client.trees.request import check_tree_options, complete_tree_fields
+from roost.client.submissions import plan_submission, submit
+from roost.client.tabular.dictionary_check import fetch_common_dictionary
+from roost.client.tabular.model_builder import (
+    QueryContext,
+    assume_tables_fit,
+    build_model,
+    check_tables,
+    select_table_model,
+)
+from roost.client.tabular.model_extension import (
+    apply_dictionary,
+    has_owner_terms,
+    list_table_holders,
+    read_table_traits,
+    select_base_version,
+    survey_tables,
+)
+from roost.client.trees.request import check_tree_options, draft_fit
 from roost.protocol.round.feature_compatibility import Features
-from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex, RoundStart
 from roost.protocol.round.model_types.base import DEFAULT_ROUNDS as DEFAULT_ROUNDS  # noqa: PLC0414
-from roost.protocol.round.model_types.registry import find_model_type
+from roost.protocol.round.model_types.registry import find_model_type, type_of_version
+from roost.protocol.round.planning.base_version import choose_model
 from roost.protocol.round.planning.dp_spelling import reject_misplaced_dp_settings
+from roost.protocol.round.planning.steps import Occasion, Plan, PlanRequest, Step, plan_steps
+from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.promotion import PRODUCTION
 from roost.protocol.round.request_notices import encode_notices
 from roost.protocol.round.submission import ExperimentSubmission
-from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
+from roost.protocol.round.topics import (
+    EXPERIMENT_START,
+    INITIAL_MODEL_CREATOR,
+    MODEL,
+    ROUND_EVALUATE,
+    ROUND_START,
+)
 from roost.protocol.task.cron import find_misleading_steps
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.tables.model_extension import SurveyScope
 from roost.wire.message import summarize_validation_error
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import flat_fields
@@ -57,6 +91,12 @@ _TOPICS: Final = {
     EvaluationStart: ROUND_EVALUATE,
     ExperimentStart: EXPERIMENT_START,
     ExperimentSubmission: EXPERIMENT_START,
+}
+_TABLE_STEPS: Final = {
+    Step.BUILD_MODEL: build_model,
+    Step.SURVEY_TABLES: survey_tables,
+    Step.APPLY_DICTIONARY: apply_dictionary,
+    Step.CHECK_TABLES: check_tables,
 }
 
 
@@ -98,65 +138,161 @@ def resolve_alias(connection: BrokerConnection, given: RequestFields) -> Request
     return {**given, "model_uri": find_version(connection, name, version).topic}
 
 
+@dataclass
+class PlannedRequest:
+    """A request and the plan that prepares it.
+
+    Attributes:
+        draft: The request, which the steps change.
+        facts: The facts from which the plan follows.
+        delivery: The project to send, or None.
+        preparation: What the coordinator needs to run the plan; None if this client must run it.
+    """
+
+    draft: Draft
+    facts: PlanRequest
+    delivery: TrainingDelivery | None = None
+    preparation: Preparation | None = None
+
+    @property
+    def plan(self) -> Plan:
+        """The steps that precede the first round."""
+        return plan_steps(self.facts)
+
+    def run(self) -> RequestFields:
+        """Run the steps in order, and return the fields of the completed request.
+
+        Raises:
+            RoostError: If a step fails, or the request is bound to fail.
+        """
+        draft, context, completed = self.draft, self.draft.context, None
+        for step in self.plan.steps:
+            if step is Step.AWAIT_APPROVALS:
+                assert self.delivery is not None
+                await_approvals(draft, self.delivery)
+            elif step is Step.CREATE_MODEL:
+                fields = resolve_labels(context.wire, draft.fields)
+                ensure_program_model(context.wire, fields, context.tell)
+            elif step is Step.COUNT_ROWS:
+                completed = draft.complete().count_rows(context.wire, context.tell)
+            else:
+                _TABLE_STEPS[step](draft, str(draft.dataset))
+        return (completed or draft.complete()).fields
+
+    def assume_success(self) -> RequestFields:
+        """Return the request's fields as if every step succeeded, without running any step."""
+        draft, delivery, steps = self.draft, self.delivery, self.plan.steps
+        if delivery is not None and not draft.participants:
+            draft.options, draft.participants = (
+                {**draft.options, "labels": None},
+                delivery.receivers,
+            )
+        if Step.BUILD_MODEL in steps or (Step.CHECK_TABLES in steps and not draft.participants):
+            assume_tables_fit(draft, str(draft.dataset))
+        if draft.is_new:
+            draft.use_version(MODEL.format(name=draft.model, version=0))
+        return draft.complete().fields
+
+
+def plan_request(
+    context: QueryContext,
+    given: RequestFields,
+    extra: Features = frozenset(),
+    *,
+    may_submit: bool = False,
+) -> PlannedRequest:
+    """Check a request and derive its plan, without asking a device or publishing anything.
+
+    Args:
+        context: The settings for querying devices.
+        given: The result of `parse_request`.
+        extra: Features that the fields do not show, such as tuning.
+        may_submit: Whether the coordinator may run the plan, as it can for an experiment.
+
+    Raises:
+        RoostError: If the request is invalid or bound to fail.
+    """
+    wire, note = context.wire, NoticeReporter.of(context.tell)
+    if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
+        note.warn(f"ignoring model_type {model_type!r}; use 'F32' or 'I8'")
+    given, is_experiment = resolve_alias(wire, given), "experiment_id" in given
+    given = resolve_architecture(wire, given, note) if is_experiment else given
+    model_type = find_model_type(given.get("architecture") if is_experiment else None)
+    rounds = {"rounds": model_type.default_rounds(given)} if is_experiment else {}
+    if model_type.is_fitted:
+        fit = draft_fit(context, rounds | given, extra)
+        warn_offline_devices(note, wire, given)
+        return _plan_tables(fit, str(fit.dataset))
+    check_masked_sum_size(given.get("sum_of"))
+    delivery = None
+    if isinstance(given.get("project"), Project):
+        delivery = plan_training_delivery(wire, given, note)
+        given = delivery.fields
+    check_options(wire, given, extra)
+    if delivery is None or delivery.is_online:  # Otherwise the offline devices are awaited.
+        warn_offline_devices(note, wire, given)
+    is_script = PROGRAM_SCHEME in given.get("task_wasm_image", "")
+    if given.get("data") is not None and not is_script:
+        draft = Draft.of(context, rounds | resolve_labels(wire, given), extra=extra)
+        select_table_model(draft, given["data"])
+        return _plan_tables(draft, given["data"])
+    draft = Draft.of(context, rounds | given, extra=extra, awaits_approval=delivery is not None)
+    if delivery is not None:
+        check_model_name(draft.model, delivery.project.image)
+        draft.is_new = (
+            choose_model(model_index(wire) or ModelIndex(), draft.model, is_fresh=False).rule
+            == "new"
+        )
+    elif is_script:
+        draft.is_new = find_model_creators(wire, resolve_labels(wire, given)) is not None
+    preparation = None
+    must_wait = may_submit and (delivery is not None or draft.is_new)
+    if must_wait and wire.retained(INITIAL_MODEL_CREATOR.template) is not None:
+        preparation = plan_submission(draft, given, delivery)
+    base = preparation.base if preparation else "new" if draft.is_new else "exact"
+    facts = PlanRequest.of(
+        Occasion.START, draft.fields, base=base, has_project=delivery is not None
+    )
+    return PlannedRequest(draft, facts, delivery, preparation)
+
+
+def _plan_tables(draft: Draft, mount: str) -> PlannedRequest:
+    """Plan a request in which a guest reads a dataset, from its model and its devices' terms."""
+    context, base = draft.context, select_base_version(draft)
+    is_extensible = (
+        type_of_version(base).extension is not None and "measure_on" not in draft.options
+    )
+    table = None
+    if base is not None and (is_extensible or not draft.participants):
+        table = read_table_traits(base, draft.read_metadata(base))
+    holders = list_table_holders(context.wire, mount, draft.fields) if table is not None else []
+    facts = PlanRequest.of(
+        Occasion.START,
+        draft.fields,
+        table if is_extensible or table is None else SurveyScope(),
+        has_owner_terms=has_owner_terms(holders, mount),
+        base="new" if draft.is_new else "exact",
+        has_dataset=True,
+        has_dictionary=fetch_common_dictionary(context, holders, mount) is not None,
+    )
+    for notice in plan_steps(facts).notices:
+        context.tell(notice.text)
+    return PlannedRequest(draft, facts)
+
+
 def complete_fields(
     wire: BrokerConnection,
     given: RequestFields,
     timeout_s: float,
     tell: Notify | None,
     extra: Features = frozenset(),
-    *,
-    is_deferred: bool = False,
-    is_dry_run: bool = False,
 ) -> RequestFields:
-    """Select a request's devices, prepare the model for its dataset, and apply all defaults.
+    """Run a request's plan in this client, and return its completed fields; see `plan_request`.
 
-    Args:
-        wire: The broker connection.
-        given: The result of `parse_request`.
-        timeout_s: How long to wait for the devices to describe their tables.
-        tell: Receives notes and warnings. None logs them, or issues them as Python warnings.
-        extra: Features that the fields do not show, such as tuning.
-        is_deferred: Whether the coordinator completes the request; see `apply_defaults`.
-        is_dry_run: Whether to leave the devices' tables unchecked and a missing model unbuilt.
-
-    Raises:
-        RoostError: If the request is invalid or bound to fail.
+    Devices get `timeout_s` to describe their tables. If `tell` is None, notes are logged or issued
+    as Python warnings.
     """
-    note = NoticeReporter.of(tell)
-    if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
-        note.warn(f"ignoring model_type {model_type!r}; use 'F32' or 'I8'")
-    given = resolve_alias(wire, given)
-    if "experiment_id" in given:
-        given = resolve_architecture(wire, given, note)
-        if find_model_type(given.get("architecture")).is_fitted:
-            return _complete_fit(QueryContext(wire, timeout_s, note), given, extra, is_dry_run)
-    check_masked_sum_size(given.get("sum_of"))
-    given = deliver_for_training(wire, given, tell)
-    warn_offline_devices(note, wire, given)
-    fields = {"rounds": DEFAULT_ROUNDS, **given} if "experiment_id" in given else dict(given)
-    if (data := fields.pop("data", None)) is not None:
-        context = QueryContext(wire, timeout_s, note)
-        fields = resolve_labels(wire, fields)
-        if not is_dry_run:
-            fields = extend_for_training(context, data, fields)
-        fields = prepare_tabular_request(context, data, fields, is_dry_run=is_dry_run, extra=extra)
-    return apply_defaults(
-        wire,
-        fields,
-        model_is_checked=data is not None,
-        tell=tell,
-        extra=extra,
-        is_deferred=is_deferred,
-    )
-
-
-def _complete_fit(
-    context: QueryContext, given: RequestFields, extra: Features, is_dry_run: bool
-) -> RequestFields:
-    check_tree_options(given, extra)
-    warn_offline_devices(context.tell, context.wire, given)
-    fields = {"rounds": find_model_type(given["architecture"]).default_rounds(given), **given}
-    return complete_tree_fields(context, fields, is_dry_run=is_dry_run)
+    return plan_request(QueryContext(wire, timeout_s, NoticeReporter.of(tell)), given, extra).run()
 
 
 def prepare_round(
@@ -177,11 +313,11 @@ def prepare_experiment(
     """Build an experiment request, whose id may be that of an identical one that still waits."""
     note = NoticeReporter(tell)
     with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
-        if (draft := draft_submission(wire, fields, note)) is None:
-            request = build_request(ExperimentStart, complete_fields(wire, fields, timeout_s, note))
+        planned = plan_request(QueryContext(wire, timeout_s, note), fields, may_submit=True)
+        if planned.preparation is None:
+            request = build_request(ExperimentStart, planned.run())
         else:
-            filled = complete_fields(wire, draft.fields, timeout_s, note, is_deferred=True)
-            request = draft.finish(wire, filled)
+            request = submit(wire, planned.assume_success(), planned.preparation, planned.delivery)
     report_experiment_notes(note, wire, request, given)
     return request.with_notices(note.notices)
 

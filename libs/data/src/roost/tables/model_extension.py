@@ -4,7 +4,7 @@ import json
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal, NamedTuple, Protocol, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -61,6 +61,52 @@ class Extension:
             added.append(f"adds the {noun} {shown} to {name}")
         rescaled = [f"rescales {', '.join(self.scalings)}"] if self.scalings else []
         return " and ".join((*added, *rescaled))
+
+
+class ExtensionRules(Protocol):
+    """The rules of a model's type for following the devices' tables."""
+
+    @property
+    def surveyed_origins(self) -> frozenset[str]:
+        """The results of `schema_origin` with which devices may be surveyed."""
+
+    @property
+    def scales_inputs(self) -> bool:
+        """Whether the model standardizes its inputs."""
+
+    @property
+    def gains_categories(self) -> bool:
+        """Whether its categorical inputs can get new categories."""
+
+
+class SurveyScope(NamedTuple):
+    """What a survey could add to a table model. By default, that is nothing.
+
+    Attributes:
+        classes: The model's number of classes; 0 unless it is a classifier.
+        extensible_inputs: The inputs that can get new categories.
+        needs_statistics: Whether a new class could rescale an input.
+        is_private: Whether devices withhold their classes from the model.
+        is_extended: Whether the model has gained a class since it was created.
+    """
+
+    classes: int = 0
+    extensible_inputs: tuple[str, ...] = ()
+    needs_statistics: bool = False
+    is_private: bool = False
+    is_extended: bool = False
+
+
+def read_survey_scope(metadata: Mapping[str, Any], rules: ExtensionRules) -> SurveyScope:
+    """Return what a survey could add to the table model that has this metadata."""
+    schema = schema_from_json(metadata["schema"])
+    return SurveyScope(
+        len(schema.output.classes),
+        categorical_inputs(schema) if rules.gains_categories else (),
+        needs_statistics(schema, is_scaled=rules.scales_inputs),
+        schema_origin(metadata) not in rules.surveyed_origins,
+        schema.is_extended,
+    )
 
 
 def find_new_classes(schema: Schema, names: Iterable[Sequence[str]]) -> tuple[str, ...]:

@@ -48,7 +48,7 @@ def await_approvals(context: SubmissionContext) -> bool:
     context.update(quorum_since=since, awaited_owner=awaited_owner)
     context.update_waiting(ready=len(context.devices), needed=quorum.needed)
     summary = f"project {context.submission.waiting.project}: "
-    summary += quorum.describe(states, MAX_NAMES_SHOWN)
+    summary += quorum.describe(states)
     reason = WaitReason.INSTALLATION if codes & {*ACTIVE_CODES, "failed"} else WaitReason.DEVICES
     reason = WaitReason.APPROVAL if PENDING.code in codes else reason
     context.wait(reason, others, f"waiting for {summary}")

@@ -2,12 +2,8 @@
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import Final
 
 from roost.protocol.round.planning.approvals import (
-    ABSENT_CODES,
-    ACTIVE_CODES,
-    PENDING,
     READY,
     RECEIVING,
     UNSUPPORTED,
@@ -16,8 +12,6 @@ from roost.protocol.round.planning.approvals import (
     assess_approval,
 )
 from roost.protocol.task.presence import Presence, PresenceStatus
-
-_MAX_NAMES_SHOWN: Final = 10
 
 
 @dataclass
@@ -59,27 +53,7 @@ class ApprovalProgress:
     @property
     def ready(self) -> list[str]:
         """The devices that can run the project now."""
-        return [name for name, state in self._states().items() if state == READY]
-
-    @property
-    def has_enough(self) -> bool:
-        """Whether enough devices are ready."""
-        return self.quorum.is_met(self._states())
-
-    @property
-    def is_possible(self) -> bool:
-        """Whether enough devices can still become ready."""
-        return self.quorum.is_met(self._states(), ACTIVE_CODES | ABSENT_CODES)
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether no device is about to become ready without its owner's help."""
-        return not any(state.code in ACTIVE_CODES for state in self._states().values())
-
-    @property
-    def awaits_owner(self) -> bool:
-        """Whether an owner has yet to decide."""
-        return PENDING in self._states().values()
+        return [name for name, state in self.states.items() if state == READY]
 
     @property
     def quorum(self) -> ApprovalQuorum:
@@ -88,13 +62,15 @@ class ApprovalProgress:
 
     def describe(self) -> str:
         """Count the ready devices, and list the others by state."""
-        states = self._states()
+        states = self.states
         delays = (self.delays.get(name) for name, state in states.items() if state == RECEIVING)
         delay = next(filter(None, delays), None)
-        text = self.quorum.describe(states, _MAX_NAMES_SHOWN)
+        text = self.quorum.describe(states)
         return f"{text}; a delivery is waiting: {delay}" if delay else text
 
-    def _states(self) -> dict[str, Approval]:
+    @property
+    def states(self) -> dict[str, Approval]:
+        """The progress of each device."""
         return {name: self._state(name, device) for name, device in self.devices.items()}
 
     def _state(self, name: str, device: Presence) -> Approval:

@@ -6,17 +6,18 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.errors import RoostError, UsageError, WaitTimeoutError
+from roost.client.errors import UsageError
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import OPERATOR, BrokerConnection, decode_received
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.packing import PackedProject
+from roost.client.requests.step_errors import raise_client_errors
 from roost.client.scratch import scratch_directory
 from roost.client.state.queries import list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
-from roost.protocol.round.planning.approvals import SETTLE_S
+from roost.protocol.round.planning.approvals import PENDING
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.projects import BUNDLE_FILE
 from roost.protocol.task.request import MAX_DEADLINE_S, TaskInput, TaskRequest
@@ -121,26 +122,24 @@ def _await_approvals(
     tasks: Mapping[str, str],
     note: Notify,
 ) -> None:
-    short_at = time.monotonic()  # the last time at which too few devices were ready
-    deadline, shown, has_hint = short_at + project.approval_timeout_s, "", False
+    sent_at = short_at = time.monotonic()  # the last time at which too few devices were ready
+    shown, has_hint, timeout_s = "", False, project.approval_timeout_s
     while True:
         until = time.monotonic() + _BATCH_S
         while (now := time.monotonic()) < until and (received := wire.next(until - now)):
             _record(received, progress, tasks)
-        require_possible(project, progress)
-        if (line := f"project {project}: {progress.describe()}") != shown:
+        states, line = progress.states, f"project {project}: {progress.describe()}"
+        short_at = short_at if progress.quorum.is_met(states) else now
+        with raise_client_errors():
+            is_over = progress.quorum.is_wait_over(
+                states, line, waited_s=now - sent_at, met_s=now - short_at, timeout_s=timeout_s
+            )
+        if line != shown:
             note(shown := line)
-        if progress.awaits_owner and not has_hint:
+        if PENDING in states.values() and not has_hint:
             note(REVIEW_HINT)
             has_hint = True
-        if not progress.has_enough:
-            short_at = now
-            if now > deadline:
-                raise WaitTimeoutError(
-                    f"timed out after {project.approval_timeout_s:g} s: {line}. The devices retain "
-                    "the project; repeat the request to continue waiting"
-                )
-        elif progress.is_settled or now > short_at + SETTLE_S:
+        if is_over:
             return
 
 
@@ -166,5 +165,6 @@ def require_possible(project: PackedProject, progress: ApprovalProgress) -> None
                 "a project's arguments, models and large files need Roost 0.4.0; upgrade the "
                 "device with `roost device update`"
             )
-    if not progress.is_possible:
-        raise RoostError(f"too few devices can run project {project}: {progress.describe()}")
+    with raise_client_errors():
+        summary = f"project {project}: {progress.describe()}"
+        progress.quorum.require_possible(progress.states, summary)

@@ -17,6 +17,7 @@ from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.delivery import deliver_project, require_possible, select_devices
 from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.draft import Draft
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.service_faults import Notify
@@ -41,6 +42,17 @@ class TrainingDelivery(NamedTuple):
     project: PackedProject
     progress: ApprovalProgress
     trainers: list[str]
+
+    @property
+    def receivers(self) -> list[str]:
+        """The trainers that can receive projects."""
+        return [name for name in self.trainers if PROJECTS in self.progress.devices[name].runtimes]
+
+    @property
+    def is_online(self) -> bool:
+        """Whether all those trainers are online."""
+        devices = self.progress.devices
+        return all(devices[name].status is PresenceStatus.ONLINE for name in self.receivers)
 
 
 def deliver_for_task(
@@ -87,24 +99,18 @@ def deliver_for_task(
     return request.model_copy(update={"image": packed.image, "args": args, "env": env})
 
 
-def deliver_for_training(
-    wire: BrokerConnection, given: RequestFields, tell: Notify | None
-) -> RequestFields:
-    """Deliver a request's `project`, if any, await its approval, and return the fields to run it.
+def await_approvals(draft: Draft, delivery: TrainingDelivery) -> None:
+    """Send a request's project, await its approval, and leave out the devices that are not ready.
 
     An experiment waits here only if its coordinator cannot; see `roost.client.submissions`.
     """
-    if not isinstance(given.get("project"), Project):
-        return given
-    note = NoticeReporter.of(tell, fallback=print_note, records_info=False)
-    delivery = plan_training_delivery(wire, given, tell)
-    deliver_project(wire, delivery.project, delivery.progress, note)
-    fields, ready = dict(delivery.fields), set(delivery.progress.ready)
-    if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(fields):
+    note = NoticeReporter.of(draft.context.tell, fallback=print_note, records_info=False)
+    deliver_project(draft.context.wire, delivery.project, delivery.progress, note)
+    draft.awaits_approval, ready = False, set(delivery.progress.ready)
+    if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(draft.fields):
         note.warn(describe_late_devices(abbreviate_names(late)))
-        if names := fields.get("participants"):
-            fields["participants"] = [name for name in names if name in ready]
-    return fields
+        if draft.participants:
+            draft.participants = [name for name in draft.participants if name in ready]
 
 
 def plan_training_delivery(

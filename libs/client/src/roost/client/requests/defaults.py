@@ -5,14 +5,14 @@ import math
 import re
 import shlex
 from numbers import Integral, Real
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.requests.differential_privacy import (
-    calibrate_hyperparams,  # noqa: F401 - released
+    calibrate_hyperparams,
     check_epsilon,
     count_rows,
     plan_row_count,
@@ -67,6 +67,7 @@ from roost.protocol.round.model_types.registry import find_base_conflict, type_o
 from roost.protocol.round.planning.base_version import restarts_accounting, select_base_topic
 from roost.protocol.round.planning.device_speeds import find_step_budget_error
 from roost.protocol.round.planning.quorum import choose_quorum, exclude_spare_devices
+from roost.protocol.round.planning.row_count import RowCount
 from roost.protocol.round.topics import quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
@@ -82,6 +83,25 @@ SITE_IMAGE: Final = feature_compatibility.SITE_IMAGE
 _PERCENTAGE: Final = re.compile(r"([0-9]{1,3})%")
 
 
+class CompletedRequest(NamedTuple):
+    """A request with all its defaults.
+
+    Attributes:
+        fields: The fields of its message. They have `epsilon` until the rows are counted.
+        row_count: The count that calibrates its noise, or None if it has no epsilon.
+    """
+
+    fields: RequestFields
+    row_count: RowCount | None = None
+
+    def count_rows(self, wire: BrokerConnection, tell: Notify | None) -> "CompletedRequest":
+        """Run the row count, if any, and replace `epsilon` with the calibrated DP-SGD settings."""
+        if self.row_count is None:
+            return self
+        hyperparams = count_rows(wire, self.row_count, tell)
+        return CompletedRequest({**_drop_epsilon(self.fields), "hyperparams": hyperparams})
+
+
 def apply_defaults(
     wire: BrokerConnection,
     given: RequestFields,
@@ -89,37 +109,56 @@ def apply_defaults(
     model_is_checked: bool = False,
     tell: Notify | None = None,
     extra: Features = frozenset(),
-    is_deferred: bool = False,
 ) -> RequestFields:
-    """Fill in a training request's missing participants, model, image, quorum and DP noise.
+    """Complete a request that has no project or `data`, for programs written against Roost 0.2.0.
 
-    Args:
-        wire: The broker connection.
-        given: The fields of a round or experiment request.
-        model_is_checked: Whether the caller has verified that the built-in guest can train the
-            model. Otherwise the model may have to be downloaded to check.
-        tell: Receives notes on what `epsilon` means and costs, which devices cannot take part,
-            and what a private request leaves unprotected.
-        extra: Features from the compatibility table that the fields do not show.
-        is_deferred: Whether the coordinator will await approvals, create the model and calibrate
-            the noise, so that the request is only checked for those.
-
-    Raises:
-        UsageError: If a default cannot be chosen (the message says what is missing), or the
-            built-in guest cannot train the model.
-        RoostError: If a program fails to create the model, or the request conflicts with itself
-            or with its devices' policies or budgets.
+    Roost itself runs a plan; see `roost.client.training_requests`. The arguments are those of
+    `complete_request`.
     """
-    is_experiment = "experiment_id" in given
-    given = save_device_selector(parse_sample_size(given)) if is_experiment else given
+    check_options(wire, given, extra)
+    ensure_program_model(wire, resolve_labels(wire, given), tell)
+    request = complete_request(wire, given, tell, extra, model_is_checked=model_is_checked)
+    return request.count_rows(wire, tell).fields
+
+
+def check_options(wire: BrokerConnection, given: RequestFields, extra: Features) -> None:
+    """Raise `RoostError` for the mistakes that show before any device is asked."""
     check_feature_conflicts(given, extra)
     check_test_device(wire, given.get("test_on"))
     check_reserve_devices(wire, given.get("reserve"))
     if given.get("epsilon") is not None:
         check_epsilon(given)
+
+
+def complete_request(
+    wire: BrokerConnection,
+    given: RequestFields,
+    tell: Notify | None,
+    extra: Features,
+    *,
+    model_is_checked: bool,
+    assumes_approval: bool = False,
+) -> CompletedRequest:
+    """Fill in a request's missing participants, model, image and quorum. No device is asked.
+
+    Args:
+        wire: The broker connection.
+        given: The fields of a round or experiment request that has passed `check_options`.
+        tell: Receives notes on what `epsilon` means, which devices cannot take part, and what a
+            private request leaves unprotected.
+        extra: Features from the compatibility table that the fields do not show.
+        model_is_checked: Whether the caller has verified that the built-in guest can train the
+            model. Otherwise the model may have to be downloaded to check.
+        assumes_approval: Whether to check the devices as if they had approved the project.
+
+    Raises:
+        UsageError: If a default cannot be chosen (the message says what is missing), or the
+            built-in guest cannot train the model.
+        RoostError: If the request conflicts with its devices' policies or budgets.
+    """
+    is_experiment = "experiment_id" in given
+    given = save_device_selector(parse_sample_size(given)) if is_experiment else given
     chosen = resolve_labels(wire, given)
-    if not is_deferred:
-        ensure_program_model(wire, chosen, tell)
     filled = request_objective_metric(fill_round_defaults(wire, chosen))
     base = find_base_version(wire, str(filled["model_uri"]))
     model_type = type_of_version(base)
@@ -148,7 +187,7 @@ def apply_defaults(
     image = str(filled["task_wasm_image"])
     guest = image if is_training_guest(image) else default_image()
     preview, presences = _preview(filled, given, guest), list_retained(wire, PRESENCE, Presence)
-    presences = assume_approved(preview, presences) if is_deferred else presences
+    presences = assume_approved(preview, presences) if assumes_approval else presences
     check_guest_request(wire, preview, base)
     check_sum_quorum(preview, tell, is_at_least_explicit=given.get("at_least") is not None)
     check_required_secure_aggregation(preview, presences, extra)
@@ -156,12 +195,15 @@ def apply_defaults(
     check_training_partners(wire, preview, presences, dataset_name(preview))
     report_disclosures(wire, filled, tell)
     report_lost_guarantee(base, filled, tell)
-    filled = apply_epsilon(
-        wire, filled, tell, preview=preview, is_fresh=_is_fresh(given), is_deferred=is_deferred
-    )
+    row_count = None
+    if filled.get("epsilon") is not None:
+        order, epsilon = _build_without_epsilon(filled), check_epsilon(filled)
+        is_fresh = _is_fresh(given)
+        row_count = plan_row_count(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
     filled = _with_sum_encoding(wire, filled, given, base, dataset_name(preview), tell)
     guest = str(filled["task_wasm_image"]) if is_training_guest(image) else guest
-    return restore_device_selector(filled, given, guest) if is_experiment else filled
+    filled = restore_device_selector(filled, given, guest) if is_experiment else filled
+    return CompletedRequest(filled, row_count)
 
 
 def _with_sum_encoding(
@@ -270,26 +312,23 @@ def apply_epsilon(
     *,
     preview: TrainingRequest | None = None,
     is_fresh: bool = False,
-    is_deferred: bool = False,
 ) -> RequestFields:
-    """Replace a request's `epsilon`, if any, with DP-SGD settings that achieve it.
-
-    The other arguments are passed to `calibrate_hyperparams`.
-
-    Raises:
-        UsageError: If the epsilon cannot be achieved.
-        RoostError: If the devices do not report their row counts.
-    """
+    """Replace a request's `epsilon`, if any, with the result of `calibrate_hyperparams`."""
     if filled.get("epsilon") is None:
         return filled
-    rest = {name: value for name, value in filled.items() if name != "epsilon"}
-    is_experiment = "experiment_id" in rest
-    request = (
-        build_request(ExperimentStart, rest) if is_experiment else build_request(RoundStart, rest)
-    )
-    epsilon = check_epsilon(filled)
-    count = plan_row_count(wire, request, epsilon, tell, preview=preview, is_fresh=is_fresh)
-    return filled if is_deferred else {**rest, "hyperparams": count_rows(wire, count, tell)}
+    order, epsilon = _build_without_epsilon(filled), check_epsilon(filled)
+    noisy = calibrate_hyperparams(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
+    return {**_drop_epsilon(filled), "hyperparams": noisy}
+
+
+def _drop_epsilon(fields: RequestFields) -> RequestFields:
+    return {name: value for name, value in fields.items() if name != "epsilon"}
+
+
+def _build_without_epsilon(filled: RequestFields) -> TrainingRequest:
+    if "experiment_id" in filled:
+        return build_request(ExperimentStart, _drop_epsilon(filled))
+    return build_request(RoundStart, _drop_epsilon(filled))
 
 
 def resolve_labels(wire: BrokerConnection, given: RequestFields) -> RequestFields:

@@ -4,7 +4,6 @@ import contextlib
 import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -23,9 +22,8 @@ from roost.protocol.round.formats.model import Model, parse_model
 from roost.protocol.round.initial_model import (
     MAX_CREATION_ATTEMPTS,
     build_creation_request,
-    explain_missing_model,
     explain_next_creator,
-    explain_policy_refusal,
+    find_creation_problem,
     find_program,
     may_succeed_elsewhere,
     rank_creators,
@@ -36,9 +34,8 @@ from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S
 from roost.protocol.round.topics import INITIAL_MODEL, INITIAL_MODEL_START
 from roost.protocol.task.presence import Presence
-from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
-from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import CANCEL, DISCARD, PRESENCE, STATE
 from roost.protocol.task.warnings import warnings_in
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
@@ -201,22 +198,54 @@ def create_initial_model(
     order_id = generate_id("first")
     request = build_creation_request(order_id, proplets, image, name, hyperparams, timeout_s)
     result_topic = INITIAL_MODEL.format(order_id=order_id, proplet_id=proplets[0])
-    making = _ModelCreation(wire, name, image, result_topic, tell)
     task_ids = [derive_id(order_id, proplet) for proplet in proplets]
+    tasks: dict[str, TaskState] = {}
+    outputs: list[ReceivedMessage] = []
+
+    def is_over(received: ReceivedMessage) -> bool:
+        if received.topic == result_topic:
+            outputs.append(received)
+        elif (task := decode_received(STATE, received, TaskState)) and task.task_id in task_ids:
+            tasks[task.task_id] = task
+            if task.state.final:
+                _require_model(task, image, name, None)
+        ended = [task for task in tasks.values() if task.state.final]
+        return bool(outputs) and len(ended) == len(task_ids)
+
+    topics = [result_topic, *(STATE.format(task_id=task_id) for task_id in task_ids)]
     release_topic = CANCEL
+    wire.subscribe(*topics)
     try:
-        making.await_all([STATE.format(task_id=task_id) for task_id in task_ids], request)
+        wire.publish(INITIAL_MODEL_START.template, json.dumps(request).encode())
+        try:
+            wire.await_message(is_over, timeout_s, f"{image} produced no model")
+        except WaitTimeoutError as error:
+            running = (task for task in tasks.values() if not task.state.final)
+            last = next(filter(None, map(describe_hang, running)), None)
+            progress = f". {last}" if last else "; `roost task list` shows its progress"
+            raise WaitTimeoutError(f"{error}{progress}", **error.details) from error
+        finally:
+            wire.unsubscribe(*topics)
         release_topic = DISCARD
-        assert making.output is not None
-        model = _download_model(wire, making.output, f"initial model from {proplets[0]}")
+        for text in (text for task in tasks.values() for text in warnings_in(task.progress)):
+            tell(text)
+        model = _download_model(wire, outputs[-1], f"initial model from {proplets[0]}")
     except RejectedError as error:
-        reason = explain_missing_model(making.stderr.get(proplets[0], ""), str(error))
-        raise _DeviceFailedError(image, proplets[0], reason) from error
+        if release_topic is DISCARD:
+            _require_model(tasks[task_ids[0]], image, name, str(error))
+        raise
     finally:
         with contextlib.suppress(RoostError):  # The tasks' deadline has the same effect.
             for task_id in task_ids:
                 wire.publish(release_topic.format(task_id=task_id), b"")
     return publish_initial_version(wire, name, model, _STALL_TIMEOUT_S)
+
+
+def _require_model(task: TaskState, image: str, name: str, output_problem: str | None) -> None:
+    """Raise `RoostError` if a task has ended without a model; see `find_creation_problem`."""
+    if problem := find_creation_problem(task, name, output_problem, describe_task_failure(task)):
+        error = _DeviceFailedError(image, task.proplet, problem)
+        raise error if may_succeed_elsewhere(task) else RoostError(str(error))
 
 
 def _download_model(wire: BrokerConnection, output: ReceivedMessage, description: str) -> Model:
@@ -230,72 +259,3 @@ def _download_model(wire: BrokerConnection, output: ReceivedMessage, description
     with scratch_directory(Manifest.decode(output.payload).size, wire.scratch) as folder:
         wire.download(output, folder / "model", _STALL_TIMEOUT_S, description=description)
         return parse_model(map_file(folder / "model"))
-
-
-@dataclass
-class _ModelCreation:
-    """A tracker for the tasks that run a training program to create its initial model.
-
-    Attributes:
-        wire: The broker connection.
-        name: The model's name.
-        image: The program.
-        result: The topic on which the model is published.
-        tell: Receives the program's warnings.
-        output: The message received on `result`.
-        stderr: The program's standard error, by proplet.
-        running: The latest states of the unfinished tasks, by topic.
-    """
-
-    wire: BrokerConnection
-    name: str
-    image: str
-    result: str
-    tell: Notify
-    output: ReceivedMessage | None = None
-    stderr: dict[str, str] = field(default_factory=dict)
-    running: dict[str, TaskState] = field(default_factory=dict)
-
-    def await_all(self, tasks: Sequence[str], order: Mapping[str, Any]) -> None:
-        """Publish the request and wait until all tasks have succeeded and the model has arrived."""
-        topics = [self.result, *tasks]
-        pending = set(topics)
-
-        def is_over(received: ReceivedMessage) -> bool:
-            if self._has_ended(received):
-                pending.discard(received.topic)
-            return not pending
-
-        self.wire.subscribe(*topics)
-        self.wire.publish(INITIAL_MODEL_START.template, json.dumps(order).encode())
-        try:
-            self.wire.await_message(is_over, order["timeout_s"], f"{self.image} produced no model")
-        except WaitTimeoutError as error:
-            last = next(filter(None, map(describe_hang, self.running.values())), None)
-            progress = f". {last}" if last else "; `roost task list` shows its progress"
-            raise WaitTimeoutError(f"{error}{progress}", **error.details) from error
-        finally:
-            self.wire.unsubscribe(*topics)
-
-    def _has_ended(self, received: ReceivedMessage) -> bool:
-        """Process a task state or the model payload; return whether its topic is now complete."""
-        state = decode_received(STATE, received, TaskState)
-        if received.topic == self.result:
-            self.output = received
-        elif state is None or not state.state.final:
-            self.running |= {} if state is None else {received.topic: state}
-            return False
-        elif state.state is not TaskStatus.SUCCEEDED:
-            is_refused = state.reason == DATA_REFUSED.name
-            reason = (
-                explain_policy_refusal(self.name, state.message)
-                if is_refused
-                else describe_task_failure(state)
-            )
-            error = _DeviceFailedError(self.image, state.proplet, reason)
-            raise error if may_succeed_elsewhere(state) else RoostError(str(error))
-        else:
-            self.stderr[state.proplet or ""] = state.stderr_tail or ""
-            for text in warnings_in(state.progress):
-                self.tell(text)
-        return True

@@ -1,11 +1,13 @@
 """The plan of an experiment that has not been started."""
 
 import json
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, Self
 
 from pydantic import BaseModel, ConfigDict, Field
-from roost.protocol.round.messages import MAX_PARTICIPANTS
+from roost.client.privacy_protection import PrivacyProtection
+from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart
+from roost.protocol.round.planning.steps import Step
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
 from roost.wire.name_lists import abbreviate_names
 
@@ -52,6 +54,42 @@ class ExperimentPlan(BaseModel):
     steps: tuple[str, ...] = Field(description="steps that would precede round 1")
     notes: tuple[str, ...] = Field(description="notes and warnings about the request")
     request: dict[str, Any] = Field(description="request fields that differ from their defaults")
+    step_codes: tuple[Step, ...] = Field(default=(), description="codes of `steps`")
+    scheduled_step_codes: tuple[Step, ...] = Field(
+        default=(), description="codes of the steps that would precede each scheduled round"
+    )
+
+    @classmethod
+    def of(
+        cls,
+        request: ExperimentStart,
+        base: str,
+        steps: tuple[Step, ...],
+        scheduled_steps: tuple[Step, ...],
+        notes: Iterable[str],
+    ) -> Self:
+        """Summarize a completed request without a project, and the steps that prepare it."""
+        changed = request.model_dump(exclude={"experiment_id"}, exclude_defaults=True).keys()
+        awaits_all_ready = request.k_of_n == MAX_PARTICIPANTS and request.at_least
+        return cls(
+            model=request.model_uri,
+            base=base,
+            image=request.task_wasm_image,
+            rounds=request.rounds,
+            participants=request.participants,
+            labels=None if request.among is None else request.among.labels,
+            participants_per_round=request.participants_per_round,
+            k_of_n=None if awaits_all_ready else request.k_of_n,
+            at_least=request.at_least,
+            sum_of=PrivacyProtection.of(dict(request)).sum_of,
+            epsilon=request.epsilon,
+            approvals={},
+            steps=tuple(step.describe() for step in steps),
+            notes=tuple(notes),
+            request=request.model_dump(mode="json", include=set(changed), exclude_none=True),
+            step_codes=steps,
+            scheduled_step_codes=scheduled_steps,
+        )
 
     def __str__(self) -> str:
         """Format the plan as a heading and one line for each topic."""
@@ -83,6 +121,7 @@ class ExperimentPlan(BaseModel):
             if name not in _SHOWN_ELSEWHERE:
                 yield "option", f"{name} {json.dumps(value, ensure_ascii=False)}"
         yield from (("first", step) for step in self.steps)
+        yield from (("each round", step.describe()) for step in self.scheduled_step_codes)
 
     def _describe_timeout(self) -> str:
         limit = f"{self.request.get('timeout_s', BASE_TIMEOUT_S):g} s"

@@ -7,7 +7,6 @@ from typing import Any
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
-from roost.client.model_download import fetch_header
 from roost.client.models import (
     check_model_name,
     find_version,
@@ -16,7 +15,8 @@ from roost.client.models import (
 )
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
-from roost.client.requests.defaults import check_test_device, default_image, select_trainers
+from roost.client.requests.defaults import default_image, select_trainers
+from roost.client.requests.draft import Draft
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
@@ -35,11 +35,11 @@ from roost.client.trainable_models import check_guest_can_train
 from roost.modeling.architectures import init_mlp  # noqa: F401 - released
 from roost.modeling.runtimes.registry import choose_runtime
 from roost.modeling.series_models import describe_task
-from roost.protocol.round.feature_compatibility import Feature, Features
+from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.formats.model import Model, ModelFormat
-from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, type_of_version
-from roost.protocol.round.topics import MODEL, unquantized_topic
+from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
@@ -117,95 +117,145 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
 
 
 def prepare_tabular_request(
-    survey: QueryContext,
-    mount: str,
-    given: dict[str, Any],
-    *,
-    is_dry_run: bool = False,
-    extra: Features = frozenset(),
+    survey: QueryContext, mount: str, given: dict[str, Any]
 ) -> dict[str, Any]:
-    """Fill in the dataset, model and participants of a training request on tabular data.
-
-    If the model does not exist, build it from the devices' table schemas and publish it.
-    A program brings its own model and data loader, so its request only gains the dataset name.
-    A dry run asks no device and publishes no model: it assumes that every table fits.
+    """Fill in a request's dataset, model and participants, for programs written against 0.2.0.
 
     Raises:
         RoostError: If no device has a compatible table in `mount`.
         UsageError: If the request names another dataset, or a model the guest cannot train.
     """
-    check_feature_conflicts(given)  # Before any device is asked.
-    hyperparams = {"dataset": mount, **given.get("hyperparams", {})}
-    if hyperparams["dataset"] != mount:
-        raise UsageError(
-            f"--dataset is {mount!r}, but the hyperparams name the dataset "
-            f"{hyperparams['dataset']!r}"
-        )
-    if PROGRAM_SCHEME in given.get("task_wasm_image", ""):
-        return {**given, "hyperparams": hyperparams}
-    name = given.get("model_uri", mount)
-    request = {**given, "model_uri": name, "hyperparams": hyperparams}
-    wire = survey.wire
+    check_feature_conflicts(given)
+    draft = Draft.of(survey, {**given, "data": mount})
+    if PROGRAM_SCHEME not in given.get("task_wasm_image", ""):
+        select_table_model(draft, mount)
+        if draft.is_new or draft.participants is None:
+            (build_model if draft.is_new else check_tables)(draft, mount)
+    return draft.fields
+
+
+def select_table_model(draft: Draft, mount: str) -> None:
+    """Point a guest's request to its model, and check the model without asking any device.
+
+    Raises:
+        UsageError: If the guest cannot train the model, or the devices' dictionary rules it out.
+    """
+    context, wire = draft.context, draft.context.wire
+    name = draft.model = draft.model or mount
     presences = list_retained(wire, PRESENCE, Presence)
-    if chosen := given.get("participants"):
-        presences = [presence for presence in presences if presence.proplet_id in chosen]
+    if draft.participants:
+        presences = [
+            presence for presence in presences if presence.proplet_id in draft.participants
+        ]
     conformance = describe_conformance(presences, mount)
     for note in conformance:
-        survey.tell(note)
-    index = model_index(wire)
-    if "/" in name or (index is not None and name in index.models):
-        metadata = None
-        if given.get("task_wasm_image", default_image()) == default_image():
-            newest = name if "/" in name else find_version(wire, name, "latest").topic
-            metadata = check_guest_can_train(wire, unquantized_topic(newest))
-            version = index.find(unquantized_topic(newest)) if index and conformance else None
-            if metadata is None and version is not None:
-                metadata = fetch_header(wire, version, survey.timeout_s).metadata
-        if conformance and metadata and "schema" in metadata:
-            check_model_columns(survey, presences, mount, schema_from_json(metadata["schema"]))
-            request = complete_hyperparams(request, metadata, extra)
-        if "participants" in request:
-            return request
-        fitting = (
-            _assume_compatible(survey, mount, name, metadata)
-            if is_dry_run
-            else _find_compatible_devices(survey, mount, name, metadata, request)
-        )
-        return (
-            request
-            if fitting is None
-            else {**request, "participants": select_trainers(fitting, request)}
-        )
-    return _with_new_model(survey, mount, request, is_dry_run=is_dry_run)
+        context.tell(note)
+    index = model_index(wire) or ModelIndex()
+    draft.is_new = "/" not in name and name not in index.models
+    if draft.is_new:
+        check_model_name(name)
+        return
+    topic = unquantized_topic(name) if "/" in name else find_version(wire, name, "latest").topic
+    version = index.find(topic)
+    if draft.options.get("task_wasm_image", default_image()) == default_image():
+        if (checked := check_guest_can_train(wire, topic)) is not None:
+            draft.metadata[topic] = checked
+        if conformance and version and "schema" in (metadata := draft.read_metadata(version)):
+            check_model_columns(context, presences, mount, schema_from_json(metadata["schema"]))
+            draft.options = complete_hyperparams({**draft.options}, metadata, draft.extra)
+    if draft.participants is None and type_of_version(version).takes_samples:
+        assume_tables_fit(draft, mount)  # Its data has no columns to check.
 
 
-def _with_new_model(
-    survey: QueryContext, mount: str, request: dict[str, Any], *, is_dry_run: bool
-) -> dict[str, Any]:
+def build_model(draft: Draft, mount: str) -> None:
     """Build a request's missing model, and restrict its participants to the tables that fit."""
-    wire, name = survey.wire, request["model_uri"]
-    check_model_name(name)
-    named = [require_id("proplet", device) for device in request.get("participants", ())]
-    test = request.get("test_on")
-    check_test_device(wire, test)
-    trainers = named or select_trainers(online_proplets(wire, draining=False), request)
-    if is_dry_run:
-        if not trainers:
-            raise UsageError(_NOBODY_ONLINE)
-        trainers = _find_devices_with_data(survey, mount, trainers) or trainers
-        planned = {"model_uri": MODEL.format(name=name, version=0), "fresh": None}
-        return {**request, **planned, "participants": trainers}
-    _, fitting = publish_tabular_model(
-        survey,
-        name,
+    _, draft.participants = publish_tabular_model(
+        draft.context,
+        draft.model,
         mount,
-        trainers,
+        _list_candidates(draft),
         HIDDEN_SIZES,
         0,
-        test_on=test,
-        protection=PrivacyProtection.of(request),
+        test_on=draft.options.get("test_on"),
+        protection=draft.protection,
+        architecture=draft.options.get("architecture") or DEFAULT_ARCHITECTURE,
     )
-    return {**request, "participants": fitting}
+    draft.is_new = False
+
+
+def check_tables(draft: Draft, mount: str) -> None:
+    """Leave out the devices whose tables do not fit a request's model.
+
+    Each device checks its own table and sends only the result. An offline device is assumed to fit.
+
+    Raises:
+        RoostError: If no device's table fits.
+    """
+    context, wire, model = draft.context, draft.context.wire, draft.model
+    skipped = draft.prepare_table_check()
+    version = find_version(wire, model, model if "/" in model else "latest")
+    text = draft.read_metadata(version).get("schema")
+    online = online_proplets(wire, draining=False)
+    names = draft.participants or online
+    if text is None or not names:
+        return
+    # An owner's policy turns the request into a secure sum without being asked.
+    is_private = draft.protection.is_private or required_secure_sum_devices(
+        list_retained(wire, PRESENCE, Presence), [mount]
+    )
+    schema = schema_from_json(text)
+    if schema.source is not None and schema.output.classes and not is_private:
+        context.tell(rare_class_notice(schema))
+    tests = [] if draft.participants else [draft.options.get("test_on", "")]
+    reasons = find_incompatible_devices(
+        wire,
+        TableQuery.PRIVATE_CHECK if is_private else TableQuery.CHECK,
+        mount,
+        [name for name in online if name in names and name not in skipped],
+        context.timeout_s,
+        schema_for_devices(schema),
+        evaluators=names if "measure_on" in draft.options else tests,
+    )
+    if len(reasons) == len(names):
+        details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
+        raise RoostError(f"no device has data in {mount!r} that fits {version.topic}: {details}")
+    _leave_out(draft, names, reasons)
+
+
+def assume_tables_fit(draft: Draft, mount: str) -> None:
+    """Leave out only the devices that do not announce the dataset, without asking any device.
+
+    Raises:
+        RoostError: If no device has the dataset.
+    """
+    wire = draft.context.wire
+    names = _list_candidates(draft) if draft.is_new else online_proplets(wire, draining=False)
+    if draft.is_new and not names:
+        raise UsageError(_NOBODY_ONLINE)
+    lacking = find_devices_without_mount(wire, mount, names)
+    if lacking and len(lacking) == len(names):
+        raise RoostError(
+            f"no online device has data in {mount!r}; add it there with `roost data import PATH "
+            f"--mount {mount}`"
+        )
+    if lacking:
+        _leave_out(draft, names, dict.fromkeys(lacking, f"it has no data in {mount!r}"))
+
+
+def _list_candidates(draft: Draft) -> list[str]:
+    """Return the devices from whose tables a missing model is built."""
+    named = [require_id("proplet", device) for device in draft.participants or ()]
+    online = online_proplets(draft.context.wire, draining=False)
+    return named or select_trainers(online, draft.fields)
+
+
+def _leave_out(draft: Draft, names: Sequence[str], reasons: Mapping[str, str]) -> None:
+    """Make the devices among `names` that have no reason against them the participants."""
+    for device, reason in reasons.items():
+        note = NoticeReporter.of(draft.context.tell)
+        note.report_devices(f"{device} is left out: {reason}", [device])
+    fitting = [name for name in names if name not in reasons]
+    draft.participants = fitting if draft.participants else select_trainers(fitting, draft.fields)
 
 
 def require_online_table(wire: BrokerConnection, given: dict[str, Any]) -> None:
@@ -221,91 +271,6 @@ def require_online_table(wire: BrokerConnection, given: dict[str, Any]) -> None:
         raise UsageError(
             f"cannot get the columns of {mount}: none of {abbreviate_names(named)} is online"
         )
-
-
-def _find_compatible_devices(
-    survey: QueryContext,
-    mount: str,
-    name: str,
-    metadata: Mapping[str, Any] | None,
-    request: Mapping[str, Any],
-) -> list[str] | None:
-    """Return the devices whose data fits a model; None if there is no reason to leave any out.
-
-    Each device checks its own table and sends only the result. The model's metadata is fetched,
-    unless the caller has it.
-
-    Raises:
-        RoostError: If no device's table fits.
-    """
-    wire = survey.wire
-    version = find_version(wire, name, name if "/" in name else "latest")
-    if metadata is None:
-        metadata = fetch_header(wire, version, survey.timeout_s).metadata
-    schema_text = metadata.get("schema")
-    names = online_proplets(wire, draining=False)
-    if type_of_version(version).takes_samples and names:
-        return _find_devices_with_data(survey, mount, names)
-    if schema_text is None or not names:
-        return None
-    # An owner's policy turns the request into a secure sum without being asked.
-    is_private = PrivacyProtection.of(request).is_private or required_secure_sum_devices(
-        list_retained(wire, PRESENCE, Presence), [mount]
-    )
-    query = TableQuery.PRIVATE_CHECK if is_private else TableQuery.CHECK
-    schema = schema_from_json(schema_text)
-    if schema.source is not None and schema.output.classes and not is_private:
-        survey.tell(rare_class_notice(schema))
-    evaluators = names if "measure_on" in request else [request.get("test_on", "")]
-    reasons = find_incompatible_devices(
-        wire,
-        query,
-        mount,
-        names,
-        survey.timeout_s,
-        schema_for_devices(schema),
-        evaluators=evaluators,
-    )
-    fitting = [device for device in names if device not in reasons]
-    if not fitting:
-        details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
-        raise RoostError(f"no device has data in {mount!r} that fits {version.topic}: {details}")
-    for device, reason in reasons.items():
-        NoticeReporter.of(survey.tell).report_devices(f"{device} is left out: {reason}", [device])
-    return fitting
-
-
-def _assume_compatible(
-    survey: QueryContext, mount: str, name: str, metadata: Mapping[str, Any] | None
-) -> list[str] | None:
-    """Predict `_find_compatible_devices` from the datasets that the devices announce."""
-    version = find_version(survey.wire, name, name if "/" in name else "latest")
-    if metadata is None:
-        metadata = fetch_header(survey.wire, version, survey.timeout_s).metadata
-    names = online_proplets(survey.wire, draining=False)
-    is_checked = type_of_version(version).takes_samples or "schema" in metadata
-    return _find_devices_with_data(survey, mount, names) if names and is_checked else None
-
-
-def _find_devices_with_data(
-    survey: QueryContext, mount: str, names: Sequence[str]
-) -> list[str] | None:
-    """Return the devices that have a mount, or None if all do.
-
-    Raises:
-        RoostError: If none has it.
-    """
-    lacking = find_devices_without_mount(survey.wire, mount, names)
-    if len(lacking) == len(names):
-        raise RoostError(
-            f"no online device has data in {mount!r}; add it there with `roost data import PATH "
-            f"--mount {mount}`"
-        )
-    for device in lacking:
-        NoticeReporter.of(survey.tell).report_devices(
-            f"{device} is left out: it has no data in {mount!r}", [device]
-        )
-    return [name for name in names if name not in lacking] if lacking else None
 
 
 def query_table_summaries(

@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
-from typing import Any
+from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
@@ -12,210 +12,171 @@ from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header, open_version
 from roost.client.models import find_version, inherit_spend, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.requests.defaults import apply_defaults, select_trainers
-from roost.client.requests.secure_aggregation import required_secure_sum_devices
-from roost.client.requests.validation import check_feature_conflicts
+from roost.client.requests.defaults import select_trainers
+from roost.client.requests.draft import Draft
 from roost.client.state.queries import experiment_states, model_index, online_proplets
+from roost.client.state.service_faults import noop_notify
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
 from roost.client.tabular.dictionary_check import fetch_common_dictionary
-from roost.client.tabular.schema_builder import QueryContext
 from roost.protocol.round.formats.model_label import read_label, without_label
 from roost.protocol.round.messages import ModelIndex, ModelVersion
-from roost.protocol.round.model_types.base import ExtensionRules
+from roost.protocol.round.model_types.base import ExtensionRules, Fields
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.model_types.survey import describe_unreported_categories, may_survey
 from roost.protocol.round.planning.base_version import follow_extensions, select_base_topic
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.publish_ids import EXTEND
-from roost.protocol.round.topics import model_name, quantized_topic, unquantized_topic
+from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import Presence
-from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema, TableError, schema_from_json
 from roost.tables.model_extension import (
     Extension,
+    SurveyScope,
     categorical_inputs,
     extend_model,
     find_new_categories,
     find_new_classes,
-    needs_statistics,
     plan_extension,
+    read_survey_scope,
     require_two_classes,
-    schema_origin,
 )
 from roost.tables.schemas.column_statistics import schema_for_devices
 
-
-def extend_for_training(context: QueryContext, mount: str, given: dict[str, Any]) -> dict[str, Any]:
-    """Apply `extend_base_model` to a request in which the guest trains a stored model."""
-    check_feature_conflicts(given)  # Before any device is asked.
-    hyperparams = {"dataset": mount, **given.get("hyperparams", {})}
-    is_script = PROGRAM_SCHEME in given.get("task_wasm_image", "")
-    if is_script or "measure_on" in given or hyperparams["dataset"] != mount:
-        return given
-    model, index = given.get("model_uri", mount), model_index(context.wire)
-    if index is None or not ("/" in model or model in index.models):
-        return given
-    request = {**given, "model_uri": model, "hyperparams": hyperparams}
-    devices = given.get("participants") or None
-    validate = partial(_validate_for_training, context.wire)
-    extended = extend_base_model(context, index, request, devices, validate=validate)
-    return given if extended == request else extended
+_MAX_AUC: Final = f"max:{AUC}"
 
 
-def _validate_for_training(wire: BrokerConnection, request: dict[str, Any]) -> None:
-    """Raise the errors that a request would cause, without asking a device or reporting notes."""
-    mount = request["hyperparams"]["dataset"]
-    if "participants" not in request:
-        holders = {
-            p.proplet_id for p in list_retained(wire, PRESENCE, Presence) if mount in p.mounts
-        }
-        online = [name for name in online_proplets(wire, draining=False) if name in holders]
-        request = {**request, "participants": select_trainers(online, request)}
-    apply_defaults(wire, request, model_is_checked=True, tell=lambda _: None, is_deferred=True)
+def select_base_version(draft: Draft) -> ModelVersion | None:
+    """Return the stored version that a request trains, or None if there is none.
 
-
-def _without_class_settings(request: Mapping[str, Any]) -> dict[str, Any]:
-    """Omit the settings that may only be valid once the model has its new classes."""
-    hyperparams = {
-        k: v for k, v in request["hyperparams"].items() if k not in (AUC, "class_weight")
-    }
-    has_auc_objective = request.get("objective") == f"max:{AUC}"
-    objective = {"objective": "min:loss"} if has_auc_objective else {}
-    return {**request, **objective, "hyperparams": hyperparams}
-
-
-def extend_base_model(
-    context: QueryContext,
-    index: ModelIndex,
-    request: Mapping[str, Any],
-    devices: Sequence[str] | None,
-    *,
-    validate: Callable[[dict[str, Any]], None],
-) -> dict[str, Any]:
-    """Return a training request whose base version knows the devices' classes (TABLE-071).
-
-    If the model cannot get a new class, a warning is reported and the request is unchanged.
-
-    Args:
-        context: The settings for querying devices.
-        index: The stored models, which include the request's.
-        request: The request, with its model and dataset.
-        devices: The devices that train; None for all that are online.
-        validate: Raises an error if a request is invalid. It runs before a version is published.
+    The request moves to that version's newest extension, unless the user chose the version and a
+    survey can show whether the version suffices (TABLE-077).
     """
-    model = request["model_uri"]
-    topic = unquantized_topic(model)
-    if "/" not in model:
-        is_fresh, promote = bool(request.get("fresh")), bool(request.get("promote"))
-        topic = select_base_topic(model, index.models[model], is_fresh=is_fresh, promote=promote)
-    named = index.find(topic)
-    rules = type_of_version(named).extension
-    if named is None or rules is None:
-        return dict(request)
-    base = index.find(follow_extensions(index, topic)) or named
-    is_pinned = "/" in model or bool(request.get("fresh"))
-    tell_once = cache(context.tell)
-    plan = partial(_plan, context, request, devices, tell_once, rules)
-    try:
-        if is_pinned and base != named and may_survey(request) and not plan(named):
-            return dict(request)
-        if _find_running_base(context.wire, model_name(topic)) is None and (
-            extension := plan(base)
-        ):
-            validate(_without_class_settings(request))
-            parent, base = base, _publish(context.wire, base, extension, context.timeout_s)
-            context.tell(f"{base.topic} {extension.describe()}; it extends {parent.topic}")
-    except TableError as error:
-        NoticeReporter.of(context.tell).warn(f"cannot extend {base.topic}: {error}")
-        base = named if is_pinned else base
-    if base == named:
-        return dict(request)
-    is_quantized = unquantized_topic(model) != model
-    others = {name: value for name, value in request.items() if name != "fresh"}
-    return {**others, "model_uri": quantized_topic(base.topic) if is_quantized else base.topic}
+    index, topic = model_index(draft.context.wire) or ModelIndex(), unquantized_topic(draft.model)
+    if (line := index.models.get(draft.model)) is not None:
+        promote = bool(draft.options.get("promote"))
+        topic = select_base_topic(draft.model, line, is_fresh=draft.is_fresh, promote=promote)
+    is_pinned = (line is None or draft.is_fresh) and may_survey(draft.options)
+    extended = follow_extensions(index, topic)
+    if extended != topic and not (is_pinned or "measure_on" in draft.options):
+        draft.use_version(topic := extended)
+    return index.find(topic)
 
 
-def _plan(
-    context: QueryContext,
-    request: Mapping[str, Any],
-    devices: Sequence[str] | None,
-    tell: Callable[[str], object],
-    rules: ExtensionRules,
-    base: ModelVersion,
-) -> Extension:
-    """Return the extension that a version needs for the tables of a request's devices.
-
-    Raises:
-        TableError: If the request's objective rules it out.
-    """
-    metadata = fetch_header(context.wire, base, context.timeout_s).metadata
+def read_table_traits(version: ModelVersion, metadata: Mapping[str, Any]) -> SurveyScope | None:
+    """Return what a survey could add to a version; None unless it is a table model."""
     if "schema" not in metadata:
-        return Extension()
-    schema = schema_from_json(metadata["schema"])
-    inputs = categorical_inputs(schema) if rules.gains_categories else ()
-    if not (schema.output.classes or inputs):
-        return Extension()
-    wire, mount = context.wire, request["hyperparams"]["dataset"]
-    online = {*online_proplets(wire, draining=False)} - {request.get("test_on")}
-    presences = [
+        return None
+    rules = type_of_version(version).extension
+    return SurveyScope() if rules is None else read_survey_scope(metadata, rules)
+
+
+def list_table_holders(wire: BrokerConnection, mount: str, fields: Fields) -> list[Presence]:
+    """Return the online devices that have a dataset, and that may train in a request."""
+    online = {*online_proplets(wire, draining=False)} - {fields.get("test_on")}
+    return [
         presence
         for presence in list_retained(wire, PRESENCE, Presence)
         if presence.proplet_id in online and mount in presence.mounts
-        if devices is None or presence.proplet_id in devices
+        if not fields.get("participants") or presence.proplet_id in fields["participants"]
     ]
-    has_budget = any(mount in presence.budgets for presence in presences)
-    if not may_survey(
-        request,
-        model_allows=schema_origin(metadata) in rules.surveyed_origins,
-        has_owner_terms=has_budget or bool(required_secure_sum_devices(presences, [mount])),
-    ):
-        dictionary = fetch_common_dictionary(context, presences, mount)
-        columns = dictionary.columns if dictionary else ()
-        label = schema.output
-        levels = (c.levels for c in columns if c.name == label.name and label.classes)
-        categories = find_new_categories(schema, ((c.name, c.levels) for c in columns if inputs))
-        extension = Extension(find_new_classes(schema, levels), categories=categories)
-        is_complete = dictionary is not None
-    else:
-        names = [presence.proplet_id for presence in presences]
-        extension, is_complete = _survey(
-            context, mount, names, schema, inputs, is_scaled=rules.scales_inputs
-        )
-    if inputs and not is_complete:
-        tell(describe_unreported_categories(model_name(base.topic)))
-    if request["hyperparams"].get(AUC) or request.get("objective") == f"max:{AUC}":
-        require_two_classes(schema, extension)
-    return extension
 
 
-def _survey(
-    context: QueryContext,
-    mount: str,
-    devices: Sequence[str],
-    schema: Schema,
-    inputs: Sequence[str],
-    *,
-    is_scaled: bool,
-) -> tuple[Extension, bool]:
-    """Survey the tables whose columns fit, for an unknown class or the categories of `inputs`.
+def has_owner_terms(holders: Sequence[Presence], mount: str) -> bool:
+    """Return whether an owner requires secure sums, or has a privacy budget, for a dataset."""
+    return any(mount in holder.budgets or holder.sums_of.get(mount) for holder in holders)
 
-    Returns:
-        The extension, and whether every surveyed device replied.
+
+def survey_tables(draft: Draft, mount: str) -> None:
+    """Survey the tables whose columns fit, and extend the request's model for them (TABLE-071)."""
+    context, wire, timeout_s = draft.context, draft.context.wire, draft.context.timeout_s
+    devices = [holder.proplet_id for holder in list_table_holders(wire, mount, draft.fields)]
+    tell_once = cache(context.tell)
+
+    def survey(schema: Schema, scope: SurveyScope, rules: ExtensionRules) -> Extension:
+        text, inputs = schema_for_devices(schema), scope.extensible_inputs
+        check = partial(find_incompatible_devices, wire, TableQuery.PRIVATE_CHECK, mount)
+        unfit = [*check(devices, timeout_s, text)]
+        left_out = check(unfit, timeout_s, text, evaluators=unfit)  # Any class fits an evaluator.
+        if len(left_out) == len(unfit) and not inputs:
+            return Extension()
+        query = TableQuery.SURVEY if scope.needs_statistics else TableQuery.CLASSES
+        query = TableQuery.CATEGORIES if inputs else query
+        fitting = [name for name in devices if name not in left_out]
+        surveys = query_devices(wire, query, mount, fitting, timeout_s, inputs=inputs).answers
+        if inputs and len(surveys) < len(fitting):
+            name = model_name(unquantized_topic(draft.model)) if "/" in draft.model else draft.model
+            tell_once(describe_unreported_categories(name))
+        tables = (surveys[name] for name in sorted(surveys))
+        return plan_extension(schema, tables, is_scaled=rules.scales_inputs)
+
+    _extend_base(draft, mount, survey)
+
+
+def apply_dictionary(draft: Draft, mount: str) -> None:
+    """Extend the request's model by the classes and categories of the devices' dictionary."""
+    holders = list_table_holders(draft.context.wire, mount, draft.fields)
+    dictionary = fetch_common_dictionary(draft.context, holders, mount)
+    levels = {column.name: column.levels for column in dictionary.columns} if dictionary else {}
+
+    def compare(schema: Schema, scope: SurveyScope, _: ExtensionRules) -> Extension:
+        classes = [levels.get(schema.output.name, ())] if scope.classes else []
+        categories = find_new_categories(schema, levels.items() if scope.extensible_inputs else ())
+        return Extension(find_new_classes(schema, classes), categories=categories)
+
+    _extend_base(draft, mount, compare)
+
+
+def _extend_base(
+    draft: Draft, mount: str, find: Callable[[Schema, SurveyScope, ExtensionRules], Extension]
+) -> None:
+    """Publish the extension that `find` returns for the base version, and train it instead.
+
+    If the model cannot get a new class, a warning is reported and the request is unchanged.
     """
-    wire, timeout_s, text = context.wire, context.timeout_s, schema_for_devices(schema)
-    check = partial(find_incompatible_devices, wire, TableQuery.PRIVATE_CHECK, mount)
-    unfit = [*check(devices, timeout_s, text)]
-    left_out = check(unfit, timeout_s, text, evaluators=unfit)  # Any class fits an evaluator.
-    if len(left_out) == len(unfit) and not inputs:
-        return Extension(), True
-    has_statistics = needs_statistics(schema, is_scaled=is_scaled)
-    query = TableQuery.SURVEY if has_statistics else TableQuery.CLASSES
-    query = TableQuery.CATEGORIES if inputs else query
-    fitting = [name for name in devices if name not in left_out]
-    surveys = query_devices(wire, query, mount, fitting, timeout_s, inputs=inputs).answers
-    tables = (surveys[name] for name in sorted(surveys))
-    return plan_extension(schema, tables, is_scaled=is_scaled), len(surveys) == len(fitting)
+    context, wire, named = draft.context, draft.context.wire, select_base_version(draft)
+    rules, index = type_of_version(named).extension, model_index(wire) or ModelIndex()
+    if named is None or rules is None:  # A user has just deleted the version.
+        return
+    base = index.find(follow_extensions(index, named.topic)) or named
+
+    def plan(version: ModelVersion) -> Extension:
+        metadata = draft.read_metadata(version)
+        schema = schema_from_json(metadata["schema"])
+        extension = find(schema, read_survey_scope(metadata, rules), rules)
+        if draft.options["hyperparams"].get(AUC) or draft.options.get("objective") == _MAX_AUC:
+            require_two_classes(schema, extension)
+        return extension
+
+    try:
+        if base != named and not plan(named):
+            return
+        if _find_running_base(wire, model_name(base.topic)) is None and (extension := plan(base)):
+            _validate(draft, mount)
+            parent, base = base, _publish(wire, base, extension, context.timeout_s)
+            context.tell(f"{base.topic} {extension.describe()}; it extends {parent.topic}")
+    except TableError as error:
+        NoticeReporter.of(context.tell).warn(f"cannot extend {base.topic}: {error}")
+        return
+    if base != named:
+        draft.use_version(base.topic)
+
+
+def _validate(draft: Draft, mount: str) -> None:
+    """Raise the errors that a request would cause, so that it publishes no version in vain.
+
+    The settings that may only be valid once the model has its new classes are omitted.
+    """
+    given = draft.options["hyperparams"]
+    hyperparams = {name: given[name] for name in given if name not in (AUC, "class_weight")}
+    options = {**draft.options, "hyperparams": hyperparams}
+    options |= {"objective": "min:loss"} if options.get("objective") == _MAX_AUC else {}
+    holders = [
+        holder.proplet_id for holder in list_table_holders(draft.context.wire, mount, options)
+    ]
+    participants = draft.participants or select_trainers(holders, options)
+    silent = replace(draft.context, tell=noop_notify)
+    replace(draft, context=silent, options=options, participants=participants).complete()
 
 
 def publish_extension(

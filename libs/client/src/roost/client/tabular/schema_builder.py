@@ -7,12 +7,16 @@ from typing import Any, Final
 
 from roost.client.errors import RoostError
 from roost.client.formatting.reporter import NoticeReporter
-from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.mqtt.connection import (
+    BrokerConnection,  # noqa: F401 - released
+    list_retained,
+)
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import default_image
+from roost.client.requests.draft import QueryContext as QueryContext  # noqa: PLC0414 - released
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import online_proplets
-from roost.client.state.service_faults import Notify
+from roost.client.state.service_faults import Notify  # noqa: F401 - released
 from roost.client.tabular.device_queries import (
     TableQuery,
     TableQueryReplies,
@@ -42,21 +46,6 @@ from roost.tables.schemas.schema import MIN_CATEGORY_ROWS, SchemaSource
 
 _Tables = Mapping[str, Mapping[str, Any]]
 _NO_STATISTICS: Final = {"count": 0, "sum": 0.0, "squares": 0.0, "spread": 0.0}
-
-
-@dataclass(frozen=True)
-class QueryContext:
-    """The settings for querying devices about their tables.
-
-    Attributes:
-        wire: The connection.
-        timeout_s: How long to wait for them.
-        tell: Receives notes on which devices are left out, and why.
-    """
-
-    wire: BrokerConnection
-    timeout_s: float
-    tell: Notify
 
 
 def init_from_sample_command(model: str, architecture: str = DEFAULT_ARCHITECTURE) -> str:

@@ -1,17 +1,18 @@
 """Completing and checking an experiment request for gradient-boosted trees."""
 
 from collections.abc import Mapping
-from dataclasses import replace
-from functools import partial
+from dataclasses import dataclass
 from typing import Any, Final
 
 from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
-from roost.client.errors import RoostError, UsageError
+from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import check_model_name, find_version
 from roost.client.mqtt.connection import list_retained
+from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import (
+    CompletedRequest,
     RequestFields,
     apply_time_budget,
     build_request,
@@ -21,6 +22,7 @@ from roost.client.requests.defaults import (
     resolve_labels,
     select_trainers,
 )
+from roost.client.requests.draft import Draft
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
 from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.requests.model_fit import find_base_version
@@ -34,11 +36,8 @@ from roost.client.requests.readiness_rule import (
 from roost.client.requests.tree_notices import histogram_notice
 from roost.client.requests.validation import check_devices
 from roost.client.state.queries import model_index, online_proplets
-from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns
-from roost.client.tabular.model_builder import publish_tabular_model
-from roost.client.tabular.model_extension import extend_base_model
 from roost.client.tabular.schema_builder import QueryContext
 from roost.client.trees.devices import (
     check_owner_terms,
@@ -52,12 +51,10 @@ from roost.protocol.round.messages import ExperimentStart, ModelVersion, UpdateT
 from roost.protocol.round.model_types.trees import TREES, find_hyperparams_error
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
-from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema
-from roost.tables.schemas.column_statistics import schema_for_devices
 
 _ONE_FIT: Final = "one round fits all the trees, and stops early by itself"
 
@@ -68,11 +65,6 @@ def check_tree_options(given: Mapping[str, Any], extra: Features = frozenset()) 
     hyperparams = given.get("hyperparams") or {}
     if problem := problem or _find_repetition_error(given) or find_hyperparams_error(hyperparams):
         raise UsageError(problem)
-    if (data := given.get("data")) and hyperparams.get("dataset", data) != data:
-        raise UsageError(
-            f"--dataset is {data!r}, but the hyperparams name the dataset "
-            f"{hyperparams['dataset']!r}"
-        )
 
 
 def _find_client_option_error(given: Mapping[str, Any]) -> str | None:
@@ -102,24 +94,81 @@ def _find_repetition_error(given: Mapping[str, Any]) -> str | None:
     return None
 
 
-def complete_tree_fields(
-    context: QueryContext, given: RequestFields, *, is_dry_run: bool = False
-) -> RequestFields:
-    """Select the devices of a fit, build a missing model, and fill in the request's defaults.
+@dataclass
+class FitDraft(Draft):
+    """The draft of a fit. Its options have `sum_of` only if the user asked for secure sums.
 
-    A dry run asks no device and publishes no model: it assumes that every table fits.
+    Attributes:
+        sum_of: The user's fewest devices of a sum, which may be too few for a secure one; or None.
+        candidates: The number of devices with the dataset, including those that cannot fit trees.
+    """
+
+    sum_of: int | None = None
+    candidates: int = 0
+
+    @property
+    def protection(self) -> PrivacyProtection:
+        """The protection of the queries about tables, which are always the private ones."""
+        return setup_protection(self._choose_sum_size())
+
+    def prepare_table_check(self) -> set[str]:
+        """Compare the model with the devices' dictionary; return the devices not to check."""
+        context, wire, mount = self.context, self.context.wire, str(self.dataset)
+        names = self.participants or ()
+        presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in names]
+        conformance = describe_conformance(presences, mount)
+        for note in conformance:
+            context.tell(note)
+        if (schema := self._read_schema()) and conformance:
+            check_model_columns(context, presences, mount, schema)
+        # An owner who requires secure sums would refuse the unmasked check, and log the refusal.
+        return {p.proplet_id for p in presences if p.min_sum_size(mount, default_image())}
+
+    def complete(self) -> CompletedRequest:
+        """Fill in the fit's defaults, and check it against the owners' terms."""
+        context, fields, size = self.context, self.fields, self._choose_sum_size()
+        devices, own_size = fields["participants"], fields.pop("sum_of", None)
+        if (schema := self._read_schema()) is not None:
+            columns = [*(column.name for column in schema.inputs), schema.output.name]
+            check_owner_terms(context.wire, str(self.dataset), devices, size, columns)
+        is_reduced = len(devices) < self.candidates
+        if (is_reduced or size < MIN_SUM_DEVICES) and fields.pop(AMONG_FIELD, None) is not None:
+            reason = "a device is left out" if is_reduced else "histograms are unmasked"
+            context.tell(f"because {reason}, devices that join later do not take part")
+        filled = _fill_defaults(context, fields, size)
+        if size == MIN_SUM_DEVICES and own_size is None:
+            del filled["sum_of"]  # The default; see `Trees.asks_for_secure_aggregation`.
+        _check_request(context, filled)
+        NoticeReporter.of(context.tell).report(histogram_notice(filled))
+        for notice in evaluation_notices(filled, schema):
+            context.tell(notice)
+        rule = {name: value for name, value in self.options.items() if name != "k_of_n"}
+        return CompletedRequest(restore_device_selector(filled, rule, default_image()))
+
+    def _choose_sum_size(self) -> int:
+        devices = self.participants or ()
+        return choose_sum_size(self.context.wire, str(self.dataset), devices, self.sum_of)
+
+    def _read_schema(self) -> Schema | None:
+        """Return the model's schema, or None if the model does not exist yet."""
+        version = None if self.is_new else _find_model(self.context, self.model)
+        return None if version is None else _require_schema(self.context, version)
+
+
+def draft_fit(context: QueryContext, given: RequestFields, extra: Features) -> FitDraft:
+    """Select the devices of a fit, and check it as far as possible without asking any of them.
 
     Raises:
         UsageError: If an option does not apply, or there are too few devices.
-        RoostError: If an owner's terms or the devices' tables rule out the fit.
+        RoostError: If an owner's terms rule out the fit.
     """
-    check_tree_options(given)
+    check_tree_options(given, extra)
     wire, fields = context.wire, resolve_labels(context.wire, given)
-    data, sum_of = fields.pop("data", None), fields.pop("sum_of", None)
+    sum_of = fields.pop("sum_of", None)
     if fields.pop("unmasked_histograms", None) is True:  # As in a copy of an earlier request.
         sum_of = sum_of or 1
-    hyperparams = {**({"dataset": data} if data else {}), **fields.get("hyperparams", {})}
-    dataset, model = hyperparams.get("dataset"), fields.get("model_uri") or data
+    dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset")
+    model = fields.get("model_uri") or fields.get("data")
     if not (dataset and model):
         raise UsageError("boosted trees train on a table; name it with --dataset NAME (`data`)")
     check_test_device(wire, fields.get("test_on"))
@@ -127,55 +176,14 @@ def complete_tree_fields(
         online_proplets(wire, draining=False), fields
     )
     capable, unable = select_capable_devices(context, dataset, [*dict.fromkeys(names)])
-    check_tree_options({**fields, "participants": capable})  # The quorum depends on them.
+    fields |= {"data": dataset, "model_uri": model, "participants": capable}
+    check_tree_options(fields)  # The quorum depends on the devices.
     size = choose_sum_size(wire, dataset, capable, sum_of)
-    is_asked = TREES.asks_for_secure_aggregation({**fields, "sum_of": sum_of})
-    own_size = size if is_asked and size >= MIN_SUM_DEVICES else None
+    if TREES.asks_for_secure_aggregation({**fields, "sum_of": sum_of}) and size >= MIN_SUM_DEVICES:
+        fields["sum_of"] = size
     check_owner_terms(wire, dataset, capable, size)
-    if (base := _find_model(context, model)) is not None:
-        if not is_dry_run and (index := model_index(wire)) is not None:
-            request = {**fields, "model_uri": model, "hyperparams": hyperparams, "sum_of": own_size}
-            validate = partial(_validate_for_fit, context, capable, size)
-            fields = extend_base_model(context, index, request, capable, validate=validate)
-            del fields["sum_of"]
-            model = fields["model_uri"]
-            base = _find_model(context, model) or base
-        devices = capable if is_dry_run else _find_fitting_devices(context, dataset, base, capable)
-    elif is_dry_run:
-        devices, model, fields["fresh"] = capable, MODEL.format(name=model, version=0), None
-    else:
-        base, devices = publish_tabular_model(
-            context, model, dataset, capable, (), 0,
-            test_on=fields.get("test_on"), protection=setup_protection(size),
-            architecture=TREES.name,
-        )  # fmt: skip
-    size = choose_sum_size(wire, dataset, devices, sum_of)
-    schema = None if base is None else _require_schema(context, base)
-    if schema is not None:
-        columns = [*(column.name for column in schema.inputs), schema.output.name]
-        check_owner_terms(wire, dataset, devices, size, columns)
-    is_reduced = bool(unable) or len(devices) < len(capable)
-    if (is_reduced or size < MIN_SUM_DEVICES) and fields.pop(AMONG_FIELD, None) is not None:
-        reason = "a device is left out" if is_reduced else "histograms are unmasked"
-        context.tell(f"because {reason}, devices that join later do not take part")
-    fields |= {"model_uri": model, "hyperparams": hyperparams, "participants": devices}
-    filled = _fill_defaults(context, fields, size)
-    if size == MIN_SUM_DEVICES and own_size is None:
-        del filled["sum_of"]  # The default; see `Trees.asks_for_secure_aggregation`.
-    _check_request(context, filled)
-    NoticeReporter.of(context.tell).report(histogram_notice(filled))
-    for notice in evaluation_notices(filled, schema):
-        context.tell(notice)
-    rule = {name: value for name, value in given.items() if name != "k_of_n"}
-    return restore_device_selector(filled, rule, default_image())
-
-
-def _validate_for_fit(
-    context: QueryContext, devices: list[str], sum_size: int, request: RequestFields
-) -> None:
-    """Raise the errors that a fit on these devices would cause, without reporting notes."""
-    silent = replace(context, tell=lambda _: None)
-    _check_request(silent, _fill_defaults(silent, {**request, "participants": devices}, sum_size))
+    is_new, candidates = _find_model(context, model) is None, len(capable) + len(unable)
+    return FitDraft.of(context, fields, is_new=is_new, sum_of=sum_of, candidates=candidates)
 
 
 def _find_model(context: QueryContext, model: str) -> ModelVersion | None:
@@ -195,35 +203,6 @@ def _require_schema(context: QueryContext, version: ModelVersion) -> Schema:
     except BoostingError as error:
         raise UsageError(f"cannot train {version.topic}: {error}") from None
     return schema
-
-
-def _find_fitting_devices(
-    context: QueryContext, dataset: str, version: ModelVersion, devices: list[str]
-) -> list[str]:
-    """Return the devices whose tables fit a model. An offline device is assumed to fit.
-
-    Raises:
-        RoostError: If no table fits.
-    """
-    wire, schema = context.wire, _require_schema(context, version)
-    presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in devices]
-    if conformance := describe_conformance(presences, dataset):
-        for note in conformance:
-            context.tell(note)
-        check_model_columns(context, presences, dataset, schema)
-    # An owner who requires secure sums would refuse the unmasked check, and log the refusal.
-    asked = {p.proplet_id for p in presences if not p.min_sum_size(dataset, default_image())}
-    online = [name for name in online_proplets(wire, draining=False) if name in asked]
-    reasons = find_incompatible_devices(
-        wire, TableQuery.PRIVATE_CHECK, dataset, online, context.timeout_s,
-        schema_for_devices(schema),
-    )  # fmt: skip
-    if len(reasons) == len(devices):
-        details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
-        raise RoostError(f"no device has data in {dataset!r} that fits {version.topic}: {details}")
-    for device, reason in reasons.items():
-        NoticeReporter.of(context.tell).report_devices(f"{device} is left out: {reason}", [device])
-    return [device for device in devices if device not in reasons]
 
 
 def _fill_defaults(context: QueryContext, fields: RequestFields, sum_size: int) -> RequestFields:

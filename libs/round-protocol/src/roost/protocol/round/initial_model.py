@@ -35,7 +35,9 @@ def rank_creators(capable: Sequence[str], guarded: Container[str]) -> list[str]:
     return sorted(capable, key=guarded.__contains__)
 
 
-def find_creation_problem(task: TaskState, name: str, output_problem: str | None) -> str | None:
+def find_creation_problem(
+    task: TaskState, name: str, output_problem: str | None, failure: str | None = None
+) -> str | None:
     """Return why an ended task produced no model, or None if it may have produced one.
 
     The first line gives the cause, and further lines may quote the program's standard error.
@@ -44,11 +46,12 @@ def find_creation_problem(task: TaskState, name: str, output_problem: str | None
         task: The task's final state.
         name: The model's name.
         output_problem: The error from parsing the task's output, or None.
+        failure: The description of a failed task. None uses the task's own message.
     """
     if task.reason == FailureReason.DATA_REFUSED:
         return explain_policy_refusal(name, task.message)
     if task.state is not TaskStatus.SUCCEEDED:
-        return task.message or task.reason or task.state.value
+        return failure or task.message or task.reason or task.state.value
     return output_problem and explain_missing_model(task.stderr_tail or "", output_problem)
 
 

@@ -138,14 +138,14 @@ class ApprovalQuorum(NamedTuple):
             )
         return False
 
-    def describe(self, states: Mapping[str, Approval], names_shown: int) -> str:
-        """Count the ready trainers, and list up to `names_shown` other devices for each state."""
+    def describe(self, states: Mapping[str, Approval]) -> str:
+        """Count the ready trainers, and list the other devices by state."""
         by_text: dict[str, list[str]] = {}
         for name, state in states.items():
             by_text.setdefault(state.text, []).append(name)
         ready = set(by_text.pop(READY.text, ())).intersection(self.trainers)
         return f"{len(ready)} of {self.needed} devices ready" + "".join(
-            f"; {abbreviate_names(names, names_shown)}: {text}"
+            f"; {abbreviate_names(names)}: {text}"
             for text, names in sorted(by_text.items())[:_MAX_STATES_SHOWN]
         )
 
