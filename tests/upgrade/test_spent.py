@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 from roost.chassis.storage.serialization import Serializer
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.round.privacy_accounting import compose_spend
 from roost.model_server.core.handle import ModelServerCore
 from roost.protocol.round.formats.model import ModelFormat
 from roost.protocol.round.formats.model_label import read_label
+from roost.protocol.round.inherited_spend import compose_spend
 
 from tests.upgrade.test_waiting_states import migrate
 

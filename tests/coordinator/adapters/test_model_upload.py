@@ -7,8 +7,10 @@ import pytest
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.hashing import BlobHasher
+from roost.coordinator.adapters.model_publisher import encode_scores
 from roost.coordinator.core.effects import DropOutgoing, FetchModel, PublishModel
 from roost.protocol.round.formats.model import Model, ModelFormat, digest, encode_model, parse_model
+from roost.protocol.round.formats.model_label import ModelScores
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 
 from tests.coordinator.adapter_harness import AdapterHarness
@@ -196,3 +198,12 @@ def test_model_server_with_on_demand_transfer_gets_no_chunks(
     assert model_digest(into.read_bytes()) == known
     harness.perform(DropOutgoing("r"))
     assert (harness.server.offered(), list((tmp_path / "blobs").iterdir())) == ([], [])
+
+
+def test_scores_that_exceed_an_mqtt_property_lose_their_longest_names() -> None:
+    """MODEL-110. A name may have 128 characters, and JSON escapes each in up to 12 bytes."""
+    metrics = {"loss": 0.5, **{f"{number}" + "\N{ROOSTER}" * 120: 0.5 for number in range(63)}}
+    text = encode_scores(ModelScores(metrics=metrics, parent_evaluation=metrics))
+    scores = ModelScores.decode(text.encode())
+    assert 60_000 < len(text.encode()) <= 65_535
+    assert scores.metrics["loss"] == scores.parent_evaluation["loss"] == 0.5

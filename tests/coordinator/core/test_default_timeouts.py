@@ -227,6 +227,14 @@ def test_secure_sum_stays_open_for_a_straggler_and_its_committee() -> None:
     assert "committee (a offline) since" in (world.state().message or "")
 
 
+def test_secure_sum_waits_for_its_minimum_size_although_one_update_would_suffice() -> None:
+    """ROUND-142."""
+    world = training(update_type="sum", on_timeout="aggregate")
+    world.task("a", TaskStatus.SUCCEEDED)
+    world.advance_time(HOUR_S)
+    assert not cancelled(world)
+
+
 def test_secure_sum_with_a_phone_gets_only_the_usual_time_to_unmask() -> None:
     """ROUND-142."""
     world = training(update_type="sum")

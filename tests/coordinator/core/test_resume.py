@@ -255,12 +255,22 @@ def test_nightly_experiment_continues_from_the_version_in_production():
     assert site.step().model_uri == site.versions[0].topic
 
 
-def test_resuming_a_rejected_version_says_so():
+def test_experiment_whose_version_was_rejected_continues_from_the_version_in_production():
+    """EXP-081."""
     site = start_site(rounds=1, cron=None)
     site.accuracy = (0.9, 0.1, 0.1)
     assert site.night() == "rejected"
     while site.experiment("e").measuring:
         site.step()
+    resume(site, rounds=2, epsilon=site.experiment("e").privacy and 50.0)
+    assert site.starts["e:0002"].model_uri == site.versions[0].topic
+    assert notices(site) == ["resumed from fl/models/global_model_v0 after 1 completed round"]
+
+
+def test_resuming_a_version_that_was_never_compared_warns_that_it_is_not_in_production():
+    site = start_site(rounds=1, cron=None)
+    site.step()
+    stop(site)
     resume(site, rounds=2, epsilon=site.experiment("e").privacy and 50.0)
     assert "global_model_v1 was not promoted" in notices(site)[-1]
 

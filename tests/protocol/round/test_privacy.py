@@ -3,10 +3,10 @@
 import json
 
 import pytest
-from roost.coordinator.core.model.privacy_spend import compose_spend
 from roost.protocol.round.formats.model import ModelFormat
 from roost.protocol.round.formats.model_label import ModelLabel, read_label, with_label
 from roost.protocol.round.formats.update import is_private, parse_evaluation
+from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.privacy import (
     MAX_MECHANISMS,
     Gaussian,

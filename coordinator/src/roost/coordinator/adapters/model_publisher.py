@@ -27,6 +27,7 @@ from roost.protocol.round.formats.model_label import SCORES_PROPERTY, ModelLabel
 from roost.protocol.round.topics import MODEL_PUBLISH
 from roost.wire.blob import Manifest, inline_limit
 
+_MAX_PROPERTY_BYTES: Final = 65_535
 SEND_TIMEOUT_S: Final = 30.0
 OWNER: Final = "coordinator"
 
@@ -132,8 +133,7 @@ class ModelPublisher:
             scores = ModelScores(
                 metrics=dict(effect.metrics), parent_evaluation=effect.parent_evaluation
             )
-            # MQTT strings exclude some characters that a metric's name may have.
-            properties += ((SCORES_PROPERTY, json.dumps(scores.model_dump(mode="json"))),)
+            properties += ((SCORES_PROPERTY, encode_scores(scores)),)
         return replace(message, properties=properties)
 
     def _send(self, effect: PublishModel, staged: _StagedModel) -> None:
@@ -194,3 +194,15 @@ def _label(effect: PublishModel) -> ModelLabel:
         roost_ancestry=effect.ancestry,
         roost_code=effect.code,
     )
+
+
+def encode_scores(scores: ModelScores) -> str:
+    """Encode scores as one MQTT string, omitting the longest names until they fit (MODEL-110)."""
+    fields = scores.model_dump(mode="json")
+    names = sorted({*scores.metrics, *scores.parent_evaluation}, key=lambda n: len(json.dumps(n)))
+    # MQTT strings exclude some characters that a metric's name may have, so the text is ASCII.
+    while len(text := json.dumps(fields)) > _MAX_PROPERTY_BYTES:
+        longest = names.pop()
+        fields["metrics"].pop(longest, None)
+        fields["parent_evaluation"].pop(longest, None)
+    return text

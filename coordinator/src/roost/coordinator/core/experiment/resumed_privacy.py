@@ -15,6 +15,7 @@ from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning import dp_planning
 from roost.protocol.round.planning.budget_limits import BudgetLimits, OverBudgetError
 from roost.protocol.round.planning.dp_calibration import BudgetExhaustedError, PrivacyTarget
+from roost.protocol.round.planning.dp_planning import count_remaining_releases
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.privacy import (
     DP_SGD,
@@ -92,24 +93,14 @@ def carry_spend(changes: StateChanges, experiment: Experiment, plan: ResumedRoun
     add_spend(changes, experiment.restored_uri or experiment.model_uri, plan.unrecorded)
 
 
-def _count_releases(experiment: Experiment, rounds: int) -> int:
-    """Return the number of noisy training and evaluation rounds that `rounds` more rounds need."""
-    request = experiment.request
-    offset = experiment.rounds_ended % (request.evaluate_every or 1)
-    rest = request.model_copy(update={"rounds": rounds + offset})
-    target = dp_planning.build_target(rest, 0.0, BudgetLimits(rest, {}), None, ())
-    evaluates_last = target.measures_last and request.hyperparams.get("holdout") != 0
-    return rounds + target.measurings + evaluates_last
-
-
 def _keep_noise(
     experiment: Experiment, dp_sgd: DpSgd, target: PrivacyTarget, rounds: int
 ) -> ResumedRounds:
     """Plan as many of the rounds as fit: a failed round and its evaluation have spent a share."""
 
     def exceeds(count: int) -> bool:
-        planned = dp_sgd.mechanisms(_count_releases(experiment, count))
-        return target.epsilon_spent(planned) > target.epsilon
+        releases = count_remaining_releases(experiment.request, experiment.rounds_ended, count)
+        return target.epsilon_spent(dp_sgd.mechanisms(releases)) > target.epsilon
 
     fitting = bisect_left(range(1, rounds + 1), 1, key=exceeds)
     text = (
@@ -124,7 +115,8 @@ def _recalibrate(
     changes: StateChanges, experiment: Experiment, dp_sgd: DpSgd, target: PrivacyTarget, rounds: int
 ) -> ResumedRounds:
     """Plan the rounds with the noise that uses up a new total; no rounds if none is enough."""
-    request, releases = experiment.request, _count_releases(experiment, rounds)
+    request = experiment.request
+    releases = count_remaining_releases(request, experiment.rounds_ended, rounds)
     warnings: list[str] = []
     try:
         noise = target.min_noise_multiplier(

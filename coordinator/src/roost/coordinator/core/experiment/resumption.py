@@ -184,7 +184,9 @@ def _choose_base(changes: StateChanges, experiment: Experiment, index: ModelInde
         if _is_copy(newest.publish_id) and runs <= {experiment.experiment_id}:
             return replace(experiment, restored_uri=newest.topic)
     decision = experiment.promotion.decision
-    if experiment.schedule and decision and decision.round == experiment.rounds_ended:
+    is_rejected = decision is not None and decision.outcome == PromotionOutcome.REJECTED
+    is_latest = decision is not None and decision.round == experiment.rounds_ended
+    if is_latest and (experiment.schedule or is_rejected):
         return promotion.continue_from_incumbent(changes, experiment)
     return experiment
 

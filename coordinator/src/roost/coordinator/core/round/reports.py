@@ -442,6 +442,13 @@ def min_sum_size(context: RoundContext) -> int:
     return sum_of if isinstance(sum_of, int) else MIN_SUM_DEVICES
 
 
+def count_needed_updates(context: RoundContext) -> int:
+    """Return the number of updates, masked or not, below which a round fails."""
+    round_ = context.round
+    needed = min(round_.quorum, round_.policy.sufficient_update_count)
+    return max(needed, min_sum_size(context)) if round_.policy.is_summed else needed
+
+
 def fewest_helpers(context: RoundContext) -> int:
     """Return how many participants must help to unmask a secure sum: more than two thirds."""
     return 2 * context.round.tally.invited // 3 + 1

@@ -20,7 +20,7 @@ from roost.coordinator.core.round.feature_state import TaskRetry
 from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.participants import Participant
-from roost.coordinator.core.round.reports import min_sum_size
+from roost.coordinator.core.round.reports import count_needed_updates
 from roost.coordinator.core.round.retry_limits import MAX_RETRIES
 from roost.coordinator.core.round.task_tracking import (
     MAX_DETAILED_FAILURES,
@@ -31,10 +31,8 @@ from roost.coordinator.core.round.task_tracking import (
 )
 from roost.protocol.round.messages import RoundStart, RoundStatus
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode, merge_notices
-from roost.protocol.round.planning.budget_limits import BudgetLimits
 from roost.protocol.round.planning.dp_calibration import privacy_cost
-from roost.protocol.round.planning.dp_planning import build_target
-from roost.protocol.round.planning.evaluation_rounds import has_holdout
+from roost.protocol.round.planning.dp_planning import count_remaining_releases
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import RetryTask
@@ -142,9 +140,7 @@ def _count_later_rounds(context: RoundContext) -> int:
     request, left = experiment.request, experiment.rounds - experiment.rounds_ended
     if left <= 0:
         return 0
-    rest = request.model_copy(update={"rounds": left})
-    target = build_target(rest, math.inf, BudgetLimits(rest, {}), None, ())
-    planned = target.rounds + target.measurings + (target.measures_last and has_holdout(rest))
+    planned = count_remaining_releases(request, experiment.rounds_ended, left)
     later = planned if context.round.is_evaluation else planned - 1
     devices = len(request.participants or experiment.devices.ready)
     return math.ceil(later * min(devices, request.participants_per_round or devices) / devices)
@@ -156,7 +152,7 @@ def save_quorum(context: RoundContext) -> None:
     Otherwise count the retries in progress as failed, so that the outcome gives their errors.
     """
     round_ = context.round
-    possible, needed = round_.tally.possible, _count_needed(context)
+    possible, needed = round_.tally.possible, count_needed_updates(context)
     if possible >= needed:
         return
     if possible + len(round_.retries.undecided) >= needed:
@@ -202,7 +198,7 @@ def advance_retries(context: RoundContext) -> None:
 
 def _decide(context: RoundContext) -> None:
     """Give up the held failures if they cannot matter, or retry them if too few others remain."""
-    round_, needed = context.round, _count_needed(context)
+    round_, needed = context.round, count_needed_updates(context)
     delivered = expected = round_.tally.updates
     for proplet_id, participant in context.participants_without_update():
         has_delivered = round_.policy.is_summed and participant.succeeded
@@ -215,14 +211,6 @@ def _decide(context: RoundContext) -> None:
         _give_up(context, undecided)
     elif expected < needed:
         _grant_retries(context)
-
-
-def _count_needed(context: RoundContext) -> int:
-    """Return the number of updates below which the round fails."""
-    round_ = context.round
-    needed = min(round_.quorum, round_.policy.sufficient_update_count)
-    # Unlike an offline device, one whose task has failed still helps to unmask the sum.
-    return max(needed, min_sum_size(context)) if round_.policy.is_summed else needed
 
 
 def _grant_retries(context: RoundContext) -> None:

@@ -12,7 +12,11 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.planning.device_readiness import has_all_device_states, is_available
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import experiment_of
-from roost.coordinator.core.round.reports import fewest_to_unmask, participants_with_masked_updates
+from roost.coordinator.core.round.reports import (
+    count_needed_updates,
+    fewest_helpers,
+    participants_with_masked_updates,
+)
 from roost.coordinator.core.round.task_tracking import cancel_running_tasks
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline, is_promotion_round
@@ -67,10 +71,9 @@ def review(context: RoundContext) -> None:
 
 def _continue_or_stop(context: RoundContext, pending: list[str], delivered: int) -> None:
     round_, policy = context.round, context.round.policy
-    needed = max(
-        min(policy.sufficient_update_count, round_.quorum),
-        fewest_to_unmask(context) if policy.is_summed and round_.is_evaluation else 0,
-    )
+    needed = count_needed_updates(context)
+    if policy.is_summed and round_.is_evaluation:  # Its few updates may not suffice to unmask it.
+        needed = max(needed, fewest_helpers(context))
     awaited = [name for name in pending if not _is_phone(context, name)]
     if delivered < needed:
         is_unbound = context.changes.get(kinds.UNBOUND, ROUND_START.template)

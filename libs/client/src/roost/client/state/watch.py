@@ -28,6 +28,7 @@ from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.workloads import WorkloadsState
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.refusal import FORBIDDEN
 from roost.wire.transfers import TransferProgress, largest_by_task
 
 _FOLLOW_EVERY_S = 30.0
@@ -141,6 +142,7 @@ def experiment_changes(  # noqa: C901 - one branch per message
         wire, about, answer_s, ROUND_SERVICES, order=order, quiet_s=quiet_s, tell=tell
     )
     seen: set[str] = set()
+    refusals: Mapping[str, int] | None = None
     report_transfers = _follow_transfers(wire, experiment_id, on_transfers)
     report_evaluation = _follow_final_evaluation(tell)
     while True:
@@ -173,7 +175,15 @@ def experiment_changes(  # noqa: C901 - one branch per message
         elif round_state := decode_received(rounds.ROUND_STATE, received, RoundState):
             report_transfers(round_state)
         elif coordinator := decode_received(rounds.COORDINATOR_STATE, received, CoordinatorState):
-            news.check_refusal(experiment_id, coordinator.last_refusal, was_there=received.retain)
+            # Each state repeats the last refusal, which may concern another user's stop or resume.
+            is_old = received.retain or coordinator.refusals == refusals
+            is_foreign = news.answered and (coordinator.last_refusal or "").startswith(
+                FORBIDDEN.name
+            )
+            refusals = coordinator.refusals
+            news.check_refusal(
+                experiment_id, coordinator.last_refusal, was_there=is_old or is_foreign
+            )
 
 
 def _follow_final_evaluation(tell: Notify) -> Callable[[ExperimentState], None]:

@@ -9,6 +9,7 @@ from roost.protocol.round.messages import ExperimentStart, RoundPolicy, RoundSta
 from roost.protocol.round.notices import Notice
 from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.planning.budget_limits import BudgetLimits
+from roost.protocol.round.planning.evaluation_rounds import has_holdout
 from roost.protocol.round.planning.quorum import TrainingRequest
 from roost.protocol.round.privacy import (
     DEFAULT_DELTA,
@@ -54,6 +55,14 @@ def plan_row_count(target: dp_calibration.PrivacyTarget) -> DpSgd:
     counting = dp_calibration.noisy_row_count_settings(target)
     dp_calibration.calibrate(replace(target, before=(*target.before, *counting.mechanisms())), 1)
     return counting
+
+
+def count_remaining_releases(request: ExperimentStart, rounds_ended: int, rounds: int) -> int:
+    """Return the number of noisy training and evaluation rounds that `rounds` more rounds need."""
+    # The rounds since the last periodic evaluation count toward the next one.
+    skipped = rounds_ended % (request.evaluate_every or 1)
+    _, evaluations = _count_rounds(request.model_copy(update={"rounds": rounds + skipped}))
+    return rounds + evaluations + (_evaluates_last(request) and has_holdout(request))
 
 
 def _count_rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
