@@ -7,7 +7,7 @@ from roost.coordinator.core.planning import removed_devices
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
 
-from tests.coordinator.fit_fleet import FitFleet
+from tests.coordinator.fit_fleet import RUNTIMES, FitFleet
 from tests.coordinator.fleet import Fleet
 
 from .test_privacy_accounting import rounds
@@ -179,7 +179,7 @@ def test_sum_does_not_wait_for_a_removed_member_of_its_committee():
     fleet = remove(deliver_masked(started("abc", update_type="sum"), "abc"), "c")
     assert "too few devices remain to unmask" in fleet.outcome("e:0001").message
     assert "need 3 devices, so replace NEW" in fleet.message
-    fleet.bring_online("d")
+    fleet.bring_online("d", runtimes=RUNTIMES)
     assert "needs at least 3 participants" in resume_on(fleet, "ab")
     assert resume_on(fleet, "abd") is None
 
@@ -203,7 +203,7 @@ def test_version_whose_sum_was_unmasked_is_not_summed_again_without_one_device()
 def test_sum_over_enough_other_devices_reveals_no_single_update():
     """EXP-088."""
     fleet = remove(deliver_masked(started("abcde", update_type="sum"), "abcd"), "e")
-    fleet.bring_online(*"xyz")
+    fleet.bring_online(*"xyz", runtimes=RUNTIMES)
     assert "could reveal the data of x" in resume_on(fleet, "abcdx")
     assert resume_on(fleet, "abcdxyz") is None
 
@@ -222,7 +222,7 @@ def test_added_device_brings_its_owners_requirement_of_secure_sums():
     """EXP-086."""
     fleet = started("abc")
     stop(fleet)
-    fleet.bring_online("d", min_sum_devices={"train": 4})
+    fleet.bring_online("d", runtimes=RUNTIMES, min_sum_devices={"train": 4})
     assert "needs at least 4 participants" in resume_on(fleet, "abd")
     assert resume_on(fleet, "abcd") is None
     assert (fleet.starts["e:0002"].update_type, fleet.starts["e:0002"].sum_of) == ("sum", 4)
@@ -257,3 +257,19 @@ def test_rows_are_counted_again_only_if_a_resume_adds_a_device(devices, counts_r
     fleet.advance_time(2)
     counts = [start for name, start in fleet.starts.items() if name.startswith("rows-")]
     assert [start.participants for start in counts] == [tuple(devices)] * counts_rows
+
+
+def test_added_device_whose_owner_would_refuse_the_task_is_refused():
+    """EXP-086."""
+    fleet = started()
+    stop(fleet)
+    fleet.bring_online("d", budgets=frozenset({"train"}))
+    assert "d cannot take part: requires differential privacy" in resume_on(fleet, "abd")
+
+
+def test_fair_sampling_still_waits_for_battery_after_a_removal():
+    """EXP-087."""
+    fleet = remove(started("abc", k_of_n=2, choose="fair"), "c")
+    fleet.report_telemetry("a", low=True)
+    fleet.train("e:0001", "a", "b")
+    assert fleet.message.startswith("waiting: 1 of 2 participants")

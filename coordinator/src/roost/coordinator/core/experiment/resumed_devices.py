@@ -11,7 +11,11 @@ from roost.coordinator.core.errors import ResumeError
 from roost.coordinator.core.experiment.device_loss import describe_exposure, describe_removal
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.state import Experiment, UnmaskedSum
-from roost.coordinator.core.planning.device_readiness import FleetSnapshot, selected_devices
+from roost.coordinator.core.planning.device_readiness import (
+    FleetSnapshot,
+    selected_devices,
+    unmet_requirements,
+)
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import participants_with_masked_updates
 from roost.coordinator.core.round.task_tracking import abandons_sum
@@ -37,7 +41,7 @@ def change_devices(
     """Return an experiment with the participants and quorum of a resume.
 
     Raises:
-        ResumeError: If it names unknown devices, needs removed ones, or would reveal an update.
+        ResumeError: If it names unfit devices, needs removed ones, or would reveal an update.
     """
     before = experiment.request
     request = apply_resume(before, options)
@@ -58,10 +62,19 @@ def change_devices(
         known = (fleet.proplets[name].capabilities for name in devices if name in fleet.proplets)
         minimums = (device.min_sum_devices.get(dataset_name(request), 0) for device in known)
         request = apply_sum_policies(request, minimums)
+        _require_able(request, sorted({*named} - {*before.participants}), fleet)
         notices.append(Notice.of(NoticeCode.RESUMED, _describe(request, devices), level=INFO))
         experiment = replace(experiment, payload=request.encode().decode())
         history = replace(history, ready=tuple(sorted({*history.ready} & {*devices})))
     return add_notices(replace(experiment, devices=history), notices)
+
+
+def _require_able(request: ExperimentStart, added: list[str], fleet: FleetSnapshot) -> None:
+    """Reject an added device on which the task would fail. An offline one may omit its programs."""
+    for name in added:
+        info = fleet.proplets[name]
+        if not info.offline and (why := next(unmet_requirements(request, info.capabilities), None)):
+            raise ResumeError(f"{name} cannot take part: {why}; ask its owner, or leave it out")
 
 
 def _may_omit_device(request: ExperimentStart, devices: list[str]) -> bool:
