@@ -14,6 +14,10 @@ from roost.protocol.round.model_types.registry import MODEL_TYPES
 from specs.generate.generated import all_parts
 from specs.generate.pages import fill
 from tests.architecture.task_side import ROOT
+from tests.client.test_request_parity import front_ends, site
+from tests.dashboard import messages
+
+__all__ = ["front_ends", "site"]
 
 TRAINER = """
 import numpy as np
@@ -71,6 +75,16 @@ def test_a_new_type_appears_on_the_compatibility_page():
     assert "| nearest centroids + top-k sparsification | a mean has no small changes" in page
 
 
+def test_an_experiment_builds_a_missing_model_of_the_new_type(front_ends, monkeypatch):
+    def stop_at_build(*_, architecture, **__):
+        raise UsageError(f"building {architecture}")
+
+    monkeypatch.setattr("roost.client.tabular.model_builder.publish_tabular_model", stop_at_build)
+    front_ends.harness.publish(messages.presence("a", mounts=("levels",)))
+    with pytest.raises(UsageError, match="building centroids"):
+        front_ends.sdk.experiments.start(data="levels", arch="centroids", participants=["a"])
+
+
 @pytest.mark.system
 def test_a_new_type_is_created_trained_and_run_and_its_conflicts_hold(running, roost, tmp_path):
     """COMPAT-006."""
@@ -81,8 +95,8 @@ def test_a_new_type_is_created_trained_and_run_and_its_conflicts_hold(running, r
     )
     allowed = roost("program", "allow", "levels", *running.at, "--", sys.executable, "train.py")
     assert allowed.code == 0, allowed.err
-    site = connect(state=running.state.root)
-    site.models.init(table, label="state", name="levels", arch="centroids")
+    client = connect(state=running.state.root)
+    client.models.init(table, label="state", name="levels", arch="centroids")
 
     request = "experiment", "start", "--program", "levels", "--on", "proplet-1", *running.at
     refused = roost(*request, "--update-type", "topk:0.5")
@@ -91,5 +105,5 @@ def test_a_new_type_is_created_trained_and_run_and_its_conflicts_hold(running, r
     assert refused.code == UsageError.exit_code
     assert "cannot combine nearest centroids with top-k sparsification" in refused.err
     assert trained.code == 0, trained.err
-    predictions = site.models.predict(table, name="levels")
+    predictions = client.models.predict(table, name="levels")
     assert [prediction.value for prediction in predictions] == ["low"] * 25 + ["high"] * 25

@@ -216,6 +216,7 @@ def plan_request(
     if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
         note.warn(f"ignoring model_type {model_type!r}; use 'F32' or 'I8'")
     given, is_experiment = resolve_alias(wire, given), "experiment_id" in given
+    chosen = given.get("architecture") if is_experiment else None
     given = resolve_architecture(wire, given, note) if is_experiment else given
     model_type = find_model_type(given.get("architecture") if is_experiment else None)
     rounds = {"rounds": model_type.default_rounds(given)} if is_experiment else {}
@@ -233,7 +234,9 @@ def plan_request(
         warn_offline_devices(note, wire, given)
     is_script = PROGRAM_SCHEME in given.get("task_wasm_image", "")
     if given.get("data") is not None and not is_script:
-        draft = Draft.of(context, rounds | resolve_labels(wire, given), extra=extra)
+        draft = Draft.of(
+            context, rounds | resolve_labels(wire, given), extra=extra, architecture=chosen
+        )
         select_table_model(draft, given["data"])
         return _plan_tables(draft, given["data"])
     draft = Draft.of(context, rounds | given, extra=extra, awaits_approval=delivery is not None)

@@ -42,6 +42,7 @@ class Draft:
         dataset: The dataset that the user named, or None.
         is_fresh: Whether training restarts from the first version of the model.
         is_new: Whether a step must create the model.
+        architecture: The type of a table model that a step builds; None for the default.
         awaits_approval: Whether the devices have yet to approve the request's project.
         extra: Features that the options do not show, such as tuning.
         metadata: The metadata of the versions that were downloaded so far, by topic.
@@ -54,6 +55,7 @@ class Draft:
     dataset: str | None
     is_fresh: bool
     is_new: bool = False
+    architecture: str | None = None
     awaits_approval: bool = False
     extra: Features = frozenset()
     metadata: dict[str, Mapping[str, Any]] = field(default_factory=dict)
@@ -74,6 +76,7 @@ class Draft:
                 )
         model, participants = options.pop("model_uri", ""), options.pop("participants", None)
         is_fresh = bool(options.pop("fresh", None))
+        others.setdefault("architecture", options.get("architecture"))
         return cls(context, options, model, participants, dataset, is_fresh, **others)
 
     @property

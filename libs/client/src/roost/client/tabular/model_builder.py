@@ -178,7 +178,7 @@ def build_model(draft: Draft, mount: str) -> None:
         0,
         test_on=draft.options.get("test_on"),
         protection=draft.protection,
-        architecture=draft.options.get("architecture") or DEFAULT_ARCHITECTURE,
+        architecture=draft.architecture or DEFAULT_ARCHITECTURE,
     )
     draft.is_new = False
 
