@@ -40,13 +40,14 @@ from roost.cli.rounds.settings_command import SettingsCommand, options_by_key, s
 from roost.cli.rounds.settings_export import format_settings
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
 from roost.cli.table_rows import warn_if_truncated
-from roost.client.dry_run import plan_experiment
+from roost.client.dry_run import plan_experiment, plan_resume
 from roost.client.errors import RoostError, UsageError
 from roost.client.experiment_control import resume_experiment, stop_experiment
 from roost.client.experiments import CurveRow, Experiment, Experiments, describe_base_version
 from roost.client.formatting.notices import NoticePrinter, format_failure, format_reminders
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
+from roost.client.requests.draft import QueryContext
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.results.summary import format_comparison
 from roost.client.results.verdict import may_recommend
@@ -276,6 +277,11 @@ def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> in
 )
 @resume_options
 @click.option("--detach", is_flag=True, help="Return when the experiment has been resumed.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Print the plan (participants, quorum and the steps before the next round) and exit.",
+)
 @with_broker_options
 def resume(
     call: CommandContext,
@@ -283,6 +289,7 @@ def resume(
     rounds: int | None,
     epsilon: float | None,
     detach: bool,
+    dry_run: bool,
     **options: Any,
 ) -> int:
     """Continue a failed, stopped or completed experiment.
@@ -293,6 +300,11 @@ def resume(
     selection = merge_request_fields(None, options)
     with call.connect() as connection:
         before = Experiment(experiment_id, lambda: nullcontext(connection)).state()
+        if dry_run:
+            context = QueryContext(connection, call.timeout_s, call.out.note)
+            plan = plan_resume(context, before, {"rounds": rounds, "epsilon": epsilon}, selection)
+            call.out.result(plan.model_dump(mode="json"), str(plan))
+            return 0
         state = resume_experiment(
             connection, experiment_id, rounds, epsilon, call.timeout_s, selection, call.out.note
         )

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from roost.client.errors import UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.model_download import fetch_header
 from roost.client.models import production_alias_name
@@ -16,6 +16,7 @@ from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import setup_notice
+from roost.client.requests.resume import prepare_resume, stored_request
 from roost.client.state.queries import list_proplets, model_index, online_proplets
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_extension import (
@@ -24,10 +25,12 @@ from roost.client.tabular.model_extension import (
     read_table_traits,
 )
 from roost.client.training_requests import plan_request, report_experiment_notes, resolve_alias
-from roost.protocol.round.messages import ExperimentStart, ModelIndex
+from roost.protocol.round.messages import ExperimentStart, ExperimentState, ModelIndex
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.planning.approvals import RECEIVING, Approval, assess_approval
+from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
+from roost.protocol.round.planning.resume import apply_resume
 from roost.protocol.round.planning.steps import (
     Occasion,
     Plan,
@@ -78,8 +81,40 @@ def plan_experiment(
     elif table is None and request.cron:
         table = _read_table(context, request)
     scheduled = _plan_later_round(wire, Occasion.SCHEDULED_ROUND, request, table)
-    plan = ExperimentPlan.of(request, base, steps, scheduled.steps if request.cron else (), notes)
+    plan = ExperimentPlan.of(request, base, steps, scheduled.steps, notes)
     return _add_approvals(plan, planned.delivery) if planned.delivery else plan
+
+
+def plan_resume(
+    context: QueryContext, state: ExperimentState, totals: RequestFields, selection: RequestFields
+) -> ExperimentPlan:
+    """Return the plan that the coordinator would follow if it accepted a resume now (EXP-068).
+
+    Args:
+        context: The connection, and the receiver of the plan's notes.
+        state: The experiment's state.
+        totals: The new `rounds` and `epsilon`, each None if it stays.
+        selection: The participant and quorum options that change, as fields of a start request.
+
+    Raises:
+        RoostError: If the experiment has not ended, or the options are invalid.
+    """
+    wire, name, earlier = context.wire, state.experiment_id, stored_request(state)
+    if earlier is None or not state.state.final:
+        problem = "it has not ended" if earlier else "it lists too many devices for a dry run"
+        raise RoostError(f"cannot plan to resume experiment '{name}': {problem}")
+    note, notes = _collect_notes(context.tell)
+    options = prepare_resume(wire, earlier, totals, selection, note)
+    last = follow_extensions(model_index(wire) or ModelIndex(), state.model_topic or "")
+    changes = {"model_uri": last, "rounds": options.rounds or earlier.rounds}
+    request = apply_resume(earlier, options).model_copy(update=changes)
+    table = _read_table(context, request)
+    plan = _plan_later_round(wire, Occasion.RESUME, request, table, earlier)
+    scheduled = _plan_later_round(wire, Occasion.SCHEDULED_ROUND, request, table)
+    for notice in (*plan.notices, *scheduled.notices):
+        note.report(notice)
+    request = request.model_copy(update={"epsilon": options.epsilon})
+    return ExperimentPlan.of(request, "last", plan.steps, scheduled.steps, notes)
 
 
 def _collect_notes(tell: Notify | None) -> tuple[NoticeReporter, list[str]]:

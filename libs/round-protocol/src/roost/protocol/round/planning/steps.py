@@ -179,9 +179,9 @@ def _list_entries(request: PlanRequest) -> Iterator[Step | Notice]:
         yield Step.BUILD_MODEL if request.has_dataset and not is_script else Step.CREATE_MODEL
     elif request.base == "fresh" and request.has_project:
         yield Step.COMPARE_MODEL
-    # Each round of a resumed schedule has its own plan.
-    is_postponed = request.occasion is Occasion.RESUME and request.is_scheduled
-    if request.table is not None and not is_postponed:
+    # After its start, a schedule plans each round, and any other experiment only a resume.
+    later = Occasion.SCHEDULED_ROUND if request.is_scheduled else Occasion.RESUME
+    if request.table is not None and (is_start or request.occasion is later):
         yield from _plan_extension(request, request.table)
         if is_start and request.selects_devices:
             yield Step.CHECK_TABLES

@@ -1,0 +1,314 @@
+"""A dry run's steps are the steps that run, for a start, a schedule and a resume (EXP-068).
+
+The real SDK talks to the coordinator's real core through an in-memory broker. The steps that run
+are recognized only by their requests to devices: the client's messages and the core's effects.
+"""
+
+import hashlib
+import itertools
+import json
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import numpy as np
+import pytest
+from hypothesis import HealthCheck, assume, event, example, given, settings
+from hypothesis import strategies as st
+from roost.chassis.effects import Publish
+from roost.chassis.received_message import ReceivedMessage
+from roost.cli.options import CommandContext
+from roost.client.dry_run import plan_resume
+from roost.client.errors import RoostError
+from roost.client.projects.lock_file import Lock
+from roost.client.requests.draft import QueryContext
+from roost.client.tabular.model_builder import model_from_schema
+from roost.coordinator.adapters.message_decoding import MessageDecoder
+from roost.coordinator.adapters.model_extension import ModelExtender
+from roost.coordinator.core.effects import ExtendModel
+from roost.coordinator.core.events import (
+    EvaluationArrived,
+    ExperimentStopRequested,
+    InitialModelFetched,
+    TableModelChecked,
+    TableSurveyAnswered,
+)
+from roost.protocol.round import topics
+from roost.protocol.round.formats.model import digest, encode_safetensors
+from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.model_types.registry import MODEL_TYPES
+from roost.protocol.round.planning.steps import Step
+from roost.protocol.task.projects import ProjectStatus
+from roost.protocol.task.runtimes import DELIVERY_IMAGE, INT32_SUMS, SUMS
+from roost.tables import InputColumn, Schema
+from roost.tables.schemas.schema import OutputColumn
+
+from tests.coordinator.fleet import Fleet
+from tests.coordinator.world import version
+from tests.dashboard import messages
+from tests.dashboard.conftest import DashboardHarness
+
+from .test_plan_parity import SCRIPT
+
+MODEL, DEVICES = "global_model", "abcde"
+UNFIT = "d"
+"""The device with a class that the model lacks. The class is too rare for a survey to report it."""
+GRAPH = {"nodes": [{"shape": [1, 2]}], "loss": "cross_entropy", "input": "float"}
+QUERIES = {
+    **dict.fromkeys(("describe", "columns", "rounded-columns"), Step.BUILD_MODEL),
+    **dict.fromkeys(("survey", "classes", "categories"), Step.SURVEY_TABLES),
+    **dict.fromkeys(("check", "private-check"), Step.CHECK_TABLES),
+}
+
+
+def create_model(model_type, classes):
+    """Return the tensors and metadata of a model of any registered type."""
+    if model_type.takes_samples:
+        return {"w": np.ones(2, "<f4")}, {
+            "architecture": model_type.name,
+            "graph": json.dumps(GRAPH),
+        }
+    model = model_from_schema(Schema((InputColumn("x"),), OutputColumn("y", classes)), (), 0)
+    return model.tensors, {**model.metadata, "architecture": model_type.name}
+
+
+@dataclass
+class Core(Fleet):
+    """The coordinator's core, which passes each of its effects to its site."""
+
+    site: Any = None
+
+    def _answer(self, effect):
+        made = super()._answer(effect)
+        if self.site is not None:
+            self.site.perform(effect)
+        return made
+
+    def current_index(self):
+        """Return the index that the site has published."""
+        return self.site.index if self.site else ModelIndex()
+
+
+@dataclass
+class Site:
+    """Five devices that answer every request at once, and the steps that they have seen."""
+
+    tensors: Any
+    metadata: dict
+    terms: dict
+    harness: DashboardHarness = field(default_factory=DashboardHarness)
+    seen: list = field(default_factory=list)
+
+    def __post_init__(self):
+        content = encode_safetensors(self.tensors, self.metadata)
+        stored = {"sha256": hashlib.sha256(content).hexdigest(), "size": len(content)}
+        first = version(0, digest(self.tensors), "initial-1").model_copy(
+            update={"architecture": self.metadata["architecture"], **stored}
+        )
+        self.index = ModelIndex(models={MODEL: ModelLine(latest=0, versions=(first,))})
+        self.core, self._decode = Core(), MessageDecoder(None)
+        self.core.site, self.sdk = self, self.harness.watch.sharing.roost().experiments
+        self._session = self.harness.broker.session()
+        self._session.start()
+        self._session.subscribe("#", self._receive)
+        self.harness.publish(ReceivedMessage(first.topic, content))
+        self.core.connect()
+        self.core.set_clock("2026-01-10T01:00:30+00:00")
+        self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
+        self._announce_devices()
+        self.core.advance_time(2)
+
+    def take_steps(self):
+        """Return the steps since the last call. A survey begins with fit checks of its own."""
+        steps, self.seen = [step for step, _ in itertools.groupby(self.seen)], []
+        if Step.SURVEY_TABLES in steps and steps[0] is Step.CHECK_TABLES:
+            del steps[0]
+        return tuple(steps)
+
+    def await_round(self):
+        """Let time pass until the experiment has requested a round."""
+        for _ in range(100):
+            if not self.core.experiment("x").waits:
+                assert self.core.experiment("x").state == "running"
+                return
+            self.core.advance_time(5)
+        pytest.fail(self.core.experiment("x").message)
+
+    def perform(self, effect):
+        """Play the broker, the adapters and the devices for an effect of the core."""
+        core = self.core
+        if isinstance(effect, ExtendModel) and effect.surveys is None:
+            cache = Mock(**{"layout.return_value.metadata": self.metadata})
+            core.handle(*ModelExtender(cache, Mock(), lambda: core.now)(effect))
+        elif isinstance(effect, ExtendModel):
+            core.handle(TableModelChecked(core.now, effect.check_id, had_surveys=True))
+        elif isinstance(effect, Publish) and effect.topic == topics.INITIAL_MODEL_START.template:
+            self._run_without_model(json.loads(effect.payload))
+        elif isinstance(effect, Publish) and effect.topic == topics.ROUND_EVALUATE.template:
+            self._count_rows(json.loads(effect.payload))
+        elif isinstance(effect, Publish) and effect.retain:
+            self.harness.broker.route(effect)
+
+    def _run_without_model(self, request):
+        core, name = self.core, request["order_id"]
+        if "roost.survey" in request["hyperparams"]:
+            self.seen.append(Step.SURVEY_TABLES)
+            for device in request["participants"]:
+                core.handle(TableSurveyAnswered(core.now, name, device, "{}"))
+        elif (model := topics.model_name(request["model_uri"])).startswith(MODEL):
+            self.seen.append(Step.COMPARE_MODEL)
+            core.handle(InitialModelFetched(core.now, name, has_same_shapes=True))
+        else:
+            self.seen.append(Step.CREATE_MODEL)
+            line = ModelLine(latest=0, versions=(version(0, name=model),))
+            self.index = ModelIndex(models={**self.index.models, model: line})
+            self.harness.publish(ReceivedMessage(line.versions[0].topic, b""))
+            self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
+
+    def _count_rows(self, request):
+        if request["hyperparams"].get("dp_sgd", {}).get("steps") == 0:
+            self.seen.append(Step.COUNT_ROWS)
+            for device in request["participants"]:
+                rows, name = {"num_samples": 500}, request["round_id"]
+                self.core.handle(
+                    EvaluationArrived(self.core.now, name, device, rows, is_private=True)
+                )
+
+    def _announce(self, message):
+        self.harness.publish(message)
+        self.core.handle(self._decode(message, self.core.now))
+
+    def _announce_devices(self, *projects):
+        card = {
+            "runtimes": ("wasm", "program", "projects", SUMS, INT32_SUMS),
+            "mounts": ("t",),
+            "programs": ("p", *(project.digest for project in projects)),
+            "projects": projects,
+        }
+        for name in DEVICES:
+            terms = self.terms if name in "abc" else {}
+            self._announce(messages.presence(name, **card, **terms))
+
+    def _receive(self, received, token):
+        self._session.ack(token)
+        if received.topic == "tasks/launch":
+            self._run_task(json.loads(received.payload))
+        elif received.topic == topics.ROUND_EVALUATE.template:
+            self.core._answer(Publish(received.topic, received.payload))
+        elif received.topic in (topics.EXPERIMENT_START.template, "fl/experiments/x/resume"):
+            self.core.handle(self._decode(received, self.core.now))
+            self.core.advance_time(1)
+
+    def _run_task(self, task):
+        name = task["task_id"]
+        if task["image"] == DELIVERY_IMAGE:
+            self.seen.append(Step.AWAIT_APPROVALS)
+            self.harness.publish(messages.task(name))
+            project = task["inputs"][0]["blob"].rpartition("/")[2]
+            self._announce_devices(
+                ProjectStatus(name="study", digest=project, state="ready", delivery=name)
+            )
+            return
+        self.seen.append(step := QUERIES[task["args"][0]])
+        fits = task["proplet"] != UNFIT or "ANY_CLASS" in task["env"]
+        if step is Step.BUILD_MODEL:
+            self.harness.publish(messages.task(name, "failed", reason="exit_code"))
+        else:
+            reply = json.dumps({"fits": fits, "reason": "has another class"}).encode()
+            self.harness.broker.route(Publish(task["outputs"][0]["topic"], reply))
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    """Create the project `study`, which has no dependencies."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("roost.client.projects.lock_file.lock_dependencies", lambda *_: Lock())
+    Path("study").mkdir()
+    Path("study/pyproject.toml").write_text('[project]\nname = "study"\nversion = "1"\n')
+    Path("study/train.py").write_text(SCRIPT)
+
+
+def one_of(*options):
+    return st.sampled_from([{}, *options])
+
+
+OPTIONS = st.tuples(
+    one_of({}, {}, {"program": "p"}, {"project": "study"}),
+    one_of({}, {}, {"model": "other"}, {"fresh": True}),
+    one_of({"participants": list("abcd")}),
+    one_of({"at": "*/5 * * * *", "zone": "UTC"}),
+    one_of({}, {"epsilon": 3}, {"update_type": "sum"}),
+).map(lambda parts: {name: value for part in parts for name, value in part.items()})
+SCHEDULE, NAMED = {"at": "*/5 * * * *", "zone": "UTC"}, {"participants": list("abcd")}
+CLASSES, ADDED = ("no", "yes"), {"participants": list("abce")}
+
+
+@pytest.mark.filterwarnings("ignore::roost.client.requests.differential_privacy.TooFewRowsWarning")
+@pytest.mark.parametrize("model_type", MODEL_TYPES, ids=lambda known: known.name)
+@settings(max_examples=12, deadline=None, suppress_health_check=list(HealthCheck))
+@given(
+    options=OPTIONS,
+    classes=st.sampled_from([CLASSES, CLASSES, ()]),
+    terms=one_of({}, {}, {"sums_of": {"t": 3}}),
+    selection=one_of(ADDED, {"participants": list("abc")}),
+)
+@example(options={}, classes=CLASSES, terms={}, selection={})
+@example(options=SCHEDULE, classes=CLASSES, terms={}, selection=ADDED)
+@example(options={"epsilon": 3, **NAMED}, classes=CLASSES, terms={}, selection=ADDED)
+@example(options={"project": "study", "fresh": True}, classes=(), terms={}, selection={})
+@example(
+    options={"program": "p", "model": "other", "epsilon": 3}, classes=(), terms={}, selection={}
+)
+def test_the_steps_of_a_dry_run_are_the_steps_that_run(
+    model_type, options, classes, terms, selection
+):
+    """EXP-067, EXP-068."""
+    is_summed = options.get("update_type") == "sum" or terms
+    assume(not (is_summed and "epsilon" in options))  # This site has no sum server for the count.
+    site = Site(*create_model(model_type, classes), terms)
+    options = {"model": MODEL, "data": "t", **options}
+    try:
+        plan = site.sdk.plan("x", **options)
+    except RoostError as rejection:
+        event("rejected")
+        with pytest.raises(type(rejection)):
+            site.sdk.start("x", detach=True, **options)
+        assert not {Step.COUNT_ROWS, Step.AWAIT_APPROVALS} & {*site.take_steps()}
+        return
+    assert site.take_steps() == ()
+    if Step.BUILD_MODEL in plan.step_codes:  # These devices cannot describe their tables.
+        with pytest.raises(RoostError):
+            site.sdk.start("x", detach=True, **options)
+        assert site.take_steps() == plan.step_codes[:1]
+        return
+    experiment = site.sdk.start("x", detach=True, **options)
+    site.core.advance_time(10)
+    assert site.take_steps() == plan.step_codes
+    site.await_round()
+    assert site.take_steps() == plan.scheduled_step_codes
+
+    site.core.handle(ExperimentStopRequested(site.core.now, "x", "enough", now=True))
+    with site.harness.watch.sharing.wire() as wire:
+        plan = plan_resume(QueryContext(wire, 1, print), experiment.state(), {}, selection)
+    experiment.resume(**selection)
+    site.core.advance_time(10)
+    assert site.take_steps() == plan.step_codes
+    site.await_round()
+    assert site.take_steps() == plan.scheduled_step_codes
+    event(f"resumed with {', '.join(plan.step_codes + plan.scheduled_step_codes) or 'no step'}")
+
+
+def test_both_commands_print_the_survey_of_a_table_that_may_have_a_new_class(roost, monkeypatch):
+    """EXP-068. Regression: the dry run said that it would only leave devices out."""
+    site = Site(*create_model(MODEL_TYPES[0], CLASSES), {})
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    start = ("experiment", "start", "--id", "x", "--model", MODEL, "--dataset", "t")
+    resume = ("experiment", "resume", "x", "--rounds", "20", "--dry-run")
+    assert "first         survey the tables" in roost(*start, "--dry-run").out
+    assert "each round    survey the tables" in roost(*start, "--at", "02:00", "--dry-run").out
+    roost(*start, "--detach")
+    assert "it has not ended" in roost(*resume).err
+    site.core.handle(ExperimentStopRequested(site.core.now, "x", "enough", now=True))
+    assert "first         survey the tables" in roost(*resume).out
+    assert site.core.experiment("x").state == "stopped"
