@@ -25,7 +25,7 @@ from roost.modeling.table_metadata import read_decision_rule
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.objective import Population, VersionRank
-from roost.protocol.round.privacy import merge_mechanisms
+from roost.protocol.round.privacy import DEFAULT_DELTA, merge_mechanisms
 from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.tables import InputColumn, OutputColumn, ReadOptions, Schema
@@ -233,6 +233,7 @@ def site(monkeypatch):
         "publish_next_version": publish,
     }.items():
         monkeypatch.setattr(decision_rules, name, replacement)
+    monkeypatch.setattr(models, "get_retained", lambda *_: None)
     site.configure = configure
     return site
 
@@ -256,6 +257,18 @@ def test_a_configured_version_inherits_the_spend_of_failed_rounds(site, monkeypa
     monkeypatch.setattr(models, "get_retained", lambda *_: state)
     site.configure(0.02, "died")
     assert site.label.dp_spent == compose_spend((*own, *failed), 1e-6)
+
+
+@pytest.mark.parametrize(("metadata", "is_private"), [({}, True), ({"regression": "{}"}, False)])
+def test_a_configured_first_version_can_still_be_trained_privately(
+    site, monkeypatch, metadata, is_private
+):
+    """DP-012. A published regression was fitted on the data, so it gets no guarantee."""
+    model = replace(classifier(), metadata={**classifier().metadata, **metadata})
+    monkeypatch.setattr(decision_rules, "open_for_inference", lambda *_: model)
+    site.source = scored(0)
+    site.configure(0.02, "died")
+    assert site.label.dp_spent == (compose_spend((), DEFAULT_DELTA) if is_private else None)
 
 
 def test_a_model_is_not_configured_while_an_experiment_trains_it(site):

@@ -5,7 +5,14 @@ from dataclasses import replace
 import pytest
 from roost.client.formatting.notices import format_notice
 from roost.client.requests.defaults import build_request
-from roost.protocol.round.messages import ExperimentStart, RoundStart
+from roost.protocol.round.inherited_spend import compose_spend
+from roost.protocol.round.messages import (
+    Among,
+    ExperimentStart,
+    RoundComplete,
+    RoundStart,
+    RoundStatus,
+)
 from roost.protocol.round.planning import dp_planning
 from roost.protocol.round.planning.budget_limits import BudgetLimits, OverBudgetError
 from roost.protocol.round.planning.dp_calibration import (
@@ -14,8 +21,12 @@ from roost.protocol.round.planning.dp_calibration import (
     calibrate,
 )
 from roost.protocol.round.planning.quorum import has_quorum
+from roost.protocol.round.planning.row_count import RowCount, UnreachableEpsilonError
+from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
 from roost.protocol.round.privacy import merge_mechanisms
 from roost.protocol.task.privacy_budgets import Budget
+
+from tests.support.model_versions import version
 
 FIELDS = {
     "model_uri": "fl/models/m_v0",
@@ -46,6 +57,42 @@ def test_test_device_must_afford_the_request():
         BudgetLimits(experiment(test_on="a"), SMALL).select_affordable(target, 0.1, print)
     with pytest.raises(BudgetExhaustedError):
         dp_planning.plan_row_count(replace(target, epsilon=0.5))
+
+
+def test_a_new_model_that_cannot_meet_its_epsilon_needs_fewer_rounds():
+    count = RowCount(ROUND, 0.5, BudgetLimits(ROUND, {}), None, merge_mechanisms((6.0, 1.0, 1)))
+    with pytest.raises(UnreachableEpsilonError, match="Use a larger one, or fewer rounds"):
+        count.check(print)
+
+
+def test_calibration_names_the_spend_of_earlier_rounds():
+    carried = merge_mechanisms((6.0, 1.0, 1))
+    count = RowCount(ROUND, 3, BudgetLimits(ROUND, {}), version(0), carried)
+    outcome = RoundComplete.model_construct(
+        outcome=RoundStatus.COMPLETED,
+        updates=2,
+        base_evaluation={"num_samples": 1000},
+        privacy=compose_spend(carried, 1e-5),
+    )
+    notices = count.calibrate(count.build_request("rows"), outcome).notices
+    assert "from earlier rounds on fl/models/m_v0 that failed" in notices[-1].text
+
+
+@pytest.mark.parametrize(
+    ("selection", "steps"),
+    [
+        ({}, ()),
+        ({"among": Among(labels={"room": "attic"})}, (Step.COUNT_ROWS,)),
+        ({"among": None, "participants": ("a",)}, ()),
+    ],
+)
+def test_a_resumed_selector_counts_rows_only_if_it_changes(selection, steps):
+    """EXP-068."""
+    noise = calibrate(PrivacyTarget(1), 100).hyperparams
+    rule = {"participants": [], "among": {"labels": {"room": "lab"}}, "at_least": 1}
+    earlier = experiment(hyperparams=noise, **rule)
+    request = PlanRequest.of(Occasion.RESUME, {**dict(earlier), **selection}, earlier=earlier)
+    assert plan_steps(request).steps == steps
 
 
 def test_noise_grows_until_the_plan_fits_the_budget():

@@ -130,12 +130,23 @@ def test_a_pinned_version_is_replaced_only_if_it_lacks_a_class(monkeypatch, pinn
     assert (site.base_of(**pinned), len(site.versions)) == ("fl/models/m_v1", 2)
 
 
+def test_a_private_request_gains_the_classes_of_the_devices_dictionary(monkeypatch):
+    """TABLE-071."""
+    site = _Site(monkeypatch, a=["no", "secret"])
+    dictionary = SimpleNamespace(columns=[SimpleNamespace(name="state", levels=("no", "jam"))])
+    for module in (training_requests, model_extension):
+        monkeypatch.setattr(module, "fetch_common_dictionary", lambda *_: dictionary)
+    assert site.base_of(update_type="sum") == "fl/models/m_v1"
+    assert (site.surveyed, site.classes[1][2:]) == ([], ("jam",))
+
+
 def test_a_manual_extension_includes_the_version_in_production(monkeypatch):
     site = _Site(monkeypatch)
     site.add(0, ("no", "yes"), "rejected")
     site.promotions = (Promotion(sequence=1, version=0, sha256="11" * 32, time=""),)
-    model_extension.publish_extension(Mock(), "m", None, ["jam"], {}, 1)
+    model_extension.publish_extension(Mock(), "m", None, ["jam"], {}, 1, tell=site.notes.append)
     assert [version.parent for version in site.versions[2:]] == [0, 1]
+    assert site.notes == ["published fl/models/m_v2, which extends the version in production"]
     with pytest.raises(UsageError, match="already has the classes"):
         model_extension.publish_extension(Mock(), "m", None, ["jam"], {}, 1)
 

@@ -258,6 +258,13 @@ def test_dry_run_lists_the_steps_that_it_skips(site, run, flags, texts):
     assert_nothing_was_requested(site)
 
 
+def test_dry_run_warns_about_a_programs_misspelled_dataset(run):
+    assert "no device has" not in run("--program p --dataset fruit --dry-run").err
+    warning = run("--program p --dataset friut --dry-run").err
+    assert "no device has a dataset 'friut'" in warning
+    assert "available: fruit, patients, train" in warning
+
+
 def test_dry_run_names_the_participants_that_are_offline(site, run, monkeypatch):
     assert "offline" not in run("--program p --on a,b --dry-run").err
     monkeypatch.setattr(site, "reset", lambda: None)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from roost.chassis.core import TimerFired
 from roost.chassis.effects import Publish
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import (
@@ -11,6 +12,7 @@ from roost.coordinator.core.events import (
     ExperimentStopRequested,
 )
 from roost.coordinator.core.experiment.results import MAX_PAIRED_DEVICES
+from roost.coordinator.core.experiment.start_requests import timer_key
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentCurve, ExperimentResume
@@ -328,6 +330,61 @@ def test_extending_a_private_experiment_needs_a_new_total_and_stays_within_it(fa
     state = play(fleet, 3).experiment("e")
     assert state.rounds_completed == 6
     assert 0.98 * total < state.privacy.epsilon == fleet.versions[-1].privacy.epsilon <= total
+
+
+def fail_private_run_and_add_device():
+    """Fail a private experiment on a and b after one round, and resume it with the device c."""
+    fleet = time_out(play(private(total=50.0)))
+    fleet.bring_online("c")
+    assert resume(fleet, v=2, participants=("a", "b", "c")) is None
+    fleet.advance_time(1)
+    return fleet
+
+
+def list_row_counts(fleet):
+    return [name for name in fleet.starts if name.startswith("rows-")]
+
+
+def test_resume_with_a_new_device_counts_the_rows_again_within_the_same_epsilon():
+    """EXP-068."""
+    fleet = fail_private_run_and_add_device()
+    (count,), spent = list_row_counts(fleet), fleet.experiment("e").privacy
+    assert (fleet.invited_names(count), fleet.experiment("e").waiting.reason) == (
+        "abc",
+        "row_count",
+    )
+    fleet.handle(TimerFired(fleet.now, timer_key("e")))  # A stale timer of the failed round.
+    for device in "abc":
+        rows = {"num_samples": 5000}
+        fleet.handle(EvaluationArrived(fleet.now, count, device, rows, is_private=True))
+    fleet.advance_time(1)
+    counted = fleet.outcome(count).privacy
+    state = play(fleet, 2).experiment("e")
+    assert (state.state, state.rounds_completed, list_row_counts(fleet)) == (
+        "completed",
+        3,
+        [count],
+    )
+    assert spent.epsilon < counted.epsilon
+    assert set(counted.gaussian) <= set(state.privacy.gaussian)
+    assert 0.9 * 50 < state.privacy.epsilon <= 50
+
+
+def test_experiment_keeps_its_noise_if_the_row_count_of_a_resume_fails():
+    """EXP-068."""
+    fleet = time_out(fail_private_run_and_add_device())
+    assert "did not report their noisy row counts" in fleet.message
+    assert resume(fleet) is None
+    first, *_, last = fleet.starts.values()
+    assert (last.round_id, last.hyperparams) == ("e:0003", first.hyperparams)
+
+
+@pytest.mark.parametrize("selection", [{}, {"v": 2, "participants": ("a",)}])
+def test_resume_without_a_new_device_counts_no_rows(selection):
+    """EXP-068."""
+    fleet = time_out(play(private(total=50.0)))
+    assert (resume(fleet, **selection), list_row_counts(fleet)) == (None, [])
+    assert not fleet.experiment("e").waits
 
 
 def test_new_total_must_fit_the_owners_budgets():

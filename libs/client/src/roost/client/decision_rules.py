@@ -68,13 +68,14 @@ def store_decision_rule(
                 "would undo that; wait for it, or run "
                 f"`roost experiment stop {state.experiment_id}`"
             )
+    # A published regression is a version 0 that was fitted, so it must not gain an epsilon of 0.
+    has_guarantee = source.privacy is not None or "regression" not in model.metadata
     label = read_label(model.form, model.metadata).model_copy(
         update={
             "parent": source.version,
             "metrics": source.metrics,
             "parent_evaluation": {},
-            # A version 0 may be a published regression, which must not gain an epsilon of 0.
-            "dp_spent": source.privacy and inherit_spend(connection, source),
+            "dp_spent": inherit_spend(connection, source) if has_guarantee else None,
         }
     )
     version = publish_next_version(

@@ -28,6 +28,7 @@ from roost.client.requests.defaults import (
 from roost.client.requests.device_warnings import (
     report_secure_sum_requirements,
     warn_offline_devices,
+    warn_unknown_dataset,
 )
 from roost.client.requests.draft import Draft
 from roost.client.requests.initial_model_creation import (
@@ -248,6 +249,8 @@ def plan_request(
         )
     elif is_script:
         draft.is_new = find_model_creators(wire, resolve_labels(wire, given)) is not None
+        if draft.dataset is not None:
+            warn_unknown_dataset(note, wire, draft.dataset)
     preparation = None
     must_wait = may_submit and (delivery is not None or draft.is_new)
     if must_wait and wire.retained(INITIAL_MODEL_CREATOR.template) is not None:

@@ -48,7 +48,14 @@ def extend(
     with call.connect() as connection:
         name = model.name_to_write(model_index(connection))
         published = publish_extension(
-            connection, name, model.version, classes, sizes, call.timeout_s, categories=pairs
+            connection,
+            name,
+            model.version,
+            classes,
+            sizes,
+            call.timeout_s,
+            categories=pairs,
+            tell=call.out.note,
         )
     call.out.result(
         published.model_dump(mode="json"),

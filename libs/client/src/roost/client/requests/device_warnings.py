@@ -4,14 +4,16 @@ from collections.abc import Mapping
 from typing import Any
 
 from roost.client.formatting.reporter import NoticeReporter
-from roost.client.mqtt.connection import BrokerConnection
+from roost.client.ids import SITE_PROGRAM
+from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.state.participant_failures import abbreviate_names
 from roost.client.state.queries import list_proplets
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart, UpdateType
-from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
+from roost.protocol.task.topics import PRESENCE
 from roost.sums.plan import MAX_COMMITTEE_SIZE, unmask_threshold
 
 
@@ -47,6 +49,20 @@ def warn_offline_devices(
             "device in --on to wait for it, use --at-least to let devices join and "
             "leave an experiment, or remove it with `roost device remove`",
             away,
+        )
+
+
+def warn_unknown_dataset(tell: Notify, connection: BrokerConnection, dataset: str) -> None:
+    """Warn if no device has the dataset that a program is told to read; its name may be misspelled.
+
+    That is no error, because a program may load its data in another way.
+    """
+    devices = list_retained(connection, PRESENCE, Presence)
+    offered = sorted({mount for device in devices for mount in device.mounts})
+    if dataset not in offered and all(SITE_PROGRAM not in device.programs for device in devices):
+        NoticeReporter.of(tell).warn(
+            f"no device has a dataset {dataset!r}, so the program fails if it reads that dataset; "
+            f"available: {abbreviate_names(offered) or 'none'}"
         )
 
 

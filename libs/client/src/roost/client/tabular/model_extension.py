@@ -15,7 +15,7 @@ from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import select_trainers
 from roost.client.requests.draft import Draft
 from roost.client.state.queries import experiment_states, model_index, online_proplets
-from roost.client.state.service_faults import noop_notify
+from roost.client.state.service_faults import Notify, noop_notify
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
 from roost.client.tabular.dictionary_check import fetch_common_dictionary
 from roost.protocol.round.formats.model_label import read_label, without_label
@@ -188,6 +188,7 @@ def publish_extension(
     timeout_s: float,
     *,
     categories: Sequence[tuple[str, str]] = (),
+    tell: Notify = noop_notify,
 ) -> ModelVersion:
     """Publish a table model's version with more classes or categories, or other scales (TABLE-074).
 
@@ -200,6 +201,7 @@ def publish_extension(
         scales: The new scale of each named input, in its unit.
         timeout_s: The timeout for each response from the model server.
         categories: For boosted trees, pairs of an input and a category to add.
+        tell: Receives a note if the version in production is extended besides the returned one.
 
     Raises:
         UsageError: If it is not a table model, or the arguments are invalid or change nothing.
@@ -218,6 +220,8 @@ def publish_extension(
         problem = f"{topic} " + (
             f"already has the classes {known}" if known else "would not change"
         )
+        if published and extension:
+            tell(f"published {published.topic}, which extends the version in production")
         try:
             published = _publish(wire, source, extension, timeout_s) if extension else published
         except TableError as error:
