@@ -165,6 +165,16 @@ def test_revocation_fails_tasks_clears_topics_and_disconnects() -> None:
     assert made.take_published("phones/state")[-1]["refusals"] == {"unknown_phone": 1}
 
 
+def test_revoked_phone_is_reported_offline_before_its_presence_is_cleared() -> None:
+    """The manager never removes an online proplet, so its waiting tasks would stay (PHONE-053)."""
+    made = world("phone")
+    made.do(phone_status(1.0))
+    made.published.clear()
+    made.do(RevocationRequested(2.0, "phone"))
+    last, cleared = (each.payload for each in made.published if each.topic.endswith("/presence"))
+    assert (b'"status":"offline"' in last, cleared) == (True, b"")
+
+
 def test_revoking_an_invitation_invalidates_only_its_token() -> None:
     """PHONE-053."""
     made = world()

@@ -13,6 +13,8 @@ import pytest
 from paho.mqtt.enums import CallbackAPIVersion
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.mqtt.retained_cleanup import clear_retained
+from roost.protocol.task.presence import CLEANUP_PROPERTY
+from roost.protocol.task.topics import PRESENCE
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.broker.retained_topics import RETAINED, RetainedTopic, find_retained_topics
 from roost.wire.topic import Topic
@@ -82,6 +84,21 @@ def test_clean_removes_only_roost_topics_and_is_idempotent(
 
 @one_broker
 @pytest.mark.system
+def test_clean_marks_its_deletions_so_that_no_device_counts_as_removed(
+    full: BrokerLaunchPlan, roost: Roost
+) -> None:
+    """UPKEEP-013."""
+    with BrokerConnection.connect(full.url) as wire:
+        wire.subscribe(PRESENCE.filter)
+        roost("clean", "--broker", full.url, "--yes")
+        deletion = wire.await_message(
+            lambda message: not message.payload, DEADLINE_S, "not cleared"
+        )
+    assert CLEANUP_PROPERTY in deletion.properties
+
+
+@one_broker
+@pytest.mark.system
 def test_clean_removes_only_topics_under_the_prefix(
     full: BrokerLaunchPlan, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -138,8 +155,10 @@ def stubborn(
         if mid in ours:
             there.set()
 
-    def clear_then_wait(wire: BrokerConnection, topics: list[RetainedTopic]) -> None:
-        clear_retained(wire, topics)
+    def clear_then_wait(
+        wire: BrokerConnection, topics: list[RetainedTopic], properties: tuple[tuple[str, str], ...]
+    ) -> None:
+        clear_retained(wire, topics, properties)
         assert there.wait(DEADLINE_S)
 
     monkeypatch.setattr("roost.cli.commands.clean.clear_retained", clear_then_wait)

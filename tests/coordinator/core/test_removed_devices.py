@@ -1,12 +1,16 @@
 """Rounds and experiments that lose a device permanently, and resuming them with other devices."""
 
+from dataclasses import replace
+
 import pytest
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import FleetPageRead, PropletPresenceCleared, SecureSumFinished
 from roost.coordinator.core.planning import removed_devices
+from roost.protocol.task.presence import CLEANUP_PROPERTY
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
 
+from tests.coordinator.adapter_harness import AdapterHarness, decode_payload
 from tests.coordinator.fit_fleet import RUNTIMES, FitFleet
 from tests.coordinator.fleet import Fleet
 
@@ -165,6 +169,15 @@ def test_device_that_a_fleet_page_omits_is_not_removed():
     fleet.handle(
         FleetPageRead(fleet.now, (PropletPresenceCleared(fleet.now, "b"),), is_listing=False)
     )
+    assert play(fleet, 3).experiment("e").state == "completed"
+
+
+def test_cleaning_the_broker_removes_no_device(tmp_path):
+    """UPKEEP-013."""
+    fleet = started()
+    harness, marks = AdapterHarness(tmp_path), (CLEANUP_PROPERTY,)
+    deletion = decode_payload(harness, "proplets/b/presence", properties=marks)
+    fleet.handle(replace(deletion, at=fleet.now))
     assert play(fleet, 3).experiment("e").state == "completed"
 
 

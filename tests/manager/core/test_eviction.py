@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from roost.manager.core.fleet import eviction
 from roost.manager.core.fleet.eviction import UNSEEN_RETENTION_S
 from roost.manager.core.handle import PRUNE_EVERY_S, ManagerCore
+from roost.protocol.task.presence import CLEANUP_PROPERTY
 
 from tests.manager.world import World, make_world, starts
 from tests.support.hypothesis_settings import examples
@@ -59,14 +60,29 @@ def test_task_that_any_proplet_may_run_moves_from_a_removed_proplet(world: World
     assert starts(world)[-1] == ("north", 2)
 
 
-def test_service_on_a_removed_proplet_is_cancelled_and_does_not_fail(world: World) -> None:
-    """TASK-098."""
+def test_services_that_name_a_removed_proplet_start_on_its_replacement(world: World) -> None:
+    """A service is a declaration, so it outlives a device or its password (TASK-098, TASK-301)."""
     world.presence("west", runtimes=["wasm", "services"])
     world.launch("pinned", proplet="west", restart="always")
-    world.launch("declared", proplets="all", restart="always")
+    world.launch("listed", proplets=["west"], restart="always")
+    world.launch("selected", proplets="all", restart="always")
     world.wait(10)
     remove(world, "west")
-    assert world.state("pinned")["state"] == world.state("declared:west")["state"] == "cancelled"
+    assert world.state("selected:west")["state"] == "cancelled"
+    world.wait(DAY_S)
+    world.presence("west", runtimes=["wasm", "services"])
+    world.wait(10)
+    for name in ("pinned", "listed:west", "selected:west"):
+        assert world.state(name)["state"] == "dispatched"
+
+
+def test_cleaning_the_broker_ends_no_task(world: World) -> None:
+    """The broker delivers the deletions when the stopped manager starts again (UPKEEP-013)."""
+    world.presence("west", "offline")
+    world.launch("queued", proplet="west")
+    world.receive("proplets/west/presence", b"", properties=(CLEANUP_PROPERTY,))
+    world.presence("west")
+    assert world.state("queued")["state"] == "dispatched"
 
 
 def test_only_proplets_without_presence_are_evicted_after_an_hour(world: World) -> None:

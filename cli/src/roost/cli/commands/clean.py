@@ -7,6 +7,7 @@ from roost.cli.options import CommandContext, with_broker_options
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.mqtt.retained_cleanup import clear_retained
+from roost.protocol.task.presence import CLEANUP_PROPERTY
 from roost.site.broker.retained_topics import (
     RetainedTopic,
     find_online_clients,
@@ -74,7 +75,7 @@ def _clear_all(connection: BrokerConnection, retained: list[RetainedTopic]) -> l
     """Clear retained topics until no new ones appear: some brokers deliver only 100 at a time."""
     removed: dict[str, RetainedTopic] = {}
     while new := [message for message in retained if message.topic not in removed]:
-        clear_retained(connection, (message.topic for message in new))
+        clear_retained(connection, (message.topic for message in new), (CLEANUP_PROPERTY,))
         removed |= {message.topic: message for message in new}
         retained = find_retained_topics(connection)
     return [removed[topic] for topic in sorted(removed)]

@@ -96,7 +96,7 @@ from roost.protocol.round.topics import (
 )
 from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.owner_policy import PROVENANCE
-from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
+from roost.protocol.task.presence import CLEANUP_PROPERTY, Presence, PresenceStatus, Telemetry
 from roost.protocol.task.projects import project_digest
 from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.reason_codes import MessageCode, TroubleCode
@@ -223,7 +223,8 @@ class MessageDecoder:
         """Decode a presence message. Even a malformed one shows that the proplet exists."""
         if not received.payload:
             self._cpus.pop(proplet_id, None)
-            return PropletPresenceCleared(at, proplet_id)
+            is_removal = CLEANUP_PROPERTY not in received.properties
+            return PropletPresenceCleared(at, proplet_id, is_removal)
         try:
             presence = Presence.decode(received.payload)
         except RejectedError:

@@ -185,9 +185,10 @@ class PropletPresenceReceived(Event):
 
 @dataclass(frozen=True, slots=True)
 class PropletPresenceCleared(Event):
-    """A proplet's retained presence message was cleared from the broker."""
+    """A proplet's retained presence was cleared: by its removal, or else by a broker cleanup."""
 
     proplet_id: str
+    is_removal: bool = True
 
 
 @dataclass(frozen=True, slots=True)

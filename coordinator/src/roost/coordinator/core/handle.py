@@ -314,7 +314,10 @@ def _fleet_page_read(changes: StateChanges, page: FleetPageRead) -> None:
     retained_messages.on_fleet_page(changes, page.at, is_listing=page.is_listing)
 
 
-def _proplet_removed(changes: StateChanges, event: PropletPresenceCleared) -> None:
+def _presence_cleared(changes: StateChanges, event: PropletPresenceCleared) -> None:
+    if not event.is_removal:
+        _forget_proplet(changes, event)
+        return
     removed_devices.record_removal(changes, event.proplet_id)
     round_dispatch.dispatch_to_running_rounds(changes, event)
     _forget_proplet(changes, event)
@@ -540,7 +543,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     ModelIndexReceived: _index_read,
     PropletPresenceReceived: _proplet_seen,
     FleetPageRead: _fleet_page_read,
-    PropletPresenceCleared: _proplet_removed,
+    PropletPresenceCleared: _presence_cleared,
     OperatorLabelsReceived: _proplet_relabeled,
     TelemetryReceived: _telemetry_received,
     ServiceFaultReported: storage_faults.record_service_fault,

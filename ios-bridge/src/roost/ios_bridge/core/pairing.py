@@ -29,6 +29,7 @@ from roost.protocol.phone.refusals import (
 )
 from roost.protocol.task import topics
 from roost.protocol.task.outcome import AttemptOutcome
+from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.report import FailureReason
 
 MAX_INVITE_S: Final = 3600.0
@@ -175,6 +176,10 @@ def on_revoke(changes: Changes, event: RevocationRequested) -> None:
         changes.send(*cleanup_effects(held, held.attempt + 1))
         changes.send(ClearTimer(held.timer_key(DEADLINE_TIMER)))
         changes.put_task(device, held.task_id, None)
+    if payload := changes.link(device).presence:  # The manager never removes an online proplet.
+        offline = Presence.decode(payload).model_copy(update={"status": PresenceStatus.OFFLINE})
+        topic = topics.PRESENCE.format(proplet_id=device)
+        changes.send(Publish(topic, offline.encode(), retain=True))
     changes.put(PHONE, device, None)
     changes.put(LINK, device, None)
     changes.mark_dirty(device)

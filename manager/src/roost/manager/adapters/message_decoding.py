@@ -13,7 +13,7 @@ from roost.manager.core.events import (
     RequestReceived,
 )
 from roost.manager.core.placement.node_pressure import node_pressure, pause_reason_of
-from roost.protocol.task.presence import Presence, Telemetry
+from roost.protocol.task.presence import CLEANUP_PROPERTY, Presence, Telemetry
 from roost.protocol.task.report import Report
 from roost.protocol.task.topics import (
     CANCEL,
@@ -103,7 +103,7 @@ def _presence(
     received: ReceivedMessage, proplet_id: str, at: float
 ) -> PresenceArrived | PresenceCleared:
     if not received.payload:
-        return PresenceCleared(at, proplet_id)  # an operator removed the proplet
+        return PresenceCleared(at, proplet_id, CLEANUP_PROPERTY not in received.properties)
     presence = Presence.decode(received.payload)
     if presence.proplet_id != proplet_id:
         text = f"the presence of '{presence.proplet_id}' was published on {received.topic}"

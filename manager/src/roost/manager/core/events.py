@@ -79,10 +79,11 @@ class PresenceArrived:
 
 @dataclass(frozen=True, slots=True)
 class PresenceCleared:
-    """A proplet's retained presence was cleared."""
+    """A proplet's retained presence was cleared: by its removal, or else by a broker cleanup."""
 
     at: float
     proplet: str
+    is_removal: bool = True
 
 
 @dataclass(frozen=True, slots=True)

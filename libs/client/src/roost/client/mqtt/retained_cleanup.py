@@ -28,14 +28,16 @@ def retained_sizes(wire: BrokerConnection, filters: Iterable[str]) -> dict[str, 
     }
 
 
-def clear_retained(wire: BrokerConnection, topics: Iterable[str]) -> None:
-    """Delete the retained messages on the given topics.
+def clear_retained(
+    wire: BrokerConnection, topics: Iterable[str], properties: tuple[tuple[str, str], ...] = ()
+) -> None:
+    """Delete the retained messages on the given topics, with optional MQTT user properties.
 
     Raises:
         RoostError: If the broker rejects a deletion.
         NoBroker: If the connection to the broker is lost.
     """
-    deletions = (Publish(topic, b"", retain=True) for topic in topics)
+    deletions = (Publish(topic, b"", retain=True, properties=properties) for topic in topics)
     try:
         publish_all(wire.session, deletions, _ACK_TIMEOUT_S)
     except BrokerRejectedError as error:

@@ -18,6 +18,9 @@ from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import MAX_SAFE_INT, Count, Message, MessagePart
 from roost.wire.transfers import MAX_REPORTED_TRANSFERS, TransferProgress
 
+CLEANUP_PROPERTY: Final = ("cleared-by", "broker-clean")
+"""The user property of a deletion that only empties the broker, and so removes no proplet."""
+
 
 class PresenceStatus(StrEnum):
     """Whether a proplet can take tasks."""

@@ -26,7 +26,7 @@ from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import derive_id
 
 _DESELECTED: Final = "the device no longer matches the service's declaration"
-REVOKED: Final = "the device was revoked or removed from the fleet"
+_REVOKED: Final = "the device was revoked or removed from the fleet"
 
 
 def reconcile_changed_proplets(changes: ManagerChanges, at: float) -> None:
@@ -142,7 +142,7 @@ def remove_member(changes: ManagerChanges, member_id: str, at: float) -> None:
     if (task := changes.get(TASK, member_id)) is not None:
         name = task.request.proplet or ""
         is_revoked = changes.previous(KNOWN_PROPLET, name) and not changes.get(KNOWN_PROPLET, name)
-        reason = REVOKED if is_revoked else _DESELECTED
+        reason = _REVOKED if is_revoked else _DESELECTED
         changes.advance_task(task, CancelRequested(at, reason, MessageCode.DESELECTED))
     changes.put(INACTIVE_MEMBER, member_id, None)
     status.count_member(changes, member_id, at)
