@@ -14,7 +14,7 @@ import numpy as np
 import psutil
 import pytest
 from roost.cli.app import main
-from roost.client import RoostError, WaitTimeoutError, connect, submissions
+from roost.client import RoostError, WaitTimeoutError, connect, training_requests
 from roost.client.projects.packing import Project
 from roost.site.broker_config.mosquitto import find_mosquitto
 
@@ -309,7 +309,7 @@ def test_analyst_submits_and_a_released_client_watches(site, run, approve, tmp_p
 @pytest.mark.usefixtures("trusting")
 def test_client_prepares_the_experiment_if_the_coordinator_cannot(run, monkeypatch):
     """PROJ-031."""
-    absent = replace(submissions.INITIAL_MODEL_CREATOR, template="fl/first/absent")
-    monkeypatch.setattr(submissions, "INITIAL_MODEL_CREATOR", absent)
+    absent = replace(training_requests.INITIAL_MODEL_CREATOR, template="fl/first/absent")
+    monkeypatch.setattr(training_requests, "INITIAL_MODEL_CREATOR", absent)
     end = run(f"{write_project('earlier')} --on north --rounds 1 --json").json[-1]
     assert (end["state"], end.get("fingerprint")) == ("completed", None)
