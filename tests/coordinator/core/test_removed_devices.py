@@ -1,10 +1,12 @@
 """Rounds and experiments that lose a device permanently, and resuming them with other devices."""
 
 from dataclasses import replace
+from itertools import combinations, combinations_with_replacement
 
 import pytest
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import FleetPageRead, PropletPresenceCleared, SecureSumFinished
+from roost.coordinator.core.experiment.differencing import find_exposure
 from roost.coordinator.core.planning import removed_devices
 from roost.protocol.task.presence import CLEANUP_PROPERTY
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
@@ -16,6 +18,13 @@ from tests.coordinator.fleet import Fleet
 
 from .test_privacy_accounting import rounds
 from .test_resume import SCORE, cancellations, notices, play, private, resume, started, stop
+
+FIELD_OF = {
+    "--on": "participants",
+    "-k": "k_of_n",
+    "--at-least": "at_least",
+    "--on-timeout": "on_timeout",
+}
 
 
 def remove(fleet, *names):
@@ -248,7 +257,7 @@ def test_masked_fit_is_not_repeated_without_a_device_that_was_in_its_sums(tmp_pa
         fleet.run_sums()
     remove(fleet, "stranger", "d")
     assert "d was removed" in fleet.outcome("e:0001").message
-    assert "it cannot be resumed, because a secure sum over a, b, c, d" in fleet.message
+    assert "removed device d; a secure sum over a, b, c, d" in fleet.message
     assert "could reveal the data of d" in resume_on(fleet, "abc")
 
 
@@ -286,3 +295,132 @@ def test_fair_sampling_still_waits_for_battery_after_a_removal():
     fleet.report_telemetry("a", low=True)
     fleet.train("e:0001", "a", "b")
     assert fleet.message.startswith("waiting: 1 of 2 participants")
+
+
+def fail_after_unmasking(fleet, summed, round_id="e:0001"):
+    """Fail a round whose sum over these devices was unmasked, but whose total was lost."""
+    missing = sorted(set(fleet.invited_names(round_id)) - set(summed))
+    deliver_masked(fleet, summed, round_id)
+    fleet.handle(SecureSumFinished(fleet.now, round_id, tuple(missing), None))
+    fleet.advance_time(300)
+    assert fleet.round(round_id).status == "failed"
+    return fleet
+
+
+def follow_advice(fleet, text):
+    """Resume with the options of the command in a message."""
+    words = text.split("`")[1].split()[4:]
+    fields = {}
+    for flag, value in zip(words[::2], words[1::2], strict=True):
+        fields[FIELD_OF[flag]] = int(value) if value.isdigit() else value
+    return resume_on(fleet, fields.pop("participants").split(","), **fields)
+
+
+def test_every_unmasked_sum_since_the_last_version_restricts_a_resume():
+    """EXP-088."""
+    fleet = fail_after_unmasking(started("abcd", update_type="sum"), "abcd")
+    fleet.bring_online(*"xyz", runtimes=RUNTIMES)
+    assert resume_on(fleet, "abcdxyz") is None
+    fail_after_unmasking(fleet, "abcdxyz", "e:0002")
+    assert "could reveal the data of d" in resume_on(fleet, "abc")
+
+
+def test_exposure_is_found_exactly_if_some_possible_sum_is_too_close():
+    """EXP-088."""
+    fleet = fail_after_unmasking(started("abcd", update_type="sum"), "abcd")
+    experiment = fleet.states.get("experiment", "e")
+    for pool in (pool for size in range(3, 8) for pool in combinations("abcdxyz", size)):
+        for fewest, most in combinations_with_replacement(range(3, len(pool) + 1), 2):
+            sizes = range(fewest, most + 1)
+            sums = (set(devices) for size in sizes for devices in combinations(pool, size))
+            is_exposed = any(0 < len(devices ^ set("abcd")) < 3 for devices in sums)
+            assert (find_exposure(experiment, pool, sizes) is not None) == is_exposed
+
+
+def test_quorum_that_can_omit_the_added_devices_is_refused():
+    """The sum could consist of the earlier devices and one more (EXP-088)."""
+    fleet = fail_after_unmasking(started("abcd", update_type="sum"), "abcd")
+    fleet.bring_online(*"xyz", runtimes=RUNTIMES)
+    assert "could reveal the data of x" in resume_on(fleet, "abcdxyz", k_of_n=5)
+
+
+def test_inherited_quorum_that_can_omit_a_device_gets_a_warning():
+    """EXP-088."""
+    fleet = fail_after_unmasking(started("abcd", update_type="sum", k_of_n=3), "abcd")
+    assert resume(fleet) is None
+    assert "could reveal the data of a" in notices(fleet)[0]
+
+
+def test_resume_with_a_selector_is_refused_after_a_summed_device_was_removed():
+    """EXP-088."""
+    fleet = Fleet().connect_and_sync(*"abcd", runtimes=RUNTIMES)
+    fleet.start_experiment(participants=(), among={}, at_least=3, update_type="sum", timeout_s=30.0)
+    remove(fail_after_unmasking(fleet, "abcd"), "d")
+    assert "could reveal the data of d" in resume(fleet)
+
+
+def test_round_is_not_repeated_automatically_without_a_removed_device_of_its_sum():
+    """EXP-088."""
+    fleet = Fleet().connect_and_sync(*"abcd", runtimes=RUNTIMES)
+    fleet.set_clock("2026-01-10T01:59:00+00:00")
+    fleet.start_experiment(update_type="sum", at_least=3, cron="0 * * * *", timeout_s=30.0)
+    fleet.advance_time(61)
+    deliver_masked(fleet, "abcd").handle(SecureSumFinished(fleet.now, "e:0001", (), None))
+    remove(fleet, "d").advance_time(3600)
+    assert (list(fleet.starts), fleet.experiment("e").removed_devices) == (["e:0001"], ("d",))
+    assert "could reveal the data of d" in fleet.message
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{}, {"k_of_n": 4}, {"at_least": 4}, {"on_timeout": "aggregate", "min_updates": 4}],
+    ids=str,
+)
+def test_command_in_a_refusal_resumes_with_the_devices_of_the_unmasked_sum(fields):
+    """EXP-088."""
+    fleet = started("abcde", {"runtimes": RUNTIMES}, update_type="sum", **fields)
+    fail_after_unmasking(fleet, "abcd")
+    assert follow_advice(fleet, resume_on(fleet, "abc")) is None
+    start = fleet.starts["e:0002"]
+    assert (sorted(start.participants), start.k_of_n) == (list("abcd"), 4)
+
+
+def test_command_after_a_removal_is_not_one_that_would_be_refused():
+    """EXP-087, EXP-088."""
+    fleet = fail_after_unmasking(started("abcdef", update_type="sum"), "abcd")
+    assert follow_advice(fleet, resume(remove(fleet, "f"))) is None
+
+
+@pytest.mark.parametrize("devices", ["abcd", "abcxy"])
+def test_masked_fit_goes_on_with_a_replacement_or_with_enough_new_devices(tmp_path, devices):
+    """These are the ways that its message names (EXP-088)."""
+    fleet = FitFleet(folder=tmp_path, names="abcd").start_fit()
+    fleet.run_sums(3)
+    assert "enroll d again with its data, or add 2 devices" in remove(fleet, "d").message
+    fleet.bring_online(*devices, runtimes=RUNTIMES)
+    assert resume_on(fleet, devices) is None
+    fleet.advance_time(0)
+    assert fleet.round("e:0002").status == "open"
+
+
+def test_first_sum_of_a_fit_counts_once_all_devices_have_submitted(tmp_path):
+    """The sum server unmasks it although the fit has failed (EXP-088)."""
+    fleet = FitFleet(folder=tmp_path, names="abcd").start_fit()
+    fleet.run_tasks()
+    assert "could reveal the data of d" in resume_on(remove(fleet, "d"), "abc")
+
+
+def test_masked_fit_resumes_without_a_device_that_was_in_no_sum(tmp_path):
+    """EXP-088."""
+    fleet = remove(FitFleet(folder=tmp_path, names="abcd").start_fit(), "d")
+    assert follow_advice(fleet, fleet.message) is None
+
+
+def test_scheduled_fit_resumes_with_a_warning_because_each_run_sums_the_tables_anyway(tmp_path):
+    """EXP-088."""
+    fleet = FitFleet(folder=tmp_path, names="abcd")
+    fleet.set_clock("2026-01-10T01:59:00+00:00")
+    fleet.start_fit(at_least=4, cron="0 * * * *", rounds=3).advance_time(60)
+    remove(fleet.run_sums(3), "d")
+    assert follow_advice(fleet, fleet.message) is None
+    assert "summed the same data" in notices(fleet)[-1]

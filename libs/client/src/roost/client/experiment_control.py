@@ -143,8 +143,11 @@ def _describe_effect(state: ExperimentState, device: str, presences: list[Presen
     removed = {*selected, *(request.reserve or ())} - others
     if device in find_needed_devices(request, removed):
         has_summed = state.fit and state.fit.sums and request.update_type is UpdateType.SUM
-        is_resumable = state.current_round is not None and not has_summed  # See EXP-082, EXP-088.
-        advice = advise_resume(request, removed) if is_resumable else "start a new experiment"
+        advice = advise_resume(request, removed)
+        if state.current_round is None:  # EXP-082
+            advice = "start a new experiment"
+        elif has_summed and request.cron is None:  # EXP-088
+            advice = f"`roost experiment show {name}` then explains how to continue"
         return f"needs {device}, so it fails by its next round; {advice}"
     if request.among is not None and (left := len({*selected} - removed)) < (request.at_least or 0):
         return (

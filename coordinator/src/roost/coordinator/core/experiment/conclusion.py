@@ -1,13 +1,17 @@
 """The end of an experiment's training: its outcome, and the evaluation of its final version."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, note
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.experiment import early_stopping, phases
-from roost.coordinator.core.experiment.device_loss import describe_removal
+from roost.coordinator.core.experiment.differencing import (
+    advise_on_exposure,
+    describe_removal,
+    find_exposure,
+)
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     idle_participants,
@@ -81,7 +85,22 @@ def fail_after_removal(experiment: Experiment, removed: Container[str]) -> Exper
     needed = tuple(find_needed_devices(experiment.request, removed)) if removed else ()
     if not needed:
         return None
-    message = describe_removal(experiment, experiment.request, removed)
+    return _strand(experiment, needed, describe_removal(experiment, experiment.request, removed))
+
+
+def fail_before_differencing(
+    experiment: Experiment, invited: Collection[str], removed: Container[str]
+) -> ExperimentChange | None:
+    """Fail an experiment whose next sum could reveal a removed device's data, or return None."""
+    exposure = find_exposure(experiment, invited) if invited else None  # Empty means all.
+    if exposure is None or not (lost := tuple(n for n in exposure.exposed if n in removed)):
+        return None
+    return _strand(experiment, lost, advise_on_exposure(experiment.request, exposure, removed))
+
+
+def _strand(
+    experiment: Experiment, needed: tuple[str, ...], message: str | None
+) -> ExperimentChange:
     stranded = replace(experiment, devices=replace(experiment.devices, needed=needed))
     return end(stranded, ExperimentStatus.FAILED, message)
 

@@ -26,6 +26,7 @@ from roost.coordinator.core.experiment import (
     table_checks,
 )
 from roost.coordinator.core.experiment.client_strategies import plan_clients, record_client_results
+from roost.coordinator.core.experiment.differencing import record_unmasked_sum
 from roost.coordinator.core.experiment.next_round import request_next_round
 from roost.coordinator.core.experiment.notices import add_notices, record_round_notices
 from roost.coordinator.core.experiment.published_state import (
@@ -34,7 +35,6 @@ from roost.coordinator.core.experiment.published_state import (
     state_message,
 )
 from roost.coordinator.core.experiment.results import initial_results, record_round
-from roost.coordinator.core.experiment.resumed_devices import record_unmasked_sum
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
     experiment_id_of,

@@ -42,6 +42,8 @@ def request_next_round(
     if storage_faults or (has_waited and isinstance(selection, Training)):
         after = replace(after, timing=replace(after.timing, round_ended_at=at))  # Not round time.
     if isinstance(selection, Training):
+        if stranded := conclusion.fail_before_differencing(after, selection.invited, fleet.removed):
+            return stranded
         if storage_faults or request.at_least is not None or request.choose is Choose.FAIR:
             after = replace(after, message=None)
         is_planned = request.cron is not None or after.is_resuming
@@ -49,12 +51,20 @@ def request_next_round(
             return start_training(after, selection, at)
         # `table_checks.start_when_due` continues from here.
         return phases.enter(_enter_wait(after, Waiting()), TableCheck(selection)), ()
+    return _wait_within_limit(after, selection, at)
+
+
+def _wait_within_limit(
+    experiment: Experiment, delay: RoundStartDelay, at: float
+) -> ExperimentChange:
+    """Wait for the next round, unless the experiment has reached its time limit."""
+    request = experiment.request
     seconds = request.at_least and request.until and request.until.seconds
-    if seconds and at - after.timing.started_at >= seconds:
-        outcome = ExperimentStatus.COMPLETED if after.completed else ExperimentStatus.FAILED
-        message = f"reached the time limit of {seconds:g} s while {selection.reason}"
-        return conclusion.end(after, outcome, message)
-    return _wait(after, Waiting(), selection, at)
+    if seconds and at - experiment.timing.started_at >= seconds:
+        outcome = ExperimentStatus.COMPLETED if experiment.completed else ExperimentStatus.FAILED
+        message = f"reached the time limit of {seconds:g} s while {delay.reason}"
+        return conclusion.end(experiment, outcome, message)
+    return _wait(experiment, Waiting(), delay, at)
 
 
 def start_training(experiment: Experiment, training: Training, at: float) -> ExperimentChange:

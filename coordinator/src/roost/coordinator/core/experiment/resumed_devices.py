@@ -1,29 +1,26 @@
-"""The devices with which an experiment resumes, and the secure sums that restrict the choice.
-
-A failed round is repeated from the same version. If its sum was unmasked, a second sum over almost
-the same devices would reveal the updates of the few that differ (EXP-088).
-"""
+"""The devices and the quorum with which an experiment resumes (EXP-086)."""
 
 from dataclasses import replace
 from typing import Final
 
 from roost.coordinator.core.errors import ResumeError
-from roost.coordinator.core.experiment.device_loss import describe_exposure, describe_removal
+from roost.coordinator.core.experiment.differencing import (
+    advise_on_exposure,
+    describe_removal,
+    find_exposure,
+    list_sum_sizes,
+)
 from roost.coordinator.core.experiment.notices import add_notices
-from roost.coordinator.core.experiment.state import Experiment, UnmaskedSum
+from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.planning.device_readiness import (
     FleetSnapshot,
     selected_devices,
     unmet_requirements,
 )
-from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.reports import participants_with_masked_updates
-from roost.coordinator.core.round.task_tracking import abandons_sum
-from roost.protocol.round.messages import ExperimentResume, ExperimentStart, OnTimeout, RoundStatus
+from roost.protocol.round.messages import ExperimentResume, ExperimentStart
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.resume import apply_resume, apply_sum_policies
-from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
 _QUORUM_FIELDS: Final = {
@@ -53,10 +50,8 @@ def change_devices(
             f"unknown devices: {abbreviate_names(unknown)}; run `roost device list` to see all"
         )
     devices = selected_devices(request, fleet)
-    is_changed = set(devices) != set(before.participants or selected_devices(before, fleet))
-    notices = _check_differencing(experiment, devices, is_changed=is_changed)
-    if options.selection.keys() & _QUORUM_FIELDS and _may_omit_device(request, devices):
-        _check_differencing(experiment, devices[1:], is_changed=True)
+    sets_quorum = not _QUORUM_FIELDS.isdisjoint(options.selection)
+    notices = _check_differencing(experiment, request, fleet, sets_quorum=sets_quorum)
     history = replace(experiment.devices, needed=())
     if options.selection:
         known = (fleet.proplets[name].capabilities for name in devices if name in fleet.proplets)
@@ -77,13 +72,6 @@ def _require_able(request: ExperimentStart, added: list[str], fleet: FleetSnapsh
             raise ResumeError(f"{name} cannot take part: {why}; ask its owner, or leave it out")
 
 
-def _may_omit_device(request: ExperimentStart, devices: list[str]) -> bool:
-    """Return whether a round can complete without one of these devices."""
-    is_lenient = request.on_timeout is OnTimeout.AGGREGATE
-    needed = request.min_updates if is_lenient else request.at_least or request.k_of_n
-    return len(devices) > max(min(needed, request.k_of_n), request.sum_of or MIN_SUM_DEVICES)
-
-
 def _describe(request: ExperimentStart, devices: list[str]) -> str:
     needed = min(request.k_of_n, request.at_least or request.k_of_n)
     sums = f", in a secure sum of at least {request.sum_of}" if request.sum_of else ""
@@ -92,39 +80,20 @@ def _describe(request: ExperimentStart, devices: list[str]) -> str:
 
 
 def _check_differencing(
-    experiment: Experiment, devices: list[str], *, is_changed: bool
+    experiment: Experiment, request: ExperimentStart, fleet: FleetSnapshot, *, sets_quorum: bool
 ) -> list[Notice]:
-    """Return a warning if the next sum and an unmasked one differ by fewer devices than a sum has.
+    """Return a warning if the next sum could reveal data together with an earlier sum (EXP-088).
 
     Raises:
-        ResumeError: Instead, if `is_changed`: the resume or a removal has changed the devices.
+        ResumeError: Instead, if the resume or a removal causes that exposure.
     """
-    if (text := describe_exposure(experiment, devices)) is None:
-        return []
-    if is_changed:
-        raise ResumeError(f"{text}; resume with exactly the devices of that sum, and wait for all")
-    return [Notice.of(NoticeCode.RESUMED, text, level=WARNING)]
-
-
-def record_unmasked_sum(experiment: Experiment, context: RoundContext) -> Experiment:
-    """Record the devices of a failed training round's secure sum, if it may have been unmasked."""
-    round_ = context.round
-    if round_.status is not RoundStatus.FAILED or round_.is_evaluation:
-        return experiment
-    devices = _list_summed_devices(context) if round_.policy.is_summed else ()
-    if len(devices) < (experiment.request.sum_of or MIN_SUM_DEVICES):
-        return experiment
-    unmasked = UnmaskedSum(round_.model_uri, devices)
-    return replace(experiment, devices=replace(experiment.devices, unmasked_sum=unmasked))
-
-
-def _list_summed_devices(context: RoundContext) -> tuple[str, ...]:
-    """Return the devices whose inputs the sum server has added, or will add once tasks end."""
-    total, fit = context.secure_sum, context.round.fit
-    if fit is not None:
-        return context.invited if fit.sums else ()
-    if total is not None and total.ended:
-        return () if total.problem else tuple(sorted(set(context.invited) - set(total.missing)))
-    masked = participants_with_masked_updates(context)
-    is_open = len(masked) < context.round.tally.possible and len(masked) < context.round.policy.k
-    return () if is_open and abandons_sum(context) else tuple(masked)
+    before, devices = experiment.request, selected_devices(request, fleet)
+    is_changed = set(devices) != set(before.participants or selected_devices(before, fleet))
+    certain = find_exposure(experiment, devices)
+    possible = find_exposure(experiment, devices, list_sum_sizes(request, len(devices)))
+    if certain and (is_changed or not fleet.removed.isdisjoint(certain.exposed)):
+        raise ResumeError(advise_on_exposure(request, certain, fleet.removed))
+    if possible and sets_quorum:
+        raise ResumeError(advise_on_exposure(request, possible, fleet.removed))
+    exposure = certain or possible
+    return [Notice.of(NoticeCode.RESUMED, str(exposure), level=WARNING)] if exposure else []

@@ -29,6 +29,7 @@ from roost.protocol.round.messages import (
     ModelVersion,
     ResumeOutcome,
     Until,
+    UpdateType,
 )
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
@@ -229,6 +230,22 @@ def _describe(ended: Experiment, resumed: Experiment) -> list[Notice]:
     if decision and decision.candidate == base and decision.outcome != PromotionOutcome.PROMOTED:
         text = (
             f"{base} was not promoted; `roost experiment start` continues from production instead"
+        )
+        notices.append(Notice.of(NoticeCode.RESUMED, text, level=WARNING))
+    request = resumed.request
+    is_refit = find_model_type(request.architecture).is_fitted and request.cron is not None
+    is_changed = ended.devices.needed or (request.participants, request.among) != (
+        ended.request.participants,
+        ended.request.among,
+    )
+    if (
+        request.update_type is UpdateType.SUM
+        and is_changed
+        and (is_refit or base != ended.model_uri)
+    ):
+        text = (
+            "an earlier round may have summed the same data over other devices, so the difference "
+            "could reveal the data of the devices that changed"
         )
         notices.append(Notice.of(NoticeCode.RESUMED, text, level=WARNING))
     if ended.request.local_baselines:

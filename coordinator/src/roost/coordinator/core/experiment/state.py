@@ -200,19 +200,6 @@ class Timing:
 
 
 @dataclass(frozen=True, slots=True)
-class UnmaskedSum:
-    """A secure sum that may have been unmasked, although its round produced no version.
-
-    Attributes:
-        model_uri: The version that the round trained.
-        devices: The devices whose updates the sum contains.
-    """
-
-    model_uri: str
-    devices: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True)
 class DeviceHistory:
     """The facts about devices from earlier rounds that determine the next round's request.
 
@@ -229,7 +216,8 @@ class DeviceHistory:
             with the round that first showed it.
         sum_appendix: The participants known to support a secure sum's appendix, each with the round
             that first showed it and the number of pooled values that this round needed.
-        unmasked_sum: The latest sum of a failed training round, or None.
+        unmasked_sums: The sorted devices of each secure sum that may have been unmasked, although
+            no round has produced a version since. The latest is first.
         needed: The removed devices without which the experiment failed, until it is resumed.
     """
 
@@ -242,7 +230,7 @@ class DeviceHistory:
     clients: Mapping[str, Client] | None = None
     wide_encoding: Mapping[str, str] = field(default_factory=dict)
     sum_appendix: Mapping[str, tuple[str, int]] = field(default_factory=dict)
-    unmasked_sum: UnmaskedSum | None = None
+    unmasked_sums: tuple[tuple[str, ...], ...] = ()
     needed: tuple[str, ...] = ()
 
 

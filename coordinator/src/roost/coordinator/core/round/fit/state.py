@@ -55,6 +55,7 @@ class FitRun:
         cache_misses: The number of consecutive sums whose short query failed.
         restarts: The number of times that the fit began again.
         upload_bytes: The size of one device's answers in all completed sums.
+        has_summed: Whether all devices have submitted to some sum, which may then be unmasked.
         failure: Why the fit has failed, or None.
     """
 
@@ -73,6 +74,7 @@ class FitRun:
     cache_misses: int = 0
     restarts: int = 0
     upload_bytes: int = 0
+    has_summed: bool = False
     failure: str | None = None
 
     @property
