@@ -10,8 +10,12 @@ from roost.coordinator.adapters.model_extension import ModelExtender
 from roost.coordinator.core.effects import ExtendModel
 from roost.coordinator.core.model.new_classes import NewClasses
 from roost.protocol.round.formats.model import digest, encode_model, parse_model
+from roost.protocol.round.published_dictionaries import AnnouncedDictionary
 from roost.tables import schema_from_json
+from roost.tables.dictionary.importer import conformance_tag
+from roost.tables.dictionary.table_schema import parse_table_schema
 
+from tests.coordinator.world import version
 from tests.tables.test_model_extension import schema, survey
 
 
@@ -41,6 +45,28 @@ def test_a_model_is_read_and_then_extended(tmp_path, architecture):
     assert (event.summary, metadata["architecture"]) == ("adds the class jam", architecture)
     cache.path(digest(model.tensors)).unlink()
     assert "could not be read" in check().problem
+
+
+def test_a_model_gains_the_classes_of_the_dictionary_that_devices_announce(tmp_path):
+    """TABLE-073. A dictionary that was published again under the same name is ignored."""
+    label = {"name": schema("no").output.name, "categories": ["no", "yes", "jam"]}
+    stored = {"fields": [{**label, "type": "string"}]}
+    tag = conformance_tag(replace(parse_table_schema(stored), reference="trial@0"))
+    model, cache = model_from_schema(schema("no", "yes"), [4], 0), ModelCache(tmp_path)
+    carrier = model_from_schema(schema("no", "yes"), [1], 0)
+    cache.path(digest(model.tensors)).write_bytes(encode_model(model))
+
+    def check(announced, **metadata):
+        key = digest(carrier.tensors)
+        cache.path(key).write_bytes(encode_model(replace(carrier, metadata=metadata)))
+        dictionary = AnnouncedDictionary(announced, version(0, key, name="trial_dictionary"))
+        effect = ExtendModel("extend-1", "m", digest(model.tensors), "", (), dictionary=dictionary)
+        [event] = ModelExtender(cache, lambda *_: None, lambda: 1.0)(effect)
+        return event.summary, event.problem
+
+    assert check(tag, dictionary=json.dumps(stored)) == ("adds the class jam", None)
+    assert check("trial@0 (other)", dictionary=json.dumps(stored)) == ("", None)
+    assert check(tag, architecture="mlp") == ("", None)
 
 
 @pytest.mark.parametrize(

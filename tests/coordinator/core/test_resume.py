@@ -15,7 +15,8 @@ from roost.coordinator.core.experiment.results import MAX_PAIRED_DEVICES
 from roost.coordinator.core.experiment.start_requests import timer_key
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.status import STATUS
-from roost.protocol.round.messages import ExperimentCurve, ExperimentResume
+from roost.protocol.round.messages import Among, ExperimentCurve, ExperimentResume
+from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.request import CancelTask
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
@@ -385,6 +386,24 @@ def test_resume_without_a_new_device_counts_no_rows(selection):
     fleet = time_out(play(private(total=50.0)))
     assert (resume(fleet, **selection), list_row_counts(fleet)) == (None, [])
     assert not fleet.experiment("e").waits
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_counted"),
+    [
+        (Among(labels={"site": "a"}), Among(labels={"site": "a", "ward": "1"}), False),
+        (Among(), Among(mount="train"), False),
+        (Among(labels={"site": "a"}), Among(labels={"site": "b"}), True),
+        (Among(mount="train"), Among(), True),
+        (None, Among(), True),
+    ],
+)
+def test_a_new_selector_counts_rows_only_if_it_may_add_devices(before, after, is_counted):
+    """EXP-068. Regression: a narrower selector spent budget on a count."""
+    earlier = private(total=50.0).states.get("experiment", "e").request
+    earlier = earlier.model_copy(update={"among": before})
+    facts = PlanRequest.of(Occasion.RESUME, {**dict(earlier), "among": after}, earlier=earlier)
+    assert plan_steps(facts).steps == (Step.COUNT_ROWS,) * is_counted
 
 
 def test_new_total_must_fit_the_owners_budgets():

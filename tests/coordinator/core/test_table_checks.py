@@ -24,6 +24,8 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.majority_baseline import with_baseline
+from roost.protocol.round.messages import ModelLine
+from roost.protocol.round.model_types.survey import GUESTS_WITHOUT_SURVEY
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.state import TaskStatus
@@ -251,6 +253,57 @@ def test_a_private_experiment_names_the_manual_step_and_continues_from_it(noise,
     assert (site.surveys, site.base_of(2)) == ([], 1)
     spend = site.states.get(STATUS, "").spent_beside
     assert spend.get(site.versions[1].topic) == spend.get(site.versions[0].topic)
+
+
+class _Study(_Tables):
+    """A site that has published version 0 of the dictionary `trial`."""
+
+    def current_index(self):
+        index = super().current_index()
+        line = ModelLine(latest=0, versions=(version(0, name="trial_dictionary"),))
+        return index.model_copy(update={"models": {**index.models, "trial_dictionary": line}})
+
+
+def conforming(tag="trial@0 (digest)"):
+    return {"mounts": ("room",), "mount_tags": {"room": tag}, "min_sum_devices": {"room": 3}}
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_a_model_that_may_not_be_surveyed_gains_the_classes_of_the_dictionary(is_resumed):
+    """TABLE-073. Regression: only a start applied the dictionary."""
+    site = complete_unscheduled(site=_Study()) if is_resumed else start(_Study())
+    assert not is_resumed or resume(site, rounds=2) is None
+    site.read(conforming())
+    effect = site.effects_of(ExtendModel)[-1]
+    assert (effect.surveys, effect.dictionary.version.topic) == (
+        (),
+        "fl/models/trial_dictionary_v0",
+    )
+    site.conclude(digest=sha("x"), summary="adds the class jam")
+    assert (site.surveys, site.base_of(1 + is_resumed)) == ([], 1 + is_resumed)
+
+
+def test_a_private_experiment_keeps_its_guarantee_when_its_first_version_is_extended():
+    """TABLE-073, DP-012."""
+    site = start(_Study(), hyperparams={**TABLE, **NOISE})
+    site.read(conforming())
+    site.conclude(digest=sha("x"), summary="adds the class jam")
+    assert (site.base_of(1), site.versions[1].mechanisms) == (1, ())
+
+
+@pytest.mark.parametrize("tag", ["", "file (digest)", "trial@1 (digest)", "other@0 (digest)"])
+def test_a_dictionary_that_is_not_published_is_not_applied(tag):
+    """TABLE-073."""
+    site = start(_Study())
+    site.read(conforming(tag))
+    assert (site.check, site.base_of(1)) == (None, 0)
+
+
+def test_a_dictionary_is_not_applied_for_a_guest_from_before_extensions():
+    """TABLE-073."""
+    site = start(_Study(), task_wasm_image=f"blob:operator/{GUESTS_WITHOUT_SURVEY[0]:0<64}")
+    site.read(conforming())
+    assert (site.check, site.base_of(1)) == (None, 0)
 
 
 @pytest.mark.parametrize(("rows", "codes"), [(4, []), (5, ["class_unknown"])])

@@ -323,6 +323,7 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
         runtimes=presence.runtimes,
         programs=presence.programs,
         mounts=presence.mounts,
+        mount_tags=presence.mount_tags or {},
         min_sum_devices=presence.sums_of,
         budgets=frozenset(presence.budgets),
         budget_details=presence.budgets,

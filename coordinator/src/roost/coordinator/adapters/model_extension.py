@@ -1,8 +1,9 @@
-"""Receiving the devices' table surveys, and extending a cached table model to fit them."""
+"""Receiving table surveys, and extending a cached table model to fit them or a dictionary."""
 
+import json
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any
 
 from roost.chassis.errors import ChassisError
 from roost.chassis.received_message import ReceivedMessage
@@ -13,11 +14,15 @@ from roost.coordinator.core.experiment.table_checks import CHECK_PREFIX
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.formats.model_label import without_label
 from roost.protocol.round.model_types.registry import find_model_type
+from roost.protocol.round.published_dictionaries import DICTIONARY_KEY, AnnouncedDictionary
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.blob import MANIFEST_CONTENT_TYPE
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.refusal import RejectedError
+
+if TYPE_CHECKING:
+    from roost.tables.public_columns import DataDictionary
 
 
 def decode_survey_reply(
@@ -76,19 +81,23 @@ class ModelExtender:
         from roost.tables import TableError, schema_from_json  # noqa: PLC0415
         from roost.tables.model_extension import (  # noqa: PLC0415
             extend_model,
+            plan_dictionary_extension,
             plan_extension,
             read_survey_scope,
             require_two_classes,
         )
 
         try:
+            schema, scope = schema_from_json(text), read_survey_scope(stored, rules)
             if effect.surveys is None:
-                return read_survey_scope(stored, rules)._asdict()
-            schema = schema_from_json(text)
+                return scope._asdict()
             model = parse_model(self.models.path(effect.digest).read_bytes())
-            extension = plan_extension(
-                schema, _parse(effect.surveys), is_scaled=rules.scales_inputs
-            )
+            if effect.dictionary is None:
+                surveys = _parse(effect.surveys)
+                extension = plan_extension(schema, surveys, is_scaled=rules.scales_inputs)
+            else:
+                dictionary = self._read_dictionary(effect.check_id, effect.dictionary)
+                extension = plan_dictionary_extension(schema, scope, dictionary)
             if not extension:
                 return {}
             if effect.needs_two_classes:
@@ -106,6 +115,22 @@ class ModelExtender:
         file.write_bytes(encode_safetensors(tensors, metadata))
         self.models.add_fetched_file(file, new_digest)
         return {"digest": new_digest, "summary": extension.describe()}
+
+    def _read_dictionary(
+        self, check_id: str, announced: AnnouncedDictionary
+    ) -> "DataDictionary | None":
+        """Return a published dictionary, or None if it is not the one that the devices announce."""
+        from roost.tables.dictionary.importer import conformance_tag  # noqa: PLC0415
+        from roost.tables.dictionary.table_schema import parse_table_schema  # noqa: PLC0415
+
+        tag, version = announced
+        self.ensure_cached(check_id, version.topic, version.digest, version.sha256)
+        try:
+            schema = json.loads(self.models.layout(version.digest).metadata[DICTIONARY_KEY])
+        except (KeyError, TypeError, ValueError, RecursionError):
+            return None
+        dictionary = replace(parse_table_schema(schema), reference=tag.partition(" ")[0])
+        return dictionary if conformance_tag(dictionary) == tag else None
 
 
 def _parse(replies: Iterable[str]) -> Iterator[Any]:

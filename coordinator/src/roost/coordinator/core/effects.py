@@ -11,6 +11,7 @@ from roost.coordinator.core.round.fit.effects import FIT_EFFECTS
 from roost.coordinator.core.round.participants import StaleUpdateOrigin
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.privacy import Spent
+from roost.protocol.round.published_dictionaries import AnnouncedDictionary
 from roost.wire.blob import Manifest
 
 
@@ -51,6 +52,7 @@ class ExtendModel:
 
     If ``surveys`` is None, the model is only read. ``needs_two_classes`` forbids a third class.
     ``version`` is the number of ``model_uri``, which an extension records with its new classes.
+    With a ``dictionary``, the model is fitted to that instead, and ``surveys`` is empty.
     """
 
     check_id: str
@@ -60,6 +62,7 @@ class ExtendModel:
     surveys: tuple[str, ...] | None = None
     needs_two_classes: bool = False
     version: int | None = None
+    dictionary: AnnouncedDictionary | None = None
 
     lane = "fetch"
 

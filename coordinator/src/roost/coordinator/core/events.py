@@ -432,7 +432,7 @@ class TableModelChecked:
     Attributes:
         at: When it was known, in epoch seconds.
         check_id: The id of the check.
-        had_surveys: Whether the model was compared with surveys, rather than only read.
+        had_surveys: Whether the model was compared with surveys or a dictionary, not only read.
         classes: If it was only read, its number of classes; 0 unless it is a table classifier.
         needs_statistics: If it was only read, whether a new class could rescale an input.
         is_private: If it was only read, whether devices withhold their classes from it.

@@ -42,6 +42,7 @@ class PropletCapabilities:
         runtimes: The runtimes that it supports.
         programs: The programs that the device owner has allowed.
         mounts: The names of its data mounts.
+        mount_tags: The data dictionary to which a mount conforms, for each mount that has one.
         min_sum_devices: The minimum number of devices per sum, for each mount whose data may only
             leave through secure aggregation.
         budgets: The mounts that have a privacy budget.
@@ -61,6 +62,7 @@ class PropletCapabilities:
     runtimes: tuple[str, ...] = ()
     programs: tuple[str, ...] = ()
     mounts: tuple[str, ...] = ()
+    mount_tags: Mapping[str, str] = field(default_factory=dict)
     min_sum_devices: Mapping[str, int] = field(default_factory=dict)
     budgets: frozenset[str] = frozenset()
     readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)

@@ -39,6 +39,7 @@ from roost.protocol.round.planning.steps import (
     TableTraits,
     plan_steps,
 )
+from roost.protocol.round.published_dictionaries import find_announced_dictionary
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import PresenceStatus
@@ -150,10 +151,17 @@ def _plan_later_round(
     if holders and request.among is not None:
         matching = online_proplets(wire, labels=request.among.labels)
         holders = [holder for holder in holders if holder.proplet_id in matching]
-    terms = has_owner_terms(holders, mount)
-    return plan_steps(
-        PlanRequest.of(occasion, fields, table, has_owner_terms=terms, earlier=earlier)
+    tags = ((holder.mount_tags or {}).get(mount, "") for holder in holders)
+    dictionary = find_announced_dictionary(model_index(wire) or ModelIndex(), tags)
+    facts = PlanRequest.of(
+        occasion,
+        fields,
+        table,
+        has_owner_terms=has_owner_terms(holders, mount),
+        earlier=earlier,
+        has_dictionary=dictionary is not None,
     )
+    return plan_steps(facts)
 
 
 def _list_offline(wire: BrokerConnection, request: ExperimentStart) -> str:

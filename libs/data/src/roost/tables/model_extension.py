@@ -12,7 +12,7 @@ from roost.tables.decision_rule import POSITIVE_CLASS_KEY, THRESHOLD_KEY, guess_
 from roost.tables.diagnostics import TableError
 from roost.tables.parsing.categories import CategoryLookup, canonical_spellings
 from roost.tables.parsing.columns import MAX_CATEGORIES
-from roost.tables.public_columns import COLUMNS_KEY, PublicColumns
+from roost.tables.public_columns import COLUMNS_KEY, DataDictionary, PublicColumns
 from roost.tables.schemas.merge import (
     has_other_class_coding,
     is_table_summary,
@@ -195,6 +195,16 @@ def plan_extension(schema: Schema, surveys: Iterable[_Summary], *, is_scaled: bo
         if (scaling := _rescale(column, statistics, len(known)))
     }
     return Extension(classes, scalings)
+
+
+def plan_dictionary_extension(
+    schema: Schema, scope: SurveyScope, dictionary: DataDictionary | None
+) -> Extension:
+    """Return the classes and categories of a dictionary that a model lacks, and can get."""
+    levels = {column.name: column.levels for column in dictionary.columns} if dictionary else {}
+    classes = [levels.get(schema.output.name, ())] if scope.classes else []
+    categories = find_new_categories(schema, levels.items() if scope.extensible_inputs else ())
+    return Extension(find_new_classes(schema, classes), categories=categories)
 
 
 def _categories(schema: Schema, survey: _Summary) -> list[tuple[str, Sequence[str]]]:

@@ -30,7 +30,7 @@ TRANSITIONS: Final[Mapping[str, Mapping[str, str]]] = {
     "received": {"submitted": "preparing", **_NEXT_ROUND, "rejected": "ended"},
     "preparing": {**_NEXT_ROUND, "failed or stopped": "ended"},
     "waiting": {"time and devices ready": "training", "tables due": "reading", **_CONCLUSION},
-    "reading": {"survey planned": "surveying", **_END_OF_CHECK},
+    "reading": {"survey planned": "surveying", "dictionary planned": "extending", **_END_OF_CHECK},
     "surveying": {"devices replied": "extending", **_END_OF_CHECK},
     "extending": {"new class or category": "publishing", **_END_OF_CHECK},
     "publishing": _END_OF_CHECK,

@@ -1,7 +1,7 @@
 """The plan of a scheduled or a resumed round of a table model (TABLE-073).
 
-The coordinator reads the model and derives the plan. If the plan has a survey and the devices'
-tables have a new class or category, it publishes an extended version, from which the round starts.
+The coordinator reads the model and derives the plan. If a survey or the devices' dictionary shows a
+new class or category, it publishes an extended version, from which the round starts.
 A check that fails or times out never prevents the round.
 """
 
@@ -25,6 +25,7 @@ from roost.coordinator.core.model.state import ModelPublication
 from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
+from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.initial_model import build_creation_request
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version
@@ -33,8 +34,12 @@ from roost.protocol.round.notices import INFO, Notice, NoticeCode
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
-from roost.protocol.round.privacy import subtract_mechanisms
+from roost.protocol.round.privacy import DEFAULT_DELTA, DP_SGD, subtract_mechanisms
 from roost.protocol.round.publish_ids import EXTEND
+from roost.protocol.round.published_dictionaries import (
+    AnnouncedDictionary,
+    find_announced_dictionary,
+)
 from roost.protocol.round.topics import INITIAL_MODEL_START, model_name
 from roost.protocol.task.runtimes import can_run_image
 from roost.wire.requester import attributed_topic, sender_properties
@@ -162,7 +167,7 @@ def on_model_checked(
         return None
     assert check.base is not None
     if event.digest is not None:
-        _publish(changes, check.check_id, check.base, event.digest, at)
+        _publish(changes, experiment, check.base, event.digest, at)
         return _step(experiment, replace(check, name="publishing", summary=event.summary), at)
     if event.problem is not None:
         experiment = _with_advice(experiment, event.problem)
@@ -170,7 +175,15 @@ def on_model_checked(
     if event.had_surveys or not (event.classes or event.extensible_inputs):
         return _start_round(changes, experiment, at)
     experiment = phases.update(experiment, replace(check, is_extended=event.is_extended))
-    request = _build_plan_request(changes, experiment, event)
+    return _run_plan(changes, experiment, event)
+
+
+def _run_plan(
+    changes: StateChanges, experiment: Experiment, event: TableModelChecked
+) -> ExperimentChange:
+    """Begin the step that the plan has for a model that was just read, or start the round."""
+    at, dictionary = event.at, _find_dictionary(changes, experiment)
+    request = _build_plan_request(changes, experiment, event, has_dictionary=dictionary is not None)
     plan = plan_steps(request)
     advice = (
         "Devices do not report new classes to this experiment; if the label has one, add it with "
@@ -181,11 +194,22 @@ def on_model_checked(
     experiment = add_notices(_with_class_count(experiment, event.classes), plan.notices)
     if Step.SURVEY_TABLES in plan.steps:
         return _survey(changes, experiment, event)
+    if Step.APPLY_DICTIONARY in plan.steps:
+        return _extend(experiment, at, dictionary=dictionary)
     return _start_round(changes, experiment, at)
 
 
+def _find_dictionary(changes: StateChanges, experiment: Experiment) -> AnnouncedDictionary | None:
+    """Return the published dictionary to which the online devices' tables conform, if any."""
+    mount = dataset_name(experiment.request)
+    devices = filter(None, (changes.get(kinds.PROPLET, name) for name in _list_devices(experiment)))
+    online = (info.capabilities for info in devices if not info.offline)
+    tags = (device.mount_tags.get(mount, "") for device in online if mount in device.mounts)
+    return find_announced_dictionary(_index(changes), tags)
+
+
 def _build_plan_request(
-    changes: StateChanges, experiment: Experiment, model: TableModelChecked
+    changes: StateChanges, experiment: Experiment, model: TableModelChecked, *, has_dictionary: bool
 ) -> PlanRequest:
     request, mount = experiment.request, dataset_name(experiment.request)
     devices = (changes.get(kinds.PROPLET, name) for name in _list_devices(experiment))
@@ -194,7 +218,13 @@ def _build_plan_request(
         for info in filter(None, devices)
     )
     occasion = Occasion.SCHEDULED_ROUND if request.cron else Occasion.RESUME
-    return PlanRequest.of(occasion, dict(request), model, has_owner_terms=has_owner_terms)
+    return PlanRequest.of(
+        occasion,
+        dict(request),
+        model,
+        has_owner_terms=has_owner_terms,
+        has_dictionary=has_dictionary,
+    )
 
 
 def _list_devices(experiment: Experiment) -> tuple[str, ...]:
@@ -264,10 +294,16 @@ def on_survey_answered(
     reply = () if event.reply is None else ((event.device, event.reply),)
     survey = Survey(survey.launch, survey.pending - {event.device}, (*survey.replies, *reply))
     changes.put(SURVEY, experiment.experiment_id, survey)
-    return None if survey.pending else _extend(experiment, survey, event.at)
+    return None if survey.pending else _extend(experiment, event.at, survey.replies)
 
 
-def _extend(experiment: Experiment, survey: Survey, at: float) -> ExperimentChange:
+def _extend(
+    experiment: Experiment,
+    at: float,
+    replies: tuple[tuple[str, str], ...] = (),
+    dictionary: AnnouncedDictionary | None = None,
+) -> ExperimentChange:
+    """Request the version that fits the replies to a survey, or else the devices' dictionary."""
     check = _check_of(experiment)
     assert check.base is not None
     effect = ExtendModel(
@@ -275,23 +311,27 @@ def _extend(experiment: Experiment, survey: Survey, at: float) -> ExperimentChan
         check.base.topic,
         check.base.digest,
         check.base.sha256,
-        tuple(reply for _, reply in sorted(survey.replies)),
+        tuple(reply for _, reply in sorted(replies)),
         needs_two_classes=bool(experiment.request.hyperparams.get("auc")),
         version=check.base.version,
+        dictionary=dictionary,
     )
     return _step(experiment, replace(check, name="extending"), at, effect)
 
 
 def _publish(
-    changes: StateChanges, publish_id: str, base: ModelVersion, digest: str, at: float
+    changes: StateChanges, experiment: Experiment, base: ModelVersion, digest: str, at: float
 ) -> None:
+    spend = privacy_spend.rollback_spend(changes, base)
+    if spend is None and base.version == 0 and DP_SGD in experiment.request.hyperparams:
+        spend = compose_spend((), DEFAULT_DELTA)  # Only a version 0 is private without a record.
     publication = ModelPublication(
-        publish_id,
+        _check_of(experiment).check_id,
         model_name(base.topic),
         digest,
         binary=True,
         parent=base.version,
-        privacy=privacy_spend.rollback_spend(changes, base),
+        privacy=spend,
         ancestry=ancestry.ancestry_of(changes, base.topic, base.version),
         code=base.code,
     )
@@ -327,6 +367,6 @@ def on_timer_fired(changes: StateChanges, experiment: Experiment, at: float) -> 
         resent = (survey.launch,) if survey and may_be_lost else ()
         return experiment, (*resent, retry_timer(experiment, at))
     if check.name == "surveying" and survey is not None and survey.replies:
-        return _extend(experiment, survey, at)
+        return _extend(experiment, at, survey.replies)
     why = f"The check of the tables timed out while {check.name}; run `roost doctor`"
     return _start_round(changes, _warn(changes, experiment, why), at)

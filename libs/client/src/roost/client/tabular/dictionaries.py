@@ -16,6 +16,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import fetch_model_catalog
 from roost.protocol.round.formats.tensorfile import read_header
 from roost.protocol.round.messages import ModelLine
+from roost.protocol.round.published_dictionaries import DICTIONARY_KEY, DICTIONARY_SUFFIX
 from roost.protocol.task.presence import Presence
 from roost.tables.dictionary.table_schema import format_table_schema, parse_table_schema
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
@@ -25,14 +26,12 @@ from roost.wire.refusal import RejectedError
 
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}"
 REFERENCE: Final = re.compile(rf"({_NAME})(?:@([0-9]{{1,9}}))?")
-_SUFFIX: Final = "_dictionary"
-_KEY: Final = "dictionary"
 _MAX_BYTES: Final = 700_000
 
 
 def is_dictionary_model(name: str) -> bool:
     """Return whether a name in the model index is that of a published dictionary."""
-    return name.endswith(_SUFFIX)
+    return name.endswith(DICTIONARY_SUFFIX)
 
 
 def publish_dictionary(
@@ -62,9 +61,12 @@ def publish_dictionary(
         return latest
     # A model needs at least one tensor.
     model = replace(
-        create_model("mlp", [1, 1], seed=0), metadata={"architecture": _KEY, _KEY: text}
+        create_model("mlp", [1, 1], seed=0),
+        metadata={"architecture": DICTIONARY_KEY, DICTIONARY_KEY: text},
     )
-    version = publish_next_version(wire, name + _SUFFIX, model, generate_id(_KEY), timeout_s)
+    version = publish_next_version(
+        wire, name + DICTIONARY_SUFFIX, model, generate_id(DICTIONARY_KEY), timeout_s
+    )
     return replace(dictionary, reference=f"{name}@{version.version}")
 
 
@@ -79,9 +81,9 @@ def list_dictionaries(wire: BrokerConnection, timeout_s: float) -> dict[str, Mod
     except WaitTimeoutError as error:
         raise RoostError("cannot list the dictionaries: no model server responded") from error
     return {
-        name.removesuffix(_SUFFIX): line
+        name.removesuffix(DICTIONARY_SUFFIX): line
         for name, line in sorted(index.models.items())
-        if name.endswith(_SUFFIX)
+        if name.endswith(DICTIONARY_SUFFIX)
     }
 
 
@@ -104,7 +106,7 @@ def fetch_dictionary(wire: BrokerConnection, reference: str, timeout_s: float) -
         )
     content = wire.fetch_prefix(versions[-1].topic, 3 * _MAX_BYTES, timeout_s)
     try:
-        schema = json.loads(read_header(content).metadata[_KEY])
+        schema = json.loads(read_header(content).metadata[DICTIONARY_KEY])
     except (RejectedError, ValueError, LookupError, TypeError, RecursionError) as error:
         raise RoostError(f"{versions[-1].topic} is not a data dictionary") from error
     return replace(parse_table_schema(schema), reference=f"{name}@{versions[-1].version}")

@@ -37,6 +37,7 @@ from roost.tables.model_extension import (
     extend_model,
     find_new_categories,
     find_new_classes,
+    plan_dictionary_extension,
     plan_extension,
     read_survey_scope,
     require_two_classes,
@@ -117,14 +118,9 @@ def apply_dictionary(draft: Draft, mount: str) -> None:
     """Extend the request's model by the classes and categories of the devices' dictionary."""
     holders = list_table_holders(draft.context.wire, mount, draft.fields)
     dictionary = fetch_common_dictionary(draft.context, holders, mount)
-    levels = {column.name: column.levels for column in dictionary.columns} if dictionary else {}
-
-    def compare(schema: Schema, scope: SurveyScope, _: ExtensionRules) -> Extension:
-        classes = [levels.get(schema.output.name, ())] if scope.classes else []
-        categories = find_new_categories(schema, levels.items() if scope.extensible_inputs else ())
-        return Extension(find_new_classes(schema, classes), categories=categories)
-
-    _extend_base(draft, mount, compare)
+    _extend_base(
+        draft, mount, lambda schema, scope, _: plan_dictionary_extension(schema, scope, dictionary)
+    )
 
 
 def _extend_base(

@@ -193,14 +193,15 @@ def _plan_extension(request: PlanRequest, table: TableTraits) -> Iterator[Step |
     """Yield the step that finds a model's new classes and categories, or why there is none."""
     if not (table.classes or table.extensible_inputs):
         return
+    # A client uses its own guest, but the coordinator has only the request's images.
+    has_current_guest = request.occasion is Occasion.START or select_surveying_images(request.image)
     if not request.may_survey:
-        if request.has_dictionary:
+        if request.has_dictionary and has_current_guest:
             yield Step.APPLY_DICTIONARY
         elif table.extensible_inputs:
             text = describe_unreported_categories(request.model)
             yield Notice.of(NoticeCode.EXTENSION, text, level=INFO)
-    # A client surveys with its own guest, but the coordinator has only the request's images.
-    elif request.occasion is Occasion.START or select_surveying_images(request.image):
+    elif has_current_guest:
         yield Step.SURVEY_TABLES
     elif not find_program(request.image):
         yield Notice.of(NoticeCode.EXTENSION, _OLD_GUEST, level=INFO)
@@ -214,6 +215,9 @@ def _outgrows_row_count(earlier: ExperimentStart, resumed: Fields) -> bool:
     dp_sgd = dp_sgd_of(resumed["hyperparams"])
     if dp_sgd is None or dp_sgd.epsilon is None:
         return False
-    if resumed["among"] is not None:
-        return bool(resumed["among"] != earlier.among)
-    return earlier.among is None and not set(resumed["participants"]) <= set(earlier.participants)
+    before, after = earlier.among, resumed["among"]
+    if after is None:
+        return before is None and not set(resumed["participants"]) <= set(earlier.participants)
+    if before is None or before.mount not in (None, after.mount):
+        return True
+    return not before.labels.items() <= after.labels.items()  # More labels select fewer devices.
