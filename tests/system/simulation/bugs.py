@@ -158,10 +158,10 @@ def _count_twice() -> list[Change]:
         return None if problem is not None and problem[0] is DUPLICATE else problem
 
     def count(self: RoundContext, participant: str, **fields: Any) -> None:
-        before = self.round.updates
+        before = self.round.tally.updates
         change_participant(self, participant, **fields)
-        if fields.get("accepted") is not None and self.round.updates == before:
-            self.update_round(updates=before + 1)
+        if fields.get("accepted") is not None and self.round.tally.updates == before:
+            self.update_group("tally", updates=before + 1)
 
     return [
         (update_validation, "_sender_problem", lenient),
