@@ -5,6 +5,8 @@ from roost.chassis.effects import Publish
 from roost.cli.options import CommandContext
 from roost.client.errors import RoostError
 from roost.client.experiment_control import describe_affected_experiments
+from roost.client.projects.packing import Project
+from roost.client.projects.requests import plan_training_delivery
 from roost.coordinator.core.events import ExperimentStopRequested, RequestRejected
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentResume
@@ -12,8 +14,10 @@ from roost.wire.refusal import RejectedError
 
 from tests.dashboard import messages
 from tests.dashboard.conftest import DashboardHarness
+from tests.support.package_index import write_files
 
 from .test_plan_parity import V2, Site
+from .test_project_devices import SCRIPT
 
 STATE = topics.EXPERIMENT_STATE.format(experiment_id="x")
 BY_LABEL = {"participants": (), "among": {"labels": {"room": "lab"}}, "at_least": 3}
@@ -103,6 +107,28 @@ def test_added_device_whose_owner_requires_noise_is_rejected_before_the_request(
         experiment.resume(participants=["a", "strict"])
     site.harness.broker.route(Publish("proplets/strict/presence", retain=True))
     assert not [topic for topic in site.sent if topic.endswith("/resume")]
+
+
+def test_resume_sends_the_project_to_an_added_device(site, roost, monkeypatch, tmp_path):
+    """EXP-086."""
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    folder = tmp_path / "study"
+    write_files(folder, {"train.py": SCRIPT, "requirements.txt": ""})
+    fields = {"experiment_id": "x", "project": Project(folder), "participants": ["a"]}
+    site.reset()
+    with site.harness.watch.sharing.wire() as wire:
+        image = plan_training_delivery(wire, fields, print).project.image
+    experiment = site.start(task_wasm_image=image, participants=("a",), k_of_n=1)
+    command = ("experiment", "resume", "x", "--detach", "--on", "a,b")
+    assert "`roost experiment resume x FOLDER`" in roost(*command).err
+
+    (folder / "edit.py").touch()
+    with pytest.raises(RoostError, match="pass the files and arguments that it started with"):
+        experiment.resume(project=folder)
+    (folder / "edit.py").unlink()
+    assert "tasks/launch" not in site.sent
+    result = roost(*command, folder)
+    assert (result.code, experiment.state().state) == (0, "running"), result
 
 
 def test_earlier_coordinator_refuses_new_devices_instead_of_ignoring_them(site, monkeypatch):

@@ -424,3 +424,14 @@ def test_scheduled_fit_resumes_with_a_warning_because_each_run_sums_the_tables_a
     remove(fleet.run_sums(3), "d")
     assert follow_advice(fleet, fleet.message) is None
     assert "summed the same data" in notices(fleet)[-1]
+
+
+def test_replacement_that_lacks_the_project_is_refused_with_the_way_to_send_it():
+    """EXP-086."""
+    digest = "ab" * 32
+    card = {"runtimes": ("program",), "programs": (digest,)}
+    fleet = remove(started("ab", card, task_wasm_image=f"program:{digest}"), "b")
+    fleet.bring_online("b", runtimes=("program",))
+    assert "b lacks the experiment's project; to send it" in resume(fleet)
+    fleet.bring_online("b", **card)
+    assert resume(fleet) is None

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 from roost.cli.commands import experiment_results
+from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
 from roost.cli.request_fields import merge_request_fields
@@ -263,8 +264,10 @@ def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> in
     return 0
 
 
-@group.command("resume")
+@group.command("resume", cls=SectionedCommand, sections=PROJECT_SECTION)
 @click.argument("experiment_id")
+@click.argument("project", required=False)
+@click.argument("args", nargs=-1)
 @click.option(
     "--rounds",
     type=click.IntRange(min=1),
@@ -276,6 +279,7 @@ def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> in
     help="New total privacy budget, including what was spent. Required to extend a private run.",
 )
 @resume_options
+@project_options
 @click.option("--detach", is_flag=True, help="Return when the experiment has been resumed.")
 @click.option(
     "--dry-run",
@@ -296,7 +300,13 @@ def resume(
 
     It trains on from its last version, and keeps its curve, results, optimizer state and privacy
     spend. To continue without a device that is gone, name the other devices with --on.
+
+    If a new or replaced device lacks the experiment's project, pass the PROJECT folder and the ARGS
+    that it started with. The command then sends the project, and waits for the owners' approval.
     """
+    project = pop_project(call, options.pop("project"), options, options.pop("args"))
+    if project and dry_run:
+        raise UsageError("--dry-run sends no project; omit PROJECT to see the rest of the plan")
     selection = merge_request_fields(None, options)
     with call.connect() as connection:
         before = Experiment(experiment_id, lambda: nullcontext(connection)).state()
@@ -305,8 +315,9 @@ def resume(
             plan = plan_resume(context, before, {"rounds": rounds, "epsilon": epsilon}, selection)
             call.out.result(plan.model_dump(mode="json"), str(plan))
             return 0
+        note = call.out.note
         state = resume_experiment(
-            connection, experiment_id, rounds, epsilon, call.timeout_s, selection, call.out.note
+            connection, experiment_id, rounds, epsilon, call.timeout_s, selection, note, project
         )
     hints = f"experiment watch {experiment_id}", f"experiment stop {experiment_id}"
     with (

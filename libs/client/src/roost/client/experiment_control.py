@@ -9,6 +9,8 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
+from roost.client.projects.packing import Project
+from roost.client.projects.requests import deliver_for_resume
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.resume import prepare_resume, select_matching, stored_request
 from roost.client.state.queries import experiment_states, list_labeled_presences
@@ -20,7 +22,7 @@ from roost.protocol.round.messages import (
     ExperimentStop,
     UpdateType,
 )
-from roost.protocol.round.planning.resume import advise_resume, find_needed_devices
+from roost.protocol.round.planning.resume import advise_resume, apply_resume, find_needed_devices
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     EXPERIMENT_RESUME,
@@ -63,6 +65,7 @@ def resume_experiment(
     timeout_s: float,
     selection: RequestFields | None = None,
     tell: Notify | None = None,
+    project: Project | None = None,
 ) -> ExperimentState:
     """Resume an experiment, and return its state.
 
@@ -74,6 +77,7 @@ def resume_experiment(
         timeout_s: How long to wait for the coordinator.
         selection: The participant and quorum options that change, as fields of a start request.
         tell: Receives warnings about the selected devices. None logs them.
+        project: The experiment's project, to send to the devices that lack it, or None.
 
     Raises:
         NotFound: If the experiment is unknown.
@@ -83,9 +87,12 @@ def resume_experiment(
     """
     before = _read_state(wire, name)
     fields = {"request_id": generate_id("resume"), "rounds": rounds, "epsilon": epsilon}
-    request = prepare_resume(
-        wire, stored_request(before) if before else None, fields, selection, tell
-    )
+    started = stored_request(before) if before else None
+    request = prepare_resume(wire, started, fields, selection, tell)
+    if project is not None:
+        if started is None:
+            raise RoostError(f"cannot send a project for '{name}', which lists too many devices")
+        deliver_for_resume(wire, apply_resume(started, request), project, tell)
     earlier = _count_version_refusals(get_retained(wire, COORDINATOR_STATE, CoordinatorState))
 
     def is_response(received: ReceivedMessage) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import itertools
+import os
 import warnings
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
+from roost.client.projects.packing import Project
 from roost.client.projects.requests import print_note
 from roost.client.requests.defaults import (
     RequestFields,
@@ -253,6 +255,7 @@ class Experiment:
         *,
         rounds: int | None = None,
         epsilon: float | None = None,
+        project: str | os.PathLike[str] | Project | None = None,
         participants: Sequence[str] | None = None,
         labels: Mapping[str, str] | None = None,
         k: int | None = None,
@@ -270,6 +273,8 @@ class Experiment:
         Args:
             rounds: The new total number of rounds. By default, the planned rounds are finished.
             epsilon: The new total privacy budget, which extending a private experiment requires.
+            project: The experiment's project folder, if a new or replaced device lacks it. The
+                call then sends the project, and waits for the owners' approval.
             participants: The devices to continue with. An inherited quorum is lowered to fit them.
             labels: Instead of `participants`, select the devices that have all these labels.
             k: The number of updates that closes a round.
@@ -295,9 +300,17 @@ class Experiment:
             "on_timeout": on_timeout,
             "min_updates": min_updates,
         }
+        folder = Project(project) if isinstance(project, str | os.PathLike) else project
         with self._connect() as wire:
             return resume_experiment(
-                wire, self.experiment_id, rounds, epsilon, RESPONSE_TIMEOUT_S, selection
+                wire,
+                self.experiment_id,
+                rounds,
+                epsilon,
+                RESPONSE_TIMEOUT_S,
+                selection,
+                None,
+                folder,
             )
 
     def rows(self) -> list[CurveRow]:

@@ -21,6 +21,7 @@ from roost.protocol.round.messages import ExperimentResume, ExperimentStart
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.resume import apply_resume, apply_sum_policies
+from roost.protocol.task.projects import project_digest
 from roost.wire.name_lists import abbreviate_names
 
 _QUORUM_FIELDS: Final = {
@@ -57,18 +58,25 @@ def change_devices(
         known = (fleet.proplets[name].capabilities for name in devices if name in fleet.proplets)
         minimums = (device.min_sum_devices.get(dataset_name(request), 0) for device in known)
         request = apply_sum_policies(request, minimums)
-        _require_able(request, sorted({*named} - {*before.participants}), fleet)
         notices.append(Notice.of(NoticeCode.RESUMED, _describe(request, devices), level=INFO))
         experiment = replace(experiment, payload=request.encode().decode())
         history = replace(history, ready=tuple(sorted({*history.ready} & {*devices})))
+    replaced = {*experiment.devices.needed} & {*devices} & fleet.proplets.keys()
+    _require_able(request, sorted({*named} - {*before.participants} | replaced), fleet)
     return add_notices(replace(experiment, devices=history), notices)
 
 
 def _require_able(request: ExperimentStart, added: list[str], fleet: FleetSnapshot) -> None:
-    """Reject an added device on which the task would fail. An offline one may omit its programs."""
-    for name in added:
-        info = fleet.proplets[name]
-        if not info.offline and (why := next(unmet_requirements(request, info.capabilities), None)):
+    """Reject a new device on which the task would fail. An offline one may omit its programs."""
+    digest = project_digest(request.task_wasm_image)
+    for name in (name for name in added if not fleet.proplets[name].offline):
+        capabilities = fleet.proplets[name].capabilities
+        if digest is not None and digest not in capabilities.programs:
+            raise ResumeError(
+                f"{name} lacks the experiment's project; to send it, repeat the request with its "
+                f"folder, as in `roost experiment resume {request.experiment_id} FOLDER`"
+            )
+        if why := next(unmet_requirements(request, capabilities), None):
             raise ResumeError(f"{name} cannot take part: {why}; ask its owner, or leave it out")
 
 

@@ -19,13 +19,17 @@ from roost.client.projects.packing import PackedProject, Project, pack_project
 from roost.client.requests.defaults import RequestFields, build_request
 from roost.client.requests.draft import Draft
 from roost.client.requests.readiness_rule import has_readiness_rule
+from roost.client.requests.resume import select_matching
 from roost.client.requests.validation import check_feature_conflicts
+from roost.client.state.queries import list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, RoundStart
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.planning.approvals import describe_late_devices
+from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.protocol.task.projects import project_digest
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME, PROJECTS
 from roost.wire.name_lists import abbreviate_names
@@ -111,6 +115,35 @@ def await_approvals(draft: Draft, delivery: TrainingDelivery) -> None:
         note.warn(describe_late_devices(abbreviate_names(late)))
         if draft.participants:
             draft.participants = [name for name in draft.participants if name in ready]
+
+
+def deliver_for_resume(
+    wire: BrokerConnection, request: ExperimentStart, project: Project, tell: Notify | None
+) -> None:
+    """Send a resumed experiment's project to its online devices that lack it, and await approval.
+
+    Raises:
+        UsageError: If `project` is not the version that the experiment runs.
+    """
+    digest, presences = project_digest(request.task_wasm_image), list_labeled_presences(wire)
+    if digest is None:
+        raise UsageError(f"experiment '{request.experiment_id}' runs no project; omit the folder")
+    note = NoticeReporter.of(tell, fallback=print_note)
+    packed = pack_project(project, [dataset_name(request)], note, installed=[digest])
+    if packed.digest != digest:
+        raise UsageError(
+            f"experiment '{request.experiment_id}' runs the project version {digest[:12]}, not "
+            f"{packed}; pass the files and arguments that it started with, or start a new one"
+        )
+    names = {*select_matching(request, presences), *(request.reserve or ()), request.test_on}
+    if lacking := {
+        device.proplet_id: device
+        for device in presences
+        if device.proplet_id in names
+        and device.status is PresenceStatus.ONLINE
+        and digest not in device.programs
+    }:
+        deliver_project(wire, packed, ApprovalProgress(digest, lacking, len(lacking)), note)
 
 
 def plan_training_delivery(
