@@ -175,6 +175,14 @@ def test_revoked_phone_is_reported_offline_before_its_presence_is_cleared() -> N
     assert (b'"status":"offline"' in last, cleared) == (True, b"")
 
 
+def test_phone_is_revoked_before_a_restarted_bridge_has_published_its_presence() -> None:
+    """PHONE-053."""
+    made = world("phone")
+    made.drop_volatile_state()
+    made.do(RevocationRequested(2.0, "phone"))
+    assert made.get(PHONE, "phone") is None
+
+
 def test_revoking_an_invitation_invalidates_only_its_token() -> None:
     """PHONE-053."""
     made = world()

@@ -325,6 +325,17 @@ def test_every_unmasked_sum_since_the_last_version_restricts_a_resume():
     assert "could reveal the data of d" in resume_on(fleet, "abc")
 
 
+def test_new_version_lifts_the_restriction(tmp_path):
+    """EXP-088."""
+    fleet = FitFleet(folder=tmp_path, names="abcd").start_fit().run_sums(3)
+    stop(fleet)
+    assert fleet.states.get("experiment", "e").devices.unmasked_sums == (tuple("abcd"),)
+    assert resume(fleet) is None
+    fleet.advance_time(60)
+    assert fleet.finish("e:0002") is not None
+    assert fleet.states.get("experiment", "e").devices.unmasked_sums == ()
+
+
 def test_exposure_is_found_exactly_if_some_possible_sum_is_too_close():
     """EXP-088."""
     fleet = fail_after_unmasking(started("abcd", update_type="sum"), "abcd")

@@ -178,8 +178,8 @@ def on_revoke(changes: Changes, event: RevocationRequested) -> None:
         changes.put_task(device, held.task_id, None)
     if payload := changes.link(device).presence:  # The manager never removes an online proplet.
         offline = Presence.decode(payload).model_copy(update={"status": PresenceStatus.OFFLINE})
-        topic = topics.PRESENCE.format(proplet_id=device)
-        changes.send(Publish(topic, offline.encode(), retain=True))
+        presence_topic = topics.PRESENCE.format(proplet_id=device)
+        changes.send(Publish(presence_topic, offline.encode(), retain=True))
     changes.put(PHONE, device, None)
     changes.put(LINK, device, None)
     changes.mark_dirty(device)
