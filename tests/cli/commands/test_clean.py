@@ -87,7 +87,7 @@ def test_clean_removes_only_roost_topics_and_is_idempotent(
 def test_clean_marks_its_deletions_so_that_no_device_counts_as_removed(
     full: BrokerLaunchPlan, roost: Roost
 ) -> None:
-    """UPKEEP-013."""
+    """UPKEEP-014."""
     with BrokerConnection.connect(full.url) as wire:
         wire.subscribe(PRESENCE.filter)
         roost("clean", "--broker", full.url, "--yes")

@@ -182,7 +182,7 @@ def test_device_that_a_fleet_page_omits_is_not_removed():
 
 
 def test_cleaning_the_broker_removes_no_device(tmp_path):
-    """UPKEEP-013."""
+    """UPKEEP-014."""
     fleet = started()
     harness, marks = AdapterHarness(tmp_path), (CLEANUP_PROPERTY,)
     deletion = decode_payload(harness, "proplets/b/presence", properties=marks)

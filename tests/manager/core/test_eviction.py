@@ -77,7 +77,7 @@ def test_services_that_name_a_removed_proplet_start_on_its_replacement(world: Wo
 
 
 def test_cleaning_the_broker_ends_no_task(world: World) -> None:
-    """The broker delivers the deletions when the stopped manager starts again (UPKEEP-013)."""
+    """The broker delivers the deletions when the stopped manager starts again (UPKEEP-014)."""
     world.presence("west", "offline")
     world.launch("queued", proplet="west")
     world.receive("proplets/west/presence", b"", properties=(CLEANUP_PROPERTY,))
