@@ -12,6 +12,7 @@ from roost.client import decision_rules, models
 from roost.client.decision_rules import advise_on_version
 from roost.client.errors import RoostError, UsageError
 from roost.client.requests.defaults import default_image
+from roost.client.requests.privacy_notices import report_lost_guarantee
 from roost.client.tabular.model_builder import model_from_schema
 from roost.modeling.inference import (
     predict,
@@ -269,6 +270,15 @@ def test_a_configured_first_version_can_still_be_trained_privately(
     site.source = scored(0)
     site.configure(0.02, "died")
     assert site.label.dp_spent == (compose_spend((), DEFAULT_DELTA) if is_private else None)
+
+
+@pytest.mark.parametrize(("spent", "warnings"), [((), 0), (merge_mechanisms((2.0, 0.1, 10)), 1)])
+def test_plain_training_warns_of_a_lost_guarantee_only_after_private_training(spent, warnings):
+    """DP-011. Regression: a configured version 0 was called differentially private."""
+    notes = []
+    base = scored(1).model_copy(update={"privacy": compose_spend(spent, DEFAULT_DELTA)})
+    report_lost_guarantee(base, {}, notes.append)
+    assert len(notes) == warnings
 
 
 def test_a_model_is_not_configured_while_an_experiment_trains_it(site):

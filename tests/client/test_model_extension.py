@@ -25,7 +25,7 @@ class _Site:
         self.surveyed, self.notes = [], []
         self.add(None, ("no", "yes"), "init")
         cards = [
-            SimpleNamespace(proplet_id=name, mounts=["m"], budgets={}, sums_of={})
+            SimpleNamespace(proplet_id=name, mount_tags=None, mounts=["m"], budgets={}, sums_of={})
             for name in tables
         ]
         self.cards = cards

@@ -7,14 +7,14 @@ are recognized only by their requests to devices: the client's messages and the 
 import hashlib
 import itertools
 import json
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import numpy as np
 import pytest
-from hypothesis import HealthCheck, assume, event, example, given, settings
+from hypothesis import HealthCheck, event, example, given, settings
 from hypothesis import strategies as st
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
@@ -23,6 +23,7 @@ from roost.client.dry_run import plan_resume
 from roost.client.errors import RoostError
 from roost.client.projects.lock_file import Lock
 from roost.client.requests.draft import QueryContext
+from roost.client.tabular import schema_builder
 from roost.client.tabular.model_builder import model_from_schema
 from roost.coordinator.adapters.message_decoding import MessageDecoder
 from roost.coordinator.adapters.model_extension import ModelExtender
@@ -31,19 +32,27 @@ from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentStopRequested,
     InitialModelFetched,
+    SecureSumFinished,
+    SecureTotalArrived,
     TableModelChecked,
     TableSurveyAnswered,
 )
+from roost.coordinator.core.round.secure_aggregation import SecureSum, max_samples_per_device
 from roost.protocol.round import topics
-from roost.protocol.round.formats.model import digest, encode_safetensors
+from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
+from roost.protocol.round.formats.model_label import read_label
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.model_types.registry import MODEL_TYPES
 from roost.protocol.round.planning.steps import Step
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, INT32_SUMS, SUMS
 from roost.tables import InputColumn, Schema
+from roost.tables.dictionary.importer import conformance_tag
+from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.schemas.schema import OutputColumn
 
+from tests.coordinator.core.test_promotion import start_site
+from tests.coordinator.core.test_resume import play, resume, roll_back, started, time_out
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import version
 from tests.dashboard import messages
@@ -60,6 +69,17 @@ QUERIES = {
     **dict.fromkeys(("survey", "classes", "categories"), Step.SURVEY_TABLES),
     **dict.fromkeys(("check", "private-check"), Step.CHECK_TABLES),
 }
+SUMMARY = {
+    "inputs": [{"name": "x", "kind": "number", "count": 64, "sum": 64.0, "squares": 128.0}],
+    "output": {"name": "y", "kind": "classes", "classes": ["no", "yes"]},
+}
+DICTIONARY = {
+    "fields": [
+        {"name": "x", "type": "number"},
+        {"name": "y", "type": "string", "categories": ["no", "yes", "maybe"]},
+    ]
+}
+TAG = conformance_tag(replace(parse_table_schema(DICTIONARY), reference="trial@0"))
 
 
 def create_model(model_type, classes):
@@ -92,32 +112,47 @@ class Core(Fleet):
 
 @dataclass
 class Site:
-    """Five devices that answer every request at once, and the steps that they have seen."""
+    """Five devices that answer every request at once, and the steps that they have seen.
+
+    The owners of the devices in `summing` require secure sums. With `has_dictionary`, the tables
+    conform to a dictionary that has one more class than the model.
+    """
 
     tensors: Any
     metadata: dict
-    terms: dict
+    summing: str = ""
+    has_dictionary: bool = False
     harness: DashboardHarness = field(default_factory=DashboardHarness)
     seen: list = field(default_factory=list)
+    stored: dict = field(default_factory=dict)
 
     def __post_init__(self):
-        content = encode_safetensors(self.tensors, self.metadata)
-        stored = {"sha256": hashlib.sha256(content).hexdigest(), "size": len(content)}
-        first = version(0, digest(self.tensors), "initial-1").model_copy(
-            update={"architecture": self.metadata["architecture"], **stored}
-        )
-        self.index = ModelIndex(models={MODEL: ModelLine(latest=0, versions=(first,))})
+        self.index = ModelIndex()
         self.core, self._decode = Core(), MessageDecoder(None)
         self.core.site, self.sdk = self, self.harness.watch.sharing.roost().experiments
         self._session = self.harness.broker.session()
         self._session.start()
         self._session.subscribe("#", self._receive)
-        self.harness.publish(ReceivedMessage(first.topic, content))
         self.core.connect()
         self.core.set_clock("2026-01-10T01:00:30+00:00")
-        self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
+        self.store(MODEL, self.tensors, self.metadata)
+        self.store(
+            "trial_dictionary", {"w": np.ones(1, "<f4")}, {"dictionary": json.dumps(DICTIONARY)}
+        )
         self._announce_devices()
         self.core.advance_time(2)
+
+    def store(self, name, tensors, metadata, publish_id="initial-1", **fields):
+        """Play the model server: add a model's next version to the index."""
+        content, line = encode_safetensors(tensors, metadata), self.index.models.get(name)
+        fields |= {"sha256": hashlib.sha256(content).hexdigest(), "size": len(content)}
+        entry = version(line.latest + 1 if line else 0, digest(tensors), publish_id, name)
+        entry = entry.model_copy(update={"architecture": metadata.get("architecture"), **fields})
+        line = ModelLine(latest=entry.version, versions=(*(line.versions if line else ()), entry))
+        self.index = ModelIndex(models={**self.index.models, name: line})
+        self.stored[entry.topic] = metadata
+        self.harness.publish(ReceivedMessage(entry.topic, content))
+        self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
 
     def take_steps(self):
         """Return the steps since the last call. A survey begins with fit checks of its own."""
@@ -130,7 +165,9 @@ class Site:
         """Let time pass until the experiment has requested a round."""
         for _ in range(100):
             if not self.core.experiment("x").waits:
-                assert self.core.experiment("x").state == "running"
+                assert self.core.experiment("x").state == "running", self.core.experiment(
+                    "x"
+                ).message
                 return
             self.core.advance_time(5)
         pytest.fail(self.core.experiment("x").message)
@@ -139,9 +176,10 @@ class Site:
         """Play the broker, the adapters and the devices for an effect of the core."""
         core = self.core
         if isinstance(effect, ExtendModel) and effect.surveys is None:
-            cache = Mock(**{"layout.return_value.metadata": self.metadata})
+            cache = Mock(**{"layout.return_value.metadata": self.stored[effect.model_uri]})
             core.handle(*ModelExtender(cache, Mock(), lambda: core.now)(effect))
         elif isinstance(effect, ExtendModel):
+            self.seen += [Step.APPLY_DICTIONARY] * bool(effect.dictionary)
             core.handle(TableModelChecked(core.now, effect.check_id, had_surveys=True))
         elif isinstance(effect, Publish) and effect.topic == topics.INITIAL_MODEL_START.template:
             self._run_without_model(json.loads(effect.payload))
@@ -161,19 +199,24 @@ class Site:
             core.handle(InitialModelFetched(core.now, name, has_same_shapes=True))
         else:
             self.seen.append(Step.CREATE_MODEL)
-            line = ModelLine(latest=0, versions=(version(0, name=model),))
-            self.index = ModelIndex(models={**self.index.models, model: line})
-            self.harness.publish(ReceivedMessage(line.versions[0].topic, b""))
-            self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
+            self.store(model, {"w": np.ones(2, "<f4")}, {})
 
     def _count_rows(self, request):
-        if request["hyperparams"].get("dp_sgd", {}).get("steps") == 0:
-            self.seen.append(Step.COUNT_ROWS)
-            for device in request["participants"]:
-                rows, name = {"num_samples": 500}, request["round_id"]
-                self.core.handle(
-                    EvaluationArrived(self.core.now, name, device, rows, is_private=True)
-                )
+        if request["hyperparams"].get("dp_sgd", {}).get("steps") != 0:
+            return
+        self.seen.append(Step.COUNT_ROWS)
+        core, name, devices = self.core, request["round_id"], request["participants"]
+        if request.get("update_type") == "sum":
+            weight = 500 * len(devices) / max_samples_per_device(request.get("max_samples"))
+            core.spools[name] = "all"
+            total = SecureSum(name, 0.1, weight, 1, evaluation={})  # One value marks the noise.
+            core.handle(SecureTotalArrived(core.now, name, total))
+            core.handle(SecureSumFinished(core.now, name, (), None))
+            return
+        for device in devices:
+            core.handle(
+                EvaluationArrived(core.now, name, device, {"num_samples": 500}, is_private=True)
+            )
 
     def _announce(self, message):
         self.harness.publish(message)
@@ -185,20 +228,32 @@ class Site:
             "mounts": ("t",),
             "programs": ("p", *(project.digest for project in projects)),
             "projects": projects,
+            "mount_tags": {"t": TAG} if self.has_dictionary else None,
         }
         for name in DEVICES:
-            terms = self.terms if name in "abc" else {}
+            terms = {"sums_of": {"t": 3}} if name in self.summing else {}
             self._announce(messages.presence(name, **card, **terms))
 
     def _receive(self, received, token):
         self._session.ack(token)
         if received.topic == "tasks/launch":
             self._run_task(json.loads(received.payload))
+        elif received.topic == topics.MODEL_PUBLISH.template:
+            self._publish_version(parse_model(received.payload))
         elif received.topic == topics.ROUND_EVALUATE.template:
             self.core._answer(Publish(received.topic, received.payload))
         elif received.topic in (topics.EXPERIMENT_START.template, "fl/experiments/x/resume"):
             self.core.handle(self._decode(received, self.core.now))
             self.core.advance_time(1)
+
+    def _publish_version(self, model):
+        """Store a client's version. No survey finds a class, so only a dictionary extends one."""
+        label = read_label(model.form, model.metadata)
+        if label.version == 0:  # The checks of a private model's classes are part of building it.
+            self.seen = [step for step in self.seen if step is not Step.CHECK_TABLES]
+        self.seen.append(Step.APPLY_DICTIONARY if label.version else Step.BUILD_MODEL)
+        fields = {"parent": label.parent, "privacy": label.dp_spent}
+        self.store(label.name, model.tensors, model.metadata, label.publish_id, **fields)
 
     def _run_task(self, task):
         name = task["task_id"]
@@ -212,11 +267,18 @@ class Site:
             return
         self.seen.append(step := QUERIES[task["args"][0]])
         fits = task["proplet"] != UNFIT or "ANY_CLASS" in task["env"]
-        if step is Step.BUILD_MODEL:
-            self.harness.publish(messages.task(name, "failed", reason="exit_code"))
-        else:
-            reply = json.dumps({"fits": fits, "reason": "has another class"}).encode()
-            self.harness.broker.route(Publish(task["outputs"][0]["topic"], reply))
+        verdict = {"fits": fits, "reason": "has another class"}
+        reply = json.dumps(SUMMARY if step is Step.BUILD_MODEL else verdict).encode()
+        self.harness.broker.route(Publish(task["outputs"][0]["topic"], reply))
+
+
+@pytest.fixture(autouse=True)
+def summed_tables(monkeypatch):
+    """Play the sum server for the sums from which a model is built."""
+    summaries = lambda _wire, _mount, devices, _timeout: [SUMMARY] * len(devices)  # noqa: E731
+    monkeypatch.setattr(schema_builder, "sum_table_summaries", summaries)
+    monkeypatch.setattr(schema_builder, "sum_column_statistics", Mock())
+    monkeypatch.setattr(schema_builder, "apply_summed_statistics", lambda schema, _: schema)
 
 
 @pytest.fixture(autouse=True)
@@ -235,10 +297,10 @@ def one_of(*options):
 
 OPTIONS = st.tuples(
     one_of({}, {}, {"program": "p"}, {"project": "study"}),
-    one_of({}, {}, {"model": "other"}, {"fresh": True}),
+    one_of({}, {}, {"model": "other"}, {"model": "other", "arch": "trees"}, {"fresh": True}),
     one_of({"participants": list("abcd")}),
     one_of({"at": "*/5 * * * *", "zone": "UTC"}),
-    one_of({}, {"epsilon": 3}, {"update_type": "sum"}),
+    one_of({}, {"epsilon": 3}, {"update_type": "sum"}, {"epsilon": 3, "update_type": "sum"}),
 ).map(lambda parts: {name: value for part in parts for name, value in part.items()})
 SCHEDULE, NAMED = {"at": "*/5 * * * *", "zone": "UTC"}, {"participants": list("abcd")}
 CLASSES, ADDED = ("no", "yes"), {"participants": list("abce")}
@@ -250,23 +312,24 @@ CLASSES, ADDED = ("no", "yes"), {"participants": list("abce")}
 @given(
     options=OPTIONS,
     classes=st.sampled_from([CLASSES, CLASSES, ()]),
-    terms=one_of({}, {}, {"sums_of": {"t": 3}}),
+    owners=st.tuples(st.sampled_from(["", "", "abc", DEVICES]), st.booleans()),
     selection=one_of(ADDED, {"participants": list("abc")}),
 )
-@example(options={}, classes=CLASSES, terms={}, selection={})
-@example(options=SCHEDULE, classes=CLASSES, terms={}, selection=ADDED)
-@example(options={"epsilon": 3, **NAMED}, classes=CLASSES, terms={}, selection=ADDED)
-@example(options={"project": "study", "fresh": True}, classes=(), terms={}, selection={})
+@example(options={}, classes=CLASSES, owners=(), selection={})
+@example(options=SCHEDULE, classes=CLASSES, owners=(), selection=ADDED)
+@example(options={"epsilon": 3, **NAMED}, classes=CLASSES, owners=(), selection=ADDED)
+@example(options=SCHEDULE, classes=CLASSES, owners=(DEVICES, True), selection=ADDED)
+@example(options={"epsilon": 3, **NAMED}, classes=CLASSES, owners=("abc", True), selection=ADDED)
+@example(options={"model": "other", "epsilon": 3}, classes=(), owners=(), selection={})
+@example(options={"project": "study", "fresh": True}, classes=(), owners=(), selection={})
 @example(
-    options={"program": "p", "model": "other", "epsilon": 3}, classes=(), terms={}, selection={}
+    options={"program": "p", "model": "other", "epsilon": 3}, classes=(), owners=(), selection={}
 )
 def test_the_steps_of_a_dry_run_are_the_steps_that_run(
-    model_type, options, classes, terms, selection
+    model_type, options, classes, owners, selection
 ):
     """EXP-067, EXP-068."""
-    is_summed = options.get("update_type") == "sum" or terms
-    assume(not (is_summed and "epsilon" in options))  # This site has no sum server for the count.
-    site = Site(*create_model(model_type, classes), terms)
+    site = Site(*create_model(model_type, classes), *owners)
     options = {"model": MODEL, "data": "t", **options}
     try:
         plan = site.sdk.plan("x", **options)
@@ -277,11 +340,6 @@ def test_the_steps_of_a_dry_run_are_the_steps_that_run(
         assert not {Step.COUNT_ROWS, Step.AWAIT_APPROVALS} & {*site.take_steps()}
         return
     assert site.take_steps() == ()
-    if Step.BUILD_MODEL in plan.step_codes:  # These devices cannot describe their tables.
-        with pytest.raises(RoostError):
-            site.sdk.start("x", detach=True, **options)
-        assert site.take_steps() == plan.step_codes[:1]
-        return
     experiment = site.sdk.start("x", detach=True, **options)
     site.core.advance_time(10)
     assert site.take_steps() == plan.step_codes
@@ -296,12 +354,13 @@ def test_the_steps_of_a_dry_run_are_the_steps_that_run(
     assert site.take_steps() == plan.step_codes
     site.await_round()
     assert site.take_steps() == plan.scheduled_step_codes
+    assert site.core.experiment("x").model_topic == plan.model
     event(f"resumed with {', '.join(plan.step_codes + plan.scheduled_step_codes) or 'no step'}")
 
 
 def test_both_commands_print_the_survey_of_a_table_that_may_have_a_new_class(roost, monkeypatch):
     """EXP-068. Regression: the dry run said that it would only leave devices out."""
-    site = Site(*create_model(MODEL_TYPES[0], CLASSES), {})
+    site = Site(*create_model(MODEL_TYPES[0], CLASSES))
     monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
     start = ("experiment", "start", "--id", "x", "--model", MODEL, "--dataset", "t")
     resume = ("experiment", "resume", "x", "--rounds", "20", "--dry-run")
@@ -312,3 +371,57 @@ def test_both_commands_print_the_survey_of_a_table_that_may_have_a_new_class(roo
     site.core.handle(ExperimentStopRequested(site.core.now, "x", "enough", now=True))
     assert "first         survey the tables" in roost(*resume).out
     assert site.core.experiment("x").state == "stopped"
+
+
+def dry_run_resume(site, **totals):
+    """Return the plan of resuming the experiment `e` of a coordinator's core, or its refusal."""
+    harness = DashboardHarness()
+    harness.publish(messages.retained_message(topics.MODEL_INDEX, site.current_index()))
+    with harness.watch.sharing.wire() as wire:
+        try:
+            return plan_resume(QueryContext(wire, 1, print), site.experiment("e"), totals, {})
+        except RoostError as refusal:
+            return str(refusal)
+
+
+def test_the_dry_run_of_a_resume_starts_from_a_rollback():
+    """EXP-081. Regression: it printed the version that the user had rolled back."""
+    fleet = time_out(play(started(), 2))
+    roll_back(fleet, 1)
+    plan = dry_run_resume(fleet)
+    resume(fleet)
+    assert plan.model == fleet.starts["e:0004"].model_uri == fleet.versions[3].topic
+
+
+def test_the_dry_run_of_a_resume_starts_from_production_after_a_rejection():
+    """EXP-081. Regression: it printed the rejected version."""
+    site = start_site(rounds=1, cron=None)
+    site.accuracy = (0.9, 0.1, 0.1)
+    assert site.night() == "rejected"
+    while site.experiment("e").measuring:
+        site.step()
+    assert dry_run_resume(site) == resume(site)  # It has no rounds left.
+    plan = dry_run_resume(site, rounds=2)
+    resume(site, rounds=2, epsilon=site.experiment("e").privacy and 50.0)
+    assert (plan.model, plan.base) == (site.starts["e:0002"].model_uri, "production")
+
+
+def test_the_dry_run_of_a_resume_is_refused_if_the_last_version_was_deleted():
+    """EXP-082."""
+    fleet = time_out(play(started(), 2))
+    del fleet.versions[2]
+    fleet.index()
+    assert dry_run_resume(fleet) == resume(fleet)
+    assert "no longer stored" in resume(fleet)
+
+
+def test_a_fit_that_the_dictionary_rules_out_publishes_no_version():
+    """DICT-016. Regression: the model got the dictionary's class before it was rejected."""
+    trees = next(known for known in MODEL_TYPES if known.is_fitted)
+    tensors, metadata = create_model(trees, CLASSES)
+    metadata["schema"] = metadata["schema"].replace('"x"', '"z"')
+    site = Site(tensors, metadata, DEVICES, has_dictionary=True)
+    for request in (site.sdk.plan, site.sdk.start):
+        with pytest.raises(RoostError, match="needs the column 'z'"):
+            request("x", model=MODEL, data="t")
+    assert site.take_steps() == ()

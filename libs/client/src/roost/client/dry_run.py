@@ -5,7 +5,7 @@ from typing import Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.model_download import fetch_header
-from roost.client.models import production_alias_name
+from roost.client.models import inherit_spend, production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.projects.requests import TrainingDelivery
@@ -17,7 +17,12 @@ from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.requests.resume import prepare_resume, stored_request
-from roost.client.state.queries import list_proplets, model_index, online_proplets
+from roost.client.state.queries import (
+    experiment_states,
+    list_proplets,
+    model_index,
+    online_proplets,
+)
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_extension import (
     has_owner_terms,
@@ -30,7 +35,18 @@ from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.planning.approvals import RECEIVING, Approval, assess_approval
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
-from roost.protocol.round.planning.resume import apply_resume
+from roost.protocol.round.planning.resume import (
+    NEVER_STARTED,
+    apply_resume,
+    describe_busy_model,
+    describe_missing_version,
+    find_total_error,
+)
+from roost.protocol.round.planning.resumed_base import (
+    find_restored_version,
+    is_in_lineage,
+    returns_to_production,
+)
 from roost.protocol.round.planning.steps import (
     Occasion,
     Plan,
@@ -39,6 +55,7 @@ from roost.protocol.round.planning.steps import (
     TableTraits,
     plan_steps,
 )
+from roost.protocol.round.privacy import subtract_mechanisms
 from roost.protocol.round.published_dictionaries import find_announced_dictionary
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
@@ -98,16 +115,25 @@ def plan_resume(
         selection: The participant and quorum options that change, as fields of a start request.
 
     Raises:
-        RoostError: If the experiment has not ended, or the options are invalid.
+        RoostError: If the options are invalid, or the coordinator would refuse the resume for the
+            experiment's state or its model. Only the coordinator checks the privacy budget.
     """
     wire, name, earlier = context.wire, state.experiment_id, stored_request(state)
     if earlier is None or not state.state.final:
-        problem = "it has not ended" if earlier else "it lists too many devices for a dry run"
-        raise RoostError(f"cannot plan to resume experiment '{name}': {problem}")
+        why = "it has not ended" if earlier else "it lists too many devices for a dry run"
+        raise RoostError(f"cannot plan to resume experiment '{name}': {why}")
     note, notes = _collect_notes(context.tell)
     options = prepare_resume(wire, earlier, totals, selection, note)
-    last = follow_extensions(model_index(wire) or ModelIndex(), state.model_topic or "")
-    changes = {"model_uri": last, "rounds": options.rounds or earlier.rounds}
+    index, total = model_index(wire) or ModelIndex(), options.rounds or earlier.rounds
+    topic, base = _choose_resumed_base(wire, index, state, is_scheduled=earlier.cron is not None)
+    problem = _find_state_error(wire, state) or find_total_error(
+        earlier, state.rounds_completed, total
+    )
+    if problem or index.find(topic) is None:
+        raise RoostError(
+            f"cannot resume experiment '{name}': {problem or describe_missing_version(topic)}"
+        )
+    changes = {"model_uri": follow_extensions(index, topic), "rounds": total}
     request = apply_resume(earlier, options).model_copy(update=changes)
     table = _read_table(context, request)
     plan = _plan_later_round(wire, Occasion.RESUME, request, table, earlier)
@@ -115,7 +141,38 @@ def plan_resume(
     for notice in (*plan.notices, *scheduled.notices):
         note.report(notice)
     request = request.model_copy(update={"epsilon": options.epsilon})
-    return ExperimentPlan.of(request, "last", plan.steps, scheduled.steps, notes)
+    return ExperimentPlan.of(request, base, plan.steps, scheduled.steps, notes)
+
+
+def _find_state_error(wire: BrokerConnection, state: ExperimentState) -> str | None:
+    """Return why an ended experiment cannot resume whatever its options are, or None."""
+    if state.current_round is None or state.model_topic is None:
+        return NEVER_STARTED
+    model = model_name(state.model_topic)
+    for other in experiment_states(wire):
+        if not other.state.final and other.model_topic and model_name(other.model_topic) == model:
+            return describe_busy_model(other.experiment_id, model)
+    return None
+
+
+def _choose_resumed_base(
+    wire: BrokerConnection, index: ModelIndex, state: ExperimentState, *, is_scheduled: bool
+) -> tuple[str, str]:
+    """Return the topic from which an experiment resumes, and why, as in `ExperimentPlan.base`."""
+    name, last = state.experiment_id, state.model_topic or ""
+    if restored := find_restored_version(index, last, name):
+        return restored, "newest"
+    line = index.models.get(model_name(last)) if last else None
+    ended = state.rounds_completed + (state.rounds_failed or 0) + (state.rounds_replaced or 0)
+    is_returning = returns_to_production(state.promotion, ended, is_scheduled=is_scheduled)
+    if not (is_returning and line and (production := line.production)):
+        return last, "last"
+    if state.privacy is not None:  # Its epsilon must cover that version's spend.
+        spend = inherit_spend(wire, production)
+        uncovered = subtract_mechanisms(spend.gaussian if spend else (), state.privacy.gaussian)
+        if uncovered or not is_in_lineage(production, line, last, name):
+            return last, "last"
+    return production.topic, "production"
 
 
 def _collect_notes(tell: Notify | None) -> tuple[NoticeReporter, list[str]]:

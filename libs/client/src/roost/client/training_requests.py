@@ -4,7 +4,7 @@
 either this client runs them, or the coordinator does, or a dry run prints them (EXP-068).
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Literal
 
 from pydantic import ValidationError
@@ -281,6 +281,8 @@ def _plan_tables(draft: Draft, mount: str) -> PlannedRequest:
         has_dataset=True,
         has_dictionary=fetch_common_dictionary(context, holders, mount) is not None,
     )
+    if draft.participants and draft.unchecked.issuperset(draft.participants):
+        facts = replace(facts, selects_devices=False)
     for notice in plan_steps(facts).notices:
         context.tell(notice.text)
     return PlannedRequest(draft, facts)

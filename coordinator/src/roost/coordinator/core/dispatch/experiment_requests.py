@@ -20,7 +20,6 @@ from roost.coordinator.core.experiment import (
 from roost.coordinator.core.experiment.start_requests import (
     awaits_fit,
     build_start_payload,
-    experiment_id_of,
     is_own_round,
 )
 from roost.coordinator.core.experiment.state import Ended
@@ -29,6 +28,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.submission import handlers as submissions
 from roost.protocol.round.messages import ExperimentStatus, RoundStart
+from roost.protocol.round.publish_ids import experiment_id_of
 from roost.wire.requester import name_of
 
 

@@ -37,7 +37,6 @@ from roost.coordinator.core.experiment.published_state import (
 from roost.coordinator.core.experiment.results import initial_results, record_round
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
-    experiment_id_of,
     publish_round_start,
     timer_key,
 )
@@ -74,6 +73,7 @@ from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.submission.state import Submission
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.planning.request_validation import find_experiment_error
+from roost.protocol.round.publish_ids import experiment_id_of
 from roost.protocol.round.refusals import BAD_EXPERIMENT
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import unquantized_topic

@@ -8,11 +8,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment.start_requests import (
-    experiment_id_of,
-    is_own_round,
-    round_id_of,
-)
+from roost.coordinator.core.experiment.start_requests import is_own_round, round_id_of
 from roost.coordinator.core.experiment.state import Experiment, Training
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.participants import (
@@ -24,6 +20,7 @@ from roost.coordinator.core.round.participants import (
 from roost.coordinator.core.round.task_tracking import cancel_running_tasks, discard_unneeded_update
 from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.state_changes import StateChanges
+from roost.protocol.round.publish_ids import experiment_id_of
 
 
 def pending_stragglers(context: RoundContext) -> Mapping[str, TrainingAssignment]:

@@ -23,7 +23,6 @@ from roost.coordinator.core.experiment.results import describe_population
 from roost.coordinator.core.experiment.start_requests import (
     RETRY_START_S,
     ExperimentChange,
-    experiment_id_of,
     is_own_round,
     retry_timer,
 )
@@ -32,16 +31,11 @@ from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
-from roost.protocol.round.messages import (
-    ModelAction,
-    ModelIndex,
-    ModelLine,
-    ModelRequest,
-    ModelVersion,
-)
+from roost.protocol.round.messages import ModelAction, ModelIndex, ModelLine, ModelRequest
 from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.objective import Split, metric_of, sign_of
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind, evaluation_kind_of
+from roost.protocol.round.planning.resumed_base import is_in_lineage
 from roost.protocol.round.privacy import subtract_mechanisms
 from roost.protocol.round.promotion import PromotionDecision, PromotionEvidence, PromotionOutcome
 from roost.protocol.round.topics import MODEL_PUBLISH, model_name
@@ -303,19 +297,10 @@ def continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> Ex
         return experiment
     if experiment.privacy is not None:
         spent, inherited = experiment.privacy.gaussian, total_spend(changes, incumbent)
-        if not _is_in_lineage(incumbent, line, experiment) or subtract_mechanisms(inherited, spent):
+        is_related = is_in_lineage(incumbent, line, experiment.model_uri, experiment.experiment_id)
+        if not is_related or subtract_mechanisms(inherited, spent):
             return experiment
         add_spend(changes, incumbent.topic, subtract_mechanisms(spent, inherited))
     results = replace(experiment.results, last_tested=incumbent.topic)
     after = lifecycle.continue_from(experiment, incumbent.topic, is_evaluated=True)
     return replace(after, results=results)
-
-
-def _is_in_lineage(version: ModelVersion, line: ModelLine, experiment: Experiment) -> bool:
-    """Return whether the experiment produced a version, or its base model descends from it."""
-    ancestors: set[int | None] = set()
-    for other in reversed(line.versions):
-        if other.topic == experiment.model_uri or other.version in ancestors:
-            ancestors.add(other.parent)
-    is_own = experiment_id_of(version.publish_id) == experiment.experiment_id
-    return is_own or version.version in ancestors

@@ -15,12 +15,11 @@ from roost.coordinator.core.experiment import early_stopping, promotion, resumed
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.published_state import published_status, state_message
 from roost.coordinator.core.experiment.resumed_devices import change_devices
-from roost.coordinator.core.experiment.start_requests import experiment_id_of, round_id_of
+from roost.coordinator.core.experiment.start_requests import round_id_of
 from roost.coordinator.core.experiment.state import Ended, Experiment, Patience, Timing
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
-from roost.protocol.round.formats.model_label import has_same_content
 from roost.protocol.round.messages import (
     ExperimentResume,
     ExperimentStart,
@@ -34,12 +33,14 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning.request_validation import find_experiment_error
-from roost.protocol.round.promotion import PromotionOutcome
-from roost.protocol.round.publish_ids import (
-    is_configure_publish_id,
-    is_extension_publish_id,
-    is_rollback_publish_id,
+from roost.protocol.round.planning.resume import (
+    NEVER_STARTED,
+    describe_busy_model,
+    describe_missing_version,
+    find_total_error,
 )
+from roost.protocol.round.planning.resumed_base import find_restored_version, returns_to_production
+from roost.protocol.round.promotion import PromotionOutcome
 from roost.protocol.round.refusals import NOT_RESUMABLE
 from roost.protocol.round.topics import model_name
 from roost.wire.refusal import RejectedError
@@ -91,7 +92,9 @@ def _resume(
         raise ResumeError("the model server has not listed its models; check that it is running")
     declared = ended.request.rounds
     total = options.rounds or declared
-    remaining = _count_remaining(ended, total)
+    if problem := find_total_error(ended.request, ended.completed, total):
+        raise ResumeError(problem)
+    remaining = total - ended.completed
     experiment = _skip_used_round_ids(changes, _choose_base(changes, ended, index))
     experiment = change_devices(experiment, options, FleetSnapshot.of(changes))
     plan = resumed_privacy.plan_rounds(
@@ -137,27 +140,10 @@ def _require_idle_model(changes: StateChanges, experiment: Experiment) -> None:
             f"`roost experiment stop {name} --now`"
         )
     if experiment.current_round is None:
-        raise ResumeError("it ended before its first round; use `roost experiment start` again")
+        raise ResumeError(NEVER_STARTED)
     for other in changes.all(kinds.EXPERIMENT).values():
         if model_name(other.model_uri) == model and not published_status(other).final:
-            raise ResumeError(
-                f"experiment {other.experiment_id} is training {model}; wait for it to finish, or "
-                f"run `roost experiment stop {other.experiment_id}`"
-            )
-
-
-def _count_remaining(experiment: Experiment, total: int) -> int:
-    """Return the number of rounds still to run, so that `total` are completed."""
-    request = experiment.request
-    model_type = find_model_type(request.architecture)
-    if problem := model_type.find_resume_error(request, experiment.completed, total):
-        raise ResumeError(problem)
-    if (done := experiment.completed) >= total:
-        raise ResumeError(
-            f"it has already completed {done} round{'s' * (done != 1)}; extend it with a larger "
-            f"total, such as --rounds {done + total}"
-        )
-    return total - done
+            raise ResumeError(describe_busy_model(other.experiment_id, model))
 
 
 def _skip_used_round_ids(changes: StateChanges, experiment: Experiment) -> Experiment:
@@ -174,36 +160,17 @@ def _skip_used_round_ids(changes: StateChanges, experiment: Experiment) -> Exper
 
 def _choose_base(changes: StateChanges, experiment: Experiment, index: ModelIndex) -> Experiment:
     """Choose the version that the experiment would train next if it had never ended."""
-    line, last = (
-        index.models.get(model_name(experiment.model_uri)),
-        index.find(experiment.model_uri),
-    )
-    if line and last and not has_same_content(line, newest := line.versions[-1], last):
-        later = (version.publish_id for version in line.versions if version.version > last.version)
-        runs = {experiment_id_of(id_) for id_ in later if not _is_copy(id_)}
-        # A user rolled the model back or configured it, and nothing else has trained it since.
-        if _is_copy(newest.publish_id) and runs <= {experiment.experiment_id}:
-            return replace(experiment, restored_uri=newest.topic)
-    decision = experiment.promotion.decision
-    is_rejected = decision is not None and decision.outcome == PromotionOutcome.REJECTED
-    is_latest = decision is not None and decision.round == experiment.rounds_ended
-    if is_latest and (experiment.schedule or is_rejected):
+    if restored := find_restored_version(index, experiment.model_uri, experiment.experiment_id):
+        return replace(experiment, restored_uri=restored)
+    decision, is_scheduled = experiment.promotion.decision, experiment.schedule is not None
+    if returns_to_production(decision, experiment.rounds_ended, is_scheduled=is_scheduled):
         return promotion.continue_from_incumbent(changes, experiment)
     return experiment
 
 
-def _is_copy(publish_id: str) -> bool:
-    """Return whether a version was derived from an earlier one without training."""
-    checks = (is_rollback_publish_id, is_configure_publish_id, is_extension_publish_id)
-    return any(check(publish_id) for check in checks)
-
-
 def _require_version(index: ModelIndex, topic: str) -> ModelVersion:
     if (version := index.find(topic)) is None:
-        raise ResumeError(
-            f"its last version, {topic}, is no longer stored; start a new experiment from a "
-            "version in `roost model list`"
-        )
+        raise ResumeError(describe_missing_version(topic))
     return version
 
 

@@ -6,10 +6,10 @@ from typing import Final
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import learning_curves, result_table
 from roost.coordinator.core.experiment.published_state import state_message
-from roost.coordinator.core.experiment.start_requests import experiment_id_of
 from roost.coordinator.core.experiment.state import Ended, Experiment
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.publish_ids import experiment_id_of
 
 MAX_WITHOUT_VERSIONS: Final = 100
 

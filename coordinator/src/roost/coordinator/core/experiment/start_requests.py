@@ -31,7 +31,7 @@ from roost.protocol.round.topics import (
     quantized_topic,
     unquantized_topic,
 )
-from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.ids import derive_id
 from roost.wire.requester import attributed_topic, sender_properties
 
 RETRY_START_S: Final = 5.0
@@ -47,11 +47,6 @@ def round_id_of(experiment: Experiment, number: int) -> str:
 def initial_test_round_id(experiment: Experiment) -> str:
     """Return the id of the round that tests an experiment's initial version (EXP-027)."""
     return evaluation_rounds.evaluation_round_id(round_id_of(experiment, 0), EvaluationKind.TEST)
-
-
-def experiment_id_of(round_id: str) -> str:
-    """Return the id of the experiment that a round would belong to."""
-    return round_id.rpartition(DERIVED_SEPARATOR)[0]
 
 
 def timer_key(experiment_id: str) -> str:

@@ -5,12 +5,12 @@ from dataclasses import replace
 from roost.coordinator.core import kinds
 from roost.coordinator.core.events import ExperimentRequested
 from roost.coordinator.core.experiment.published_state import state_message
-from roost.coordinator.core.experiment.start_requests import experiment_id_of
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.waiting import outlasts_recent_rounds
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ExperimentState, UpdateType
+from roost.protocol.round.publish_ids import experiment_id_of
 from roost.protocol.round.timeouts import (
     default_timeout_fields,
     is_large_model,

@@ -45,6 +45,7 @@ class Draft:
         architecture: The type of a table model that a step builds; None for the default.
         awaits_approval: Whether the devices have yet to approve the request's project.
         extra: Features that the options do not show, such as tuning.
+        unchecked: The devices whose tables are assumed to fit, because they would refuse a check.
         metadata: The metadata of the versions that were downloaded so far, by topic.
     """
 
@@ -58,6 +59,7 @@ class Draft:
     architecture: str | None = None
     awaits_approval: bool = False
     extra: Features = frozenset()
+    unchecked: set[str] = field(default_factory=set)
     metadata: dict[str, Mapping[str, Any]] = field(default_factory=dict)
 
     @classmethod
@@ -106,10 +108,6 @@ class Draft:
         """Train exactly this version, in its quantized form if the user asked for that."""
         is_quantized = unquantized_topic(self.model) != self.model
         self.model, self.is_fresh = quantized_topic(topic) if is_quantized else topic, False
-
-    def prepare_table_check(self) -> set[str]:
-        """Return the devices whose tables are assumed to fit, without a check."""
-        return set()
 
     def complete(self) -> CompletedRequest:
         """Fill in the remaining defaults, and check the request. No device is asked."""

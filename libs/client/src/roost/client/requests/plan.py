@@ -18,7 +18,7 @@ _BASES: Final = {
     "production": "the version in production",
     "first": "the first version",
     "new": "a new model",
-    "last": "the experiment's last version, unless it was rolled back or not promoted",
+    "last": "the experiment's last version",
 }
 _SHOWN_ELSEWHERE: Final = frozenset(
     {"v", "model_uri", "task_wasm_image", "participants", "among", "rounds"}

@@ -75,7 +75,8 @@ def report_lost_guarantee(
     """Warn if a request trains a differentially private model without noise (DP-011)."""
     if base is None or base.privacy is None or "measure_on" in request:
         return
-    if not PrivacyProtection.of(request).has_noise:
+    # A configured or extended copy of an untrained version has spent nothing, and loses nothing.
+    if base.privacy.gaussian and not PrivacyProtection.of(request).has_noise:
         NoticeReporter.of(tell).warn(
             f"{base.topic} is differentially private (epsilon "
             f"{format_epsilon(base.privacy.epsilon)}), but this request adds no noise, so the new "

@@ -23,22 +23,41 @@ from roost.wire.name_lists import abbreviate_names
 
 
 def check_model_columns(
-    context: QueryContext, presences: Iterable[Presence], mount: str, schema: Schema
+    context: QueryContext,
+    presences: Iterable[Presence],
+    mount: str,
+    schema: Schema,
+    *,
+    gains_categories: bool = False,
 ) -> None:
     """Warn of differences between a model's columns and the tables' published dictionaries.
+
+    With `gains_categories`, categorical inputs may lack categories, because a later step adds them.
 
     Raises:
         UsageError: If the model fits no table, or would ignore a column on every device.
     """
     tags = _table_tags(presences, mount)
+    fixed = [column for column in schema.inputs if not (gains_categories and column.words)]
     for tag in sorted(tags):
         if dictionary := _fetch_tagged(context.wire, tag, context.timeout_s):
             for problem in chain(
                 _compare_columns(schema, dictionary),
-                _compare_categories(context, schema, dictionary),
+                _compare_categories(context, fixed, dictionary),
             ):
                 if len(tags) == 1:
                     raise UsageError(problem)
+                NoticeReporter.of(context.tell).warn(problem)
+
+
+def warn_missing_categories(
+    context: QueryContext, presences: Iterable[Presence], mount: str, schema: Schema
+) -> None:
+    """Warn of the categories in the tables' dictionaries that a model's inputs still lack."""
+    inputs = [column for column in schema.inputs if column.words]
+    for tag in sorted(_table_tags(presences, mount)):
+        if dictionary := _fetch_tagged(context.wire, tag, context.timeout_s):
+            for problem in _compare_categories(context, inputs, dictionary):
                 NoticeReporter.of(context.tell).warn(problem)
 
 
@@ -132,11 +151,11 @@ def _compare_columns(schema: Schema, dictionary: DataDictionary) -> Iterator[str
 
 
 def _compare_categories(
-    context: QueryContext, schema: Schema, dictionary: DataDictionary
+    context: QueryContext, inputs: Iterable[InputColumn], dictionary: DataDictionary
 ) -> Iterator[str]:
     """Yield a problem for each input that lacks all its categories, and warn if it lacks some."""
     categories = _categories(dictionary)
-    for column in schema.inputs:
+    for column in inputs:
         levels = categories.get(column.name, ())
         known = set(map(normalized_spelling_key, column.words))
         absent = [level for level in levels if normalized_spelling_key(level) not in known]

@@ -192,7 +192,6 @@ def check_tables(draft: Draft, mount: str) -> None:
         RoostError: If no device's table fits.
     """
     context, wire, model = draft.context, draft.context.wire, draft.model
-    skipped = draft.prepare_table_check()
     version = find_version(wire, model, model if "/" in model else "latest")
     text = draft.read_metadata(version).get("schema")
     online = online_proplets(wire, draining=False)
@@ -211,7 +210,7 @@ def check_tables(draft: Draft, mount: str) -> None:
         wire,
         TableQuery.PRIVATE_CHECK if is_private else TableQuery.CHECK,
         mount,
-        [name for name in online if name in names and name not in skipped],
+        [name for name in online if name in names and name not in draft.unchecked],
         context.timeout_s,
         schema_for_devices(schema),
         evaluators=names if "measure_on" in draft.options else tests,

@@ -17,7 +17,7 @@ from roost.client.requests.draft import Draft
 from roost.client.state.queries import experiment_states, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
-from roost.client.tabular.dictionary_check import fetch_common_dictionary
+from roost.client.tabular.dictionary_check import fetch_common_dictionary, warn_missing_categories
 from roost.protocol.round.formats.model_label import read_label, without_label
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model_types.base import ExtensionRules, Fields
@@ -91,8 +91,8 @@ def has_owner_terms(holders: Sequence[Presence], mount: str) -> bool:
 def survey_tables(draft: Draft, mount: str) -> None:
     """Survey the tables whose columns fit, and extend the request's model for them (TABLE-071)."""
     context, wire, timeout_s = draft.context, draft.context.wire, draft.context.timeout_s
-    devices = [holder.proplet_id for holder in list_table_holders(wire, mount, draft.fields)]
-    tell_once = cache(context.tell)
+    holders = list_table_holders(wire, mount, draft.fields)
+    devices, tell_once = [holder.proplet_id for holder in holders], cache(context.tell)
 
     def survey(schema: Schema, scope: SurveyScope, rules: ExtensionRules) -> Extension:
         text, inputs = schema_for_devices(schema), scope.extensible_inputs
@@ -112,6 +112,10 @@ def survey_tables(draft: Draft, mount: str) -> None:
         return plan_extension(schema, tables, is_scaled=rules.scales_inputs)
 
     _extend_base(draft, mount, survey)
+    base = select_base_version(draft)
+    if base and (rules := type_of_version(base).extension) and rules.gains_categories:
+        schema = schema_from_json(draft.read_metadata(base)["schema"])
+        warn_missing_categories(context, holders, mount, schema)
 
 
 def apply_dictionary(draft: Draft, mount: str) -> None:

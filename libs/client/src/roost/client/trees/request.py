@@ -111,24 +111,11 @@ class FitDraft(Draft):
         """The protection of the queries about tables, which are always the private ones."""
         return setup_protection(self._choose_sum_size())
 
-    def prepare_table_check(self) -> set[str]:
-        """Compare the model with the devices' dictionary; return the devices not to check."""
-        context, wire, mount = self.context, self.context.wire, str(self.dataset)
-        names = self.participants or ()
-        presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in names]
-        conformance = describe_conformance(presences, mount)
-        for note in conformance:
-            context.tell(note)
-        if (schema := self._read_schema()) and conformance:
-            check_model_columns(context, presences, mount, schema)
-        # An owner who requires secure sums would refuse the unmasked check, and log the refusal.
-        return {p.proplet_id for p in presences if p.min_sum_size(mount, default_image())}
-
     def complete(self) -> CompletedRequest:
         """Fill in the fit's defaults, and check it against the owners' terms."""
         context, fields, size = self.context, self.fields, self._choose_sum_size()
         devices, own_size = fields["participants"], fields.pop("sum_of", None)
-        if (schema := self._read_schema()) is not None:
+        if (schema := self.read_schema()) is not None:
             columns = [*(column.name for column in schema.inputs), schema.output.name]
             check_owner_terms(context.wire, str(self.dataset), devices, size, columns)
         is_reduced = len(devices) < self.candidates
@@ -149,7 +136,7 @@ class FitDraft(Draft):
         devices = self.participants or ()
         return choose_sum_size(self.context.wire, str(self.dataset), devices, self.sum_of)
 
-    def _read_schema(self) -> Schema | None:
+    def read_schema(self) -> Schema | None:
         """Return the model's schema, or None if the model does not exist yet."""
         version = None if self.is_new else _find_model(self.context, self.model)
         return None if version is None else _require_schema(self.context, version)
@@ -183,7 +170,17 @@ def draft_fit(context: QueryContext, given: RequestFields, extra: Features) -> F
         fields["sum_of"] = size
     check_owner_terms(wire, dataset, capable, size)
     is_new, candidates = _find_model(context, model) is None, len(capable) + len(unable)
-    return FitDraft.of(context, fields, is_new=is_new, sum_of=sum_of, candidates=candidates)
+    draft = FitDraft.of(context, fields, is_new=is_new, sum_of=sum_of, candidates=candidates)
+    if (schema := draft.read_schema()) is not None:
+        presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in capable]
+        for note in describe_conformance(presences, dataset):
+            context.tell(note)
+        check_model_columns(context, presences, dataset, schema, gains_categories=True)
+        # An owner who requires secure sums would refuse the unmasked check, and log the refusal.
+        draft.unchecked = {
+            p.proplet_id for p in presences if p.min_sum_size(dataset, default_image())
+        }
+    return draft
 
 
 def _find_model(context: QueryContext, model: str) -> ModelVersion | None:

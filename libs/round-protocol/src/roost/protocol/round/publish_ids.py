@@ -1,4 +1,4 @@
-"""The publish ids of versions that are derived from an earlier version without training."""
+"""Publish ids, which show whether a round trained a version or how it was derived from another."""
 
 from typing import Final
 
@@ -9,6 +9,11 @@ CONFIGURE: Final = "configure"
 """The prefix of the publish_id of a version that changes only metadata (MODEL-122)."""
 EXTEND: Final = "extend"
 """The prefix of the publish_id of a table model's version with new classes or scales."""
+
+
+def experiment_id_of(round_id: str) -> str:
+    """Return the id of the experiment that a round, or its version, would belong to."""
+    return round_id.rpartition(DERIVED_SEPARATOR)[0]
 
 
 def rollback_publish_id(rollback_id: str) -> str:

@@ -1,4 +1,4 @@
-"""The participants and quorum of a resumed experiment, for clients and the coordinator."""
+"""A resumed experiment's devices, and reasons to refuse it, for clients and the coordinator."""
 
 from collections.abc import Container, Iterable
 from typing import Any, Final
@@ -9,10 +9,39 @@ from roost.protocol.round.messages import (
     ExperimentStart,
     UpdateType,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.quorum import choose_quorum, find_required_sum_size, has_quorum
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 
+NEVER_STARTED: Final = "it ended before its first round; use `roost experiment start` again"
 _MAX_NAMES_IN_COMMAND: Final = 20
+
+
+def find_total_error(request: ExperimentStart, completed: int, total: int) -> str | None:
+    """Return why an experiment with `completed` rounds cannot resume to reach `total`, or None."""
+    problem = find_model_type(request.architecture).find_resume_error(request, completed, total)
+    if problem or completed < total:
+        return problem
+    return (
+        f"it has already completed {completed} round{'s' * (completed != 1)}; extend it with a "
+        f"larger total, such as --rounds {completed + total}"
+    )
+
+
+def describe_busy_model(experiment_id: str, model: str) -> str:
+    """Return why no experiment can resume a model that the given experiment is training."""
+    return (
+        f"experiment {experiment_id} is training {model}; wait for it to finish, or run "
+        f"`roost experiment stop {experiment_id}`"
+    )
+
+
+def describe_missing_version(topic: str) -> str:
+    """Return why an experiment cannot resume from a version that was deleted."""
+    return (
+        f"its last version, {topic}, is no longer stored; start a new experiment from a version in "
+        "`roost model list`"
+    )
 
 
 def apply_resume(request: ExperimentStart, options: ExperimentResume) -> ExperimentStart:

@@ -30,7 +30,7 @@ _OLD_GUEST: Final = (
 
 
 class Step(StrEnum):
-    """A step that prepares training. A plan lists its steps in this order."""
+    """A step that prepares training. A start runs its steps in this order."""
 
     AWAIT_APPROVALS = "await_approvals"
     CREATE_MODEL = "create_model"
@@ -179,13 +179,16 @@ def _list_entries(request: PlanRequest) -> Iterator[Step | Notice]:
         yield Step.BUILD_MODEL if request.has_dataset and not is_script else Step.CREATE_MODEL
     elif request.base == "fresh" and request.has_project:
         yield Step.COMPARE_MODEL
+    # A resume checks its model once it has selected the round's devices, which is after the count.
+    if request.needs_calibration and request.occasion is Occasion.RESUME:
+        yield Step.COUNT_ROWS
     # After its start, a schedule plans each round, and any other experiment only a resume.
     later = Occasion.SCHEDULED_ROUND if request.is_scheduled else Occasion.RESUME
     if request.table is not None and (is_start or request.occasion is later):
         yield from _plan_extension(request, request.table)
         if is_start and request.selects_devices:
             yield Step.CHECK_TABLES
-    if request.needs_calibration and request.occasion is not Occasion.SCHEDULED_ROUND:
+    if request.needs_calibration and is_start:
         yield Step.COUNT_ROWS
 
 
