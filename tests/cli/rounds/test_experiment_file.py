@@ -6,12 +6,15 @@ import shlex
 from pathlib import Path
 
 import pytest
+from roost.chassis.received_message import ReceivedMessage
 from roost.cli.commands import experiment, try_script, tune
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.hyperparams import format_assignments, parse_assignments
 from roost.cli.rounds import settings_file
 from roost.cli.rounds.settings_command import options_by_key
 from roost.client.errors import RoostError
+from roost.client.models import create_model
+from roost.protocol.round.formats.model import encode_model
 from roost.protocol.round.messages import ExperimentState
 
 from tests.client.test_request_parity import front_ends, site
@@ -360,6 +363,8 @@ def test_guide(start, site, roost):
     section = GUIDE.read_text("utf-8").partition("## Experiment files")[2]
     settings, commands, output = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:3]
     write("pyproject.toml", settings)
+    content = encode_model(create_model("mlp", [2, 2], seed=0))  # The plan reads its metadata.
+    site[0].publish(ReceivedMessage("fl/models/m_v0", content))
     flags = commands.splitlines()[0].removeprefix("roost experiment start --id first")
     result, request = start(f"{flags} --model m --fresh")
     printed = result.err + show(site, roost, request).out
