@@ -1,4 +1,4 @@
-"""What the model types declare, and the decision whether devices may be surveyed."""
+"""The declarations of the model types, and the decision whether devices may be surveyed."""
 
 import pytest
 from roost.protocol.round.feature_compatibility import Feature, RoundOption, request_options

@@ -80,7 +80,7 @@ class ExtensionRules(Protocol):
 
 
 class SurveyScope(NamedTuple):
-    """What a survey could add to a table model. By default, that is nothing.
+    """The parts of a table model that a survey could extend; by default, none.
 
     Attributes:
         classes: The model's number of classes; 0 unless it is a classifier.

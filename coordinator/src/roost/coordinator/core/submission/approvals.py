@@ -24,7 +24,7 @@ from roost.wire.name_lists import abbreviate_names
 
 
 def await_approvals(context: SubmissionContext) -> bool:
-    """Record the participants that are ready, and return whether the experiment can go on.
+    """Record the participants that are ready, and return whether the experiment can proceed.
 
     Raises:
         PreparationError: If too few devices can become ready, or the wait has expired.

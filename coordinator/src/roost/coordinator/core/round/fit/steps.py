@@ -196,7 +196,7 @@ def _task_changed(context: RoundContext, event: SumTaskChanged) -> None:
     context.changes.put(SUM_REPORTS, context.round.round_id, reports)
     run = attempts.get_run(context)
     if not run.has_summed and len(reports.tasks) == len(run.devices):
-        has_summed = all(each.status is TaskStatus.SUCCEEDED for each in reports.tasks.values())
+        has_summed = all(task.status is TaskStatus.SUCCEEDED for task in reports.tasks.values())
         attempts.update_run(context, has_summed=has_summed)
     if task.reason in _REFUSALS and task.status is TaskStatus.FAILED:
         record_failure(context, name, task.failure_text)
