@@ -23,6 +23,7 @@ from roost.client.dry_run import plan_resume
 from roost.client.errors import RoostError
 from roost.client.projects.lock_file import Lock
 from roost.client.requests.draft import QueryContext
+from roost.client.requests.plan import ExperimentPlan
 from roost.client.tabular import schema_builder
 from roost.client.tabular.model_builder import model_from_schema
 from roost.coordinator.adapters.message_decoding import MessageDecoder
@@ -41,7 +42,7 @@ from roost.coordinator.core.round.secure_aggregation import SecureSum, max_sampl
 from roost.protocol.round import topics
 from roost.protocol.round.formats.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.formats.model_label import read_label
-from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelLine
 from roost.protocol.round.model_types.registry import MODEL_TYPES
 from roost.protocol.round.planning.steps import Step
 from roost.protocol.task.projects import ProjectStatus
@@ -371,6 +372,18 @@ def test_both_commands_print_the_survey_of_a_table_that_may_have_a_new_class(roo
     site.core.handle(ExperimentStopRequested(site.core.now, "x", "enough", now=True))
     assert "first         survey the tables" in roost(*resume).out
     assert site.core.experiment("x").state == "stopped"
+
+
+@pytest.mark.parametrize("step", [Step.SURVEY_TABLES, Step.APPLY_DICTIONARY])
+@pytest.mark.parametrize(
+    ("architecture", "gain"), [(None, "class"), ("trees", "class or category")]
+)
+def test_the_plan_promises_categories_only_to_a_model_that_gains_them(step, architecture, gain):
+    """EXP-068."""
+    fields = {"model_uri": "fl/models/m_v0", "task_wasm_image": "guest", "rounds": 1, "k_of_n": 1}
+    request = ExperimentStart.model_construct(**fields, participants=(), architecture=architecture)
+    plan = ExperimentPlan.of(request, "newest", (step,), (step,), ())
+    assert str(plan).count(f"for a new {gain}, publish") == 2
 
 
 def dry_run_resume(site, **totals):

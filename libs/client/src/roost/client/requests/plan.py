@@ -85,7 +85,7 @@ class ExperimentPlan(BaseModel):
             sum_of=PrivacyProtection.of(dict(request)).sum_of,
             epsilon=request.epsilon,
             approvals={},
-            steps=tuple(step.describe() for step in steps),
+            steps=tuple(step.describe(request.architecture) for step in steps),
             notes=tuple(notes),
             request=request.model_dump(mode="json", include=set(changed), exclude_none=True),
             step_codes=steps,
@@ -122,7 +122,8 @@ class ExperimentPlan(BaseModel):
             if name not in _SHOWN_ELSEWHERE:
                 yield "option", f"{name} {json.dumps(value, ensure_ascii=False)}"
         yield from (("first", step) for step in self.steps)
-        yield from (("each round", step.describe()) for step in self.scheduled_step_codes)
+        for step in self.scheduled_step_codes:
+            yield "each round", step.describe(self.request.get("architecture"))
 
     def _describe_timeout(self) -> str:
         limit = f"{self.request.get('timeout_s', BASE_TIMEOUT_S):g} s"

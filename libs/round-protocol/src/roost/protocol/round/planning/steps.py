@@ -41,9 +41,11 @@ class Step(StrEnum):
     CHECK_TABLES = "check_tables"
     COUNT_ROWS = "count_rows"
 
-    def describe(self) -> str:
-        """Describe the step as an imperative clause."""
-        return _DESCRIPTIONS[self]
+    def describe(self, architecture: str | None) -> str:
+        """Describe the step as an imperative clause, for a request with this `architecture`."""
+        rules = find_model_type(architecture).extension
+        gain = "class or category" if rules and rules.gains_categories else "class"
+        return _DESCRIPTIONS[self].format(gain=gain)
 
 
 _DESCRIPTIONS: Final = {
@@ -52,9 +54,9 @@ _DESCRIPTIONS: Final = {
     Step.COMPARE_MODEL: "if the code or its settings change the tensors, create a new model",
     Step.BUILD_MODEL: "ask the devices for their columns, build the model, and leave out "
     "other tables",
-    Step.SURVEY_TABLES: "survey the tables; for a new class or category, publish and train an "
+    Step.SURVEY_TABLES: "survey the tables; for a new {gain}, publish and train an "
     "extended version",
-    Step.APPLY_DICTIONARY: "read the devices' dictionary; for a new class or category, publish and "
+    Step.APPLY_DICTIONARY: "read the devices' dictionary; for a new {gain}, publish and "
     "train an extended version",
     Step.CHECK_TABLES: "leave out the devices whose data does not fit the model",
     Step.COUNT_ROWS: "count the devices' rows with noise, within epsilon, and calibrate the noise",
