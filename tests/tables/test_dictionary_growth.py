@@ -136,6 +136,15 @@ def test_an_unknown_category_fails_only_its_prediction(site, source):
     assert all(part in note for part in ("no prediction for 1 row", "'icu'", "new model"))
 
 
+def test_the_warning_names_whose_dictionary_lacks_a_category(site):
+    """DICT-044: a later version of the dictionary may already have the category."""
+    _, [own] = predict(site, "age,ward\n60,icu\n", use_mapping=False)
+    assert "because the model lacks 'icu' in 'ward'" in own
+    assert "`roost model init --dictionary" in own
+    _, [mapped] = predict(site, "age,ward\n60,icu\n")
+    assert "because the dataset's dictionary lacks 'icu' in 'ward'" in mapped
+
+
 def test_a_foreign_code_fails_the_file_unless_the_other_codes_are_confirmed(site):
     """DICT-044: with the codes 0 and 1, the dictionary's 1 would be misread."""
     with pytest.raises(TableError, match="what these codes mean"):

@@ -90,10 +90,7 @@ def open_prediction_input(
                 yield inputs
             notes.extend([*ranges.notes(), *gaps.notes(skipped.values)])
             if skipped.lines:
-                notes.append(
-                    f"warning: no prediction for {skipped}; correct the file, or add the category "
-                    "to the dictionary and train a new model"
-                )
+                notes.append(_describe_skipped(skipped, has_mapping=dictionary is not carried))
             effect = "counts as missing" if schema.inputs[0].is_raw else "matches no category"
             notes.extend(
                 f"the model does not know {word!r} in column {column!r}; it {effect}"
@@ -102,6 +99,17 @@ def open_prediction_input(
             )
 
         yield PredictionInput(form, blocks(), notes)
+
+
+def _describe_skipped(skipped: SkippedRows, *, has_mapping: bool) -> str:
+    """Warn of the rows that a dataset's dictionary, or else the model's own copy, rejected."""
+    subject = "the dataset's dictionary" if has_mapping else "the model"
+    return (
+        f"warning: no prediction for {skipped.describe(subject)}; correct the file, or "
+        f"{'import the dataset and ' if has_mapping else ''}train a new model with a version of "
+        "the dictionary that has the category "
+        "(`roost model init --dictionary NAME --label COLUMN --model NEW`)"
+    )
 
 
 def _complete_columns(schema: Schema, dictionary: DataDictionary | None) -> set[str]:

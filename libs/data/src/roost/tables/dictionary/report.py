@@ -34,12 +34,16 @@ class SkippedRows:
     values: dict[str, set[str]] = field(default_factory=dict)
 
     def __str__(self) -> str:
+        return self.describe("the dictionary")
+
+    def describe(self, subject: str) -> str:
+        """Describe the rows, and the categories that `subject` lacks, such as "the model"."""
         columns = (f"{quote_names(sorted(values))} in {n!r}" for n, values in self.values.items())
         count, lines = len(self.lines), [*map(str, self.lines.values())]
         plural = "s" * (count != 1)
         return (
             f"{count:,} row{plural} (line{plural} {abbreviate_names(lines, _MAX_SHOWN)}), because "
-            f"the dictionary lacks {' and '.join(columns)}"
+            f"{subject} lacks {' and '.join(columns)}"
         )
 
 
