@@ -156,7 +156,10 @@ def test_either_spelling_of_secure_aggregation_stops_the_survey(
     """The client and, from the published request, the coordinator agree (TABLE-071)."""
     survey = Mock()
     monkeypatch.setitem(training_requests._TABLE_STEPS, Step.SURVEY_TABLES, survey)
-    for outcome in start(f"--dataset t {flags}", {"data": "t", **options}):
+    outcomes = start(f"--dataset t {flags}", {"data": "t", **options})
+    assert_same(outcomes, 0, "reveals that row's label")
+    for outcome in outcomes:
+        assert ("may be asked for its common classes" in repr(outcome)) == is_surveyed
         (request,) = outcome.published
         assert request["update_type"] == "sum"
         assert may_survey(request) == is_surveyed
@@ -280,6 +283,17 @@ def test_the_preview_of_a_first_fit_lists_the_setup_and_the_scores(monkeypatch, 
     setup, *others = preview_disclosures(None, request, "rows")
     assert evidence in setup
     assert "the AUC comes from a histogram" in others[-1]
+
+
+@pytest.mark.parametrize(
+    ("options", "is_announced"),
+    [({}, True), ({"sum_of": 2}, True), ({"sum_of": 3}, False), ({"update_type": "sum"}, False)],
+)
+def test_the_preview_announces_only_a_survey_that_may_run(monkeypatch, options, is_announced):
+    """TABLE-071."""
+    monkeypatch.setattr("roost.client.requests.privacy_notices.model_index", lambda _: None)
+    notices = preview_disclosures(None, {"architecture": "trees", **options}, "rows")
+    assert any("asked for its common classes" in notice for notice in notices) is is_announced
 
 
 @pytest.mark.parametrize(

@@ -3,14 +3,18 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from roost.protocol.round.model_types.survey import may_survey
 from roost.protocol.round.notices import Notice
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 
 _MASKED: Final = (
     "boosted trees: the server sees only totals over all devices, namely histograms of each "
     "column for each tree node, losses and scores. They have no noise, and a cell that holds one "
-    "row reveals that row's label. Apart from these, each device may be asked for its common "
-    "classes and categories before a later or scheduled fit"
+    "row reveals that row's label"
+)
+_SURVEY: Final = (
+    "Apart from these, each device may be asked for its common classes and categories before a "
+    "later or scheduled fit"
 )
 _UNMASKED: Final = (
     "with fewer than three devices there is no secure sum. The server receives each "
@@ -26,4 +30,4 @@ def histogram_notice(request: Mapping[str, Any]) -> Notice:
     is_small = isinstance(size, int) and size < MIN_SUM_DEVICES
     if is_small or request.get("unmasked_histograms"):
         return Notice.warning(_UNMASKED)
-    return Notice.info(_MASKED)
+    return Notice.info(f"{_MASKED}. {_SURVEY}" if may_survey(request) else _MASKED)
