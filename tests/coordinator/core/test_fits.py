@@ -445,7 +445,9 @@ def test_skipped_rows_get_a_notice(fleet):
 
     fleet.sites["a"].answer = skip_rows
     fleet.start_fit().finish()
-    assert notices(fleet, "skipped_rows")[0].startswith("the fit skipped 7 rows")
+    [notice] = notices(fleet, "skipped_rows")
+    assert notice.startswith("the fit skipped 7 rows")
+    assert "`roost model extend global_model --class CLASS`" in notice
 
 
 def test_sums_are_requested_in_the_name_of_the_experiments_user(fleet):

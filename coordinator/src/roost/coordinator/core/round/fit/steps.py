@@ -37,6 +37,7 @@ from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.model_types.tree_terms import describe_missing_consent
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode, merge_notices
 from roost.protocol.round.planning.quorum import dataset_name
+from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
@@ -161,9 +162,10 @@ def _finish(context: RoundContext, status: FitStatus) -> None:
     for name in context.invited:
         context.update_participant(name, accepted=accepted)
     if status.skipped_rows:
+        model = model_name(unquantized_topic(context.round.model_uri))
         text = (
-            f"the fit skipped {status.skipped_rows} rows whose class the model lacks; build a new "
-            "model with `roost model init --dataset` to include them"
+            f"the fit skipped {status.skipped_rows} rows whose class the model lacks; to include "
+            f"them in the next fit, add the class with `roost model extend {model} --class CLASS`"
         )
         _notify(context, NoticeCode.SKIPPED_ROWS, text, WARNING)
 
