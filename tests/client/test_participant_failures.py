@@ -120,3 +120,25 @@ def test_withheld_guest_failure_suggests_the_leave_out_option(
     complete = outcome(a="exit_code: details withheld").model_copy(update={"order": fields})
     report = lines(complete, failed("a", reason="exit_code", stderr_tail=stderr))
     assert any("--leave-out" in line for line in report) is has_hint
+
+
+@pytest.mark.parametrize(
+    ("changes", "exit_code", "stderr", "has_hint"),
+    [
+        ({}, 2, "error: withheld\n", True),
+        ({}, 3, "error: diverged\n", False),
+        ({"hyperparams": {"dataset": "t"}, "update_type": "sum"}, None, "", True),
+        ({"hyperparams": {"dataset": "t"}}, 2, "error: no data\n", False),
+        ({"hyperparams": {"dp_sgd": {}}}, 2, "error: withheld\n", False),
+        ({"measure_on": "holdout"}, 2, "error: withheld\n", False),
+    ],
+)
+def test_private_training_that_rejects_its_data_suggests_adding_a_class(
+    changes: dict[str, Any], exit_code: int | None, stderr: str, has_hint: bool
+) -> None:
+    """TABLE-074."""
+    order = {"model_uri": "fl/models/pumps_v2", "hyperparams": {"dataset": "t", "dp_sgd": {}}}
+    complete = outcome(a="exit_code").model_copy(update={"order": order | changes})
+    state = failed("a", reason="exit_code", stderr_tail=stderr)
+    report = lines(complete, state.model_copy(update={"exit_code": exit_code}))
+    assert any("`roost model extend pumps --class CLASS`" in line for line in report) is has_hint

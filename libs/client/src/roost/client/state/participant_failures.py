@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.state.queries import get_task_states
 from roost.client.state.reserve_devices import participant_task_id
 from roost.protocol.round.messages import RoundComplete, RoundState
+from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -22,6 +24,8 @@ _TIMEOUT_REASONS = (FailureReason.TIME_LIMIT, TaskStatus.EXPIRED, None)
 """The reasons of a task that timed out, or None for one that is still running."""
 _PRINTED = "printed"
 """The progress key under which `roost.train` reports a script's last output."""
+_BAD_INPUT_EXIT_CODE = 2
+"""The training guest's exit code for an invalid model, dataset or setting."""
 _DATA_MISMATCH_HINT = (
     "  a likely cause is data that does not fit the model. For tables, compare the columns that "
     "`roost data import` and `roost model init` printed, and give both the same options, such as "
@@ -56,21 +60,45 @@ def describe_failures(wire: BrokerConnection, report: RoundComplete | RoundState
             lines += [f"  {line}", *(f"    {text}" for text in details)]
     if _is_private_guest_round(report) and any(map(_failed_without_details, states.values())):
         lines.append(_DATA_MISMATCH_HINT)
+    if _is_private_guest_round(report) and any(map(_may_have_rejected_data, states.values())):
+        lines += _suggest_new_class(report)
     if states:
         task_id = next(iter(states.values())).task_id
         lines.append(f"  `roost task show {task_id}` shows the details of one failed task")
     return lines
 
 
+def _stored_request(report: RoundComplete | RoundState) -> Mapping[str, Any]:
+    return (report.order if isinstance(report, RoundComplete) else None) or {}
+
+
 def _is_private_guest_round(report: RoundComplete | RoundState) -> bool:
     """Return whether a round ran a Wasm guest with secure aggregation or differential privacy."""
-    request = (report.order if isinstance(report, RoundComplete) else None) or {}
+    request = _stored_request(report)
     is_script = PROGRAM_SCHEME in str(request.get("task_wasm_image"))
     return PrivacyProtection.of(request).is_private and not is_script
 
 
 def _failed_without_details(state: TaskState) -> bool:
     return state.reason == FailureReason.EXIT_CODE and not state.stderr_tail
+
+
+def _may_have_rejected_data(state: TaskState) -> bool:
+    return state.exit_code == _BAD_INPUT_EXIT_CODE or _failed_without_details(state)
+
+
+def _suggest_new_class(report: RoundComplete | RoundState) -> list[str]:
+    """Return the fix for a new class, which a private device does not report (TABLE-074).
+
+    The advice is conditional, because the device's error does not say whether that is the cause.
+    """
+    request = _stored_request(report)
+    model = model_name(unquantized_topic(str(request.get("model_uri"))))
+    has_dataset = "dataset" in (request.get("hyperparams") or {})
+    if request.get("measure_on") or not (model and has_dataset):
+        return []
+    command = f"roost model extend {model} --class CLASS"
+    return [f"  if a table's label has a class that the model lacks, add it with `{command}`"]
 
 
 def failed_participants(report: RoundComplete | RoundState) -> Mapping[str, str]:
