@@ -168,7 +168,9 @@ def test_round_that_needs_a_removed_participant_does_not_open():
     """ROUND-038."""
     fleet = remove(Fleet().connect_and_sync("a", "b"), "b")
     fleet.start_round("r", "ab", 2)
-    assert fleet.outcome("r").message.startswith("removed proplets: b")
+    assert fleet.outcome("r").message == (
+        "removed proplets: b. Enroll them again, or start with other devices."
+    )
     assert fleet.round("r").base is None
 
 

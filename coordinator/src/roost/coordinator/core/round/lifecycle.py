@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, TypeAlias
 
@@ -196,7 +196,8 @@ def _check_devices_remain(context: RoundContext) -> Transition | None:
     if not removed or able >= round_.policy.sufficient_update_count:
         return None
     message = f"removed proplets: {_format_names(removed)}"
-    return Transition(TransitionTrigger.IMPOSSIBLE, UNKNOWN_PARTICIPANT, message)
+    refusal = replace(UNKNOWN_PARTICIPANT, cure="Enroll them again, or start with other devices.")
+    return Transition(TransitionTrigger.IMPOSSIBLE, refusal, message)
 
 
 def _check_model_fits(context: RoundContext) -> Transition | None:
