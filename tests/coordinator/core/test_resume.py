@@ -483,3 +483,12 @@ def test_stop_now_cancels_the_final_evaluation_and_keeps_the_outcome():
     assert fleet.experiment("e").measuring
     stop(fleet)
     assert (fleet.experiment("e").state, fleet.experiment("e").measuring) == ("completed", False)
+
+
+def test_resume_that_counts_rows_again_reports_no_noise_before_the_count():
+    """EXP-083. Regression: it reported a noise multiplier that the count then replaced."""
+    fleet = time_out(play(private()))
+    fleet.bring_online("c")
+    assert resume(fleet, v=2, participants=("a", "b", "c"), epsilon=50.0) is None
+    assert "the total epsilon is now 50; the noise follows from a new row count" in notices(fleet)
+    assert not any("noise multiplier" in text for text in notices(fleet))

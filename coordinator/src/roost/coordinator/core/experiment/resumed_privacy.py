@@ -17,6 +17,7 @@ from roost.protocol.round.planning.budget_limits import BudgetLimits, OverBudget
 from roost.protocol.round.planning.dp_calibration import BudgetExhaustedError, PrivacyTarget
 from roost.protocol.round.planning.dp_planning import count_remaining_releases
 from roost.protocol.round.planning.quorum import dataset_name
+from roost.protocol.round.planning.steps import Occasion, PlanRequest
 from roost.protocol.round.privacy import (
     DP_SGD,
     DpSgd,
@@ -55,8 +56,11 @@ def plan_rounds(
     epsilon: float | None,
     *,
     is_extended: bool,
+    earlier: ExperimentStart,
 ) -> ResumedRounds:
     """Fit `rounds` more rounds into the experiment's epsilon, or into the new total `epsilon`.
+
+    `earlier` is the experiment's request before the resume changed its devices.
 
     Raises:
         ResumeError: If no round fits, or the request and `epsilon` contradict each other.
@@ -73,7 +77,7 @@ def plan_rounds(
     target = PrivacyTarget(epsilon or dp_sgd.epsilon or 0.0, dp_sgd.delta, (*recorded, *unrecorded))
     spent = f"it has spent epsilon {format_epsilon(target.epsilon_spent())}"
     if epsilon is not None:
-        plan = _recalibrate(changes, experiment, dp_sgd, target, rounds)
+        plan = _recalibrate(changes, experiment, dp_sgd, target, rounds, earlier)
     elif is_extended:
         raise ResumeError(f"{spent}, and more rounds need a larger total: add --epsilon")
     elif dp_sgd.epsilon is None:  # The user chose the noise, and declared no total.
@@ -112,7 +116,12 @@ def _keep_noise(
 
 
 def _recalibrate(
-    changes: StateChanges, experiment: Experiment, dp_sgd: DpSgd, target: PrivacyTarget, rounds: int
+    changes: StateChanges,
+    experiment: Experiment,
+    dp_sgd: DpSgd,
+    target: PrivacyTarget,
+    rounds: int,
+    earlier: ExperimentStart,
 ) -> ResumedRounds:
     """Plan the rounds with the noise that uses up a new total; no rounds if none is enough."""
     request = experiment.request
@@ -132,14 +141,18 @@ def _recalibrate(
         f"with a total epsilon of {target.epsilon:g}, the noise multiplier is now {noise:g} "
         f"instead of {dp_sgd.noise:g}"
     )
-    if noise > _MUCH_NOISIER * dp_sgd.noise:
+    settings = dp_sgd.model_copy(update={"noise": noise, "epsilon": target.epsilon})
+    hyperparams = {**request.hyperparams, DP_SGD: settings.model_dump()}
+    fields = {**dict(request), "hyperparams": hyperparams}
+    if PlanRequest.of(Occasion.RESUME, fields, earlier=earlier).needs_calibration:
+        text = (
+            f"the total epsilon is now {target.epsilon:g}; the noise follows from a new row count"
+        )
+    elif noise > _MUCH_NOISIER * dp_sgd.noise:
         warnings.append(f"{text}, which may make the model worse; a larger --epsilon adds less")
     notices = [Notice.of(NoticeCode.RESUMED, line, level=WARNING) for line in warnings]
-    settings = dp_sgd.model_copy(update={"noise": noise, "epsilon": target.epsilon})
     return ResumedRounds(
-        rounds,
-        {**request.hyperparams, DP_SGD: settings.model_dump()},
-        tuple(notices) or (Notice.of(NoticeCode.RESUMED, text, level=INFO),),
+        rounds, hyperparams, tuple(notices) or (Notice.of(NoticeCode.RESUMED, text, level=INFO),)
     )
 
 

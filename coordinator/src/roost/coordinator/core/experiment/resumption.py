@@ -104,6 +104,7 @@ def _resume(
         remaining,
         options.epsilon,
         is_extended=total > declared,
+        earlier=ended.request,
     )
     experiment = replace(experiment, rounds=experiment.rounds_ended + plan.rounds)
     request, notices = _drop_met_criteria(ended, experiment.request)
