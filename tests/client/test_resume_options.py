@@ -12,6 +12,7 @@ from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentResume
 from roost.wire.refusal import RejectedError
 
+from tests.coordinator.fit_fleet import FitFleet
 from tests.dashboard import messages
 from tests.dashboard.conftest import DashboardHarness
 from tests.support.package_index import write_files
@@ -167,3 +168,29 @@ def test_removal_names_its_effect_on_each_running_experiment(site, fields, effec
     with site.harness.watch.sharing.wire() as wire:
         lines = describe_affected_experiments(wire, "c")
     assert [line.startswith(f"experiment x {effect}") for line in lines] == [True] * bool(effect)
+
+
+@pytest.mark.parametrize(
+    ("offline", "sums", "effect"),
+    [
+        ("", 0, "needs d, so it fails by its next round; continue with `roost experiment resume e"),
+        ("", 3, "needs d, so it fails by its next round; `roost experiment show e` then explains"),
+        ("d", 3, "fails if d takes part in its running fit; check with `roost experiment show e`"),
+    ],
+)
+def test_removal_during_a_fit_with_at_least_predicts_the_failure(tmp_path, offline, sums, effect):
+    """EXP-087. Regression: it predicted that the fit continues."""
+    fleet, harness = FitFleet(folder=tmp_path, names="abcd"), DashboardHarness()
+    for name in offline:
+        fleet.take_offline(name)
+    fleet.start_fit(at_least=3).run_sums(sums).advance_time(2)
+    harness.publish(
+        *map(messages.presence, "abcd"),
+        messages.retained_message(topics.ROUND_STATE, fleet.state("e:0001"), round_id="e:0001"),
+        messages.retained_message(
+            topics.EXPERIMENT_STATE, fleet.experiment("e"), experiment_id="e"
+        ),
+    )
+    with harness.watch.sharing.wire() as wire:
+        (line,) = describe_affected_experiments(wire, "d")
+    assert line.startswith(f"experiment e {effect}")

@@ -448,3 +448,19 @@ def test_replacement_that_lacks_the_project_is_refused_with_the_way_to_send_it()
     assert "b lacks the experiment's project; to send it" in resume(fleet)
     fleet.bring_online("b", **card)
     assert resume(fleet) is None
+
+
+@pytest.mark.parametrize("selection", [{}, {"participants": (), "among": {}}], ids=str)
+def test_running_fit_needs_all_its_devices_despite_at_least(tmp_path, selection):
+    """EXP-087. Regression: the advice was a resume that differencing rules out."""
+    fleet = FitFleet(folder=tmp_path, names="abcd").start_fit(at_least=3, **selection)
+    remove(fleet.run_sums(3), "d")
+    assert fleet.message.startswith("it needs the removed device d; a secure sum over a, b, c, d")
+    assert fleet.experiment("e").removed_devices == ("d",)
+
+
+def test_fit_with_at_least_resumes_without_a_device_that_was_in_no_sum(tmp_path):
+    """EXP-087."""
+    fleet = remove(FitFleet(folder=tmp_path, names="abcd").start_fit(at_least=3), "d")
+    assert fleet.message.endswith("`roost experiment resume e --on a,b,c`")
+    assert follow_advice(fleet, fleet.message) is None

@@ -20,16 +20,24 @@ from roost.protocol.round.messages import (
     ExperimentState,
     ExperimentStatus,
     ExperimentStop,
+    RoundState,
     UpdateType,
 )
-from roost.protocol.round.planning.resume import advise_resume, apply_resume, find_needed_devices
+from roost.protocol.round.planning.resume import (
+    advise_resume,
+    apply_resume,
+    find_needed_devices,
+    restrict_to_fit,
+)
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     EXPERIMENT_RESUME,
     EXPERIMENT_STATE,
     EXPERIMENT_STOP,
+    ROUND_STATE,
 )
 from roost.protocol.task.presence import Presence
+from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.refusal import NEWER_VERSION
 
 
@@ -133,11 +141,13 @@ def describe_affected_experiments(wire: BrokerConnection, device: str) -> list[s
     return [
         f"experiment {state.experiment_id} {effect}"
         for state in experiment_states(wire)
-        if not state.state.final and (effect := _describe_effect(state, device, presences))
+        if not state.state.final and (effect := _describe_effect(wire, state, device, presences))
     ]
 
 
-def _describe_effect(state: ExperimentState, device: str, presences: list[Presence]) -> str | None:
+def _describe_effect(
+    wire: BrokerConnection, state: ExperimentState, device: str, presences: list[Presence]
+) -> str | None:
     """Explain how the removal of a device affects an experiment, or return None if it does not."""
     name, request = state.experiment_id, stored_request(state)
     if request is None:
@@ -148,6 +158,13 @@ def _describe_effect(state: ExperimentState, device: str, presences: list[Presen
     # A listed device without a presence was removed earlier.
     others = {other.proplet_id for other in presences} - {device}
     removed = {*selected, *(request.reserve or ())} - others
+    remaining = [other for other in selected if other in others or other == device]
+    fit = restrict_to_fit(request, remaining) if device in selected else request
+    if fit != request and (invited := _count_training_devices(wire, state)):
+        if invited < len(remaining):  # A round's state does not name all its participants.
+            check = f"check with `roost experiment show {name}`"
+            return f"fails if {device} takes part in its running fit; {check}"
+        request = fit
     if device in find_needed_devices(request, removed):
         has_summed = state.fit and state.fit.sums and request.update_type is UpdateType.SUM
         advice = advise_resume(request, removed)
@@ -165,6 +182,15 @@ def _describe_effect(state: ExperimentState, device: str, presences: list[Presen
     may_fail = request.participants_per_round and request.at_least is None
     scores = ", and so without test scores" if device == request.test_on else ""
     return f"continues without {device}{scores}{retry if may_fail else ''}"
+
+
+def _count_training_devices(wire: BrokerConnection, state: ExperimentState) -> int:
+    """Return the number of devices in an experiment's training round; 0 unless one is running."""
+    round_id = state.current_round or ""
+    if not round_id.rpartition(DERIVED_SEPARATOR)[2].isdecimal():
+        return 0
+    round_ = get_retained(wire, ROUND_STATE, RoundState, round_id=round_id)
+    return round_.participants if round_ and not round_.state.final else 0
 
 
 def _read_state(wire: BrokerConnection, name: str) -> ExperimentState | None:

@@ -27,6 +27,7 @@ from roost.coordinator.core.experiment.state import (
     Experiment,
     FinalEvaluation,
     Received,
+    Training,
 )
 from roost.coordinator.core.planning import client_sampling
 from roost.coordinator.core.round.context import RoundContext
@@ -34,7 +35,7 @@ from roost.coordinator.core.round.reports import evaluating_participants, round_
 from roost.protocol.round.messages import ExperimentStart, ExperimentStatus
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind
-from roost.protocol.round.planning.resume import find_needed_devices
+from roost.protocol.round.planning.resume import find_needed_devices, restrict_to_fit
 
 _MIN_EVALUATION_TIMEOUT_S: Final = 30.0
 
@@ -82,10 +83,13 @@ def fail(experiment: Experiment, message: str) -> ExperimentChange:
 
 def fail_after_removal(experiment: Experiment, removed: Container[str]) -> ExperimentChange | None:
     """Fail an experiment that needs removed devices (EXP-087), or return None if it needs none."""
-    needed = tuple(find_needed_devices(experiment.request, removed)) if removed else ()
+    phase = experiment.phase
+    invited = phase.invited if isinstance(phase, Training) else ()
+    request = restrict_to_fit(experiment.request, invited)
+    needed = tuple(find_needed_devices(request, removed)) if removed else ()
     if not needed:
         return None
-    return _strand(experiment, needed, describe_removal(experiment, experiment.request, removed))
+    return _strand(experiment, needed, describe_removal(experiment, request, removed))
 
 
 def fail_before_differencing(

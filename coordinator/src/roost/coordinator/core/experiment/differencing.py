@@ -14,7 +14,11 @@ from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round.reports import participants_with_masked_updates
 from roost.coordinator.core.round.task_tracking import abandons_sum
 from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStatus
-from roost.protocol.round.planning.resume import advise_resume, find_needed_devices
+from roost.protocol.round.planning.resume import (
+    advise_resume,
+    describe_needed_devices,
+    find_needed_devices,
+)
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
@@ -101,8 +105,7 @@ def describe_removal(
     left = [name for name in request.participants if name not in removed]
     exposure = find_exposure(experiment, left)
     advice = exposure and advise_on_exposure(request, exposure, removed)
-    devices = f"device{'s' * (len(needed) > 1)} {abbreviate_names(needed)}"
-    return f"it needs the removed {devices}; {advice or advise_resume(request, removed)}"
+    return describe_needed_devices(needed, advice or advise_resume(request, removed))
 
 
 def record_unmasked_sum(experiment: Experiment, context: RoundContext) -> Experiment:

@@ -1,6 +1,6 @@
 """A resumed experiment's devices, and reasons to refuse it, for clients and the coordinator."""
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Sequence
 from typing import Any, Final
 
 from roost.protocol.round.messages import (
@@ -12,6 +12,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.quorum import choose_quorum, find_required_sum_size, has_quorum
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
+from roost.wire.name_lists import abbreviate_names
 
 NEVER_STARTED: Final = "it ended before its first round; use `roost experiment start` again"
 _MAX_NAMES_IN_COMMAND: Final = 20
@@ -105,6 +106,24 @@ def find_needed_devices(request: ExperimentStart, removed: Container[str]) -> li
         has_participants and has_quorum(unsampled, set(lost))
     )
     return [] if can_continue else lost
+
+
+def restrict_to_fit(request: ExperimentStart, invited: Sequence[str]) -> ExperimentStart:
+    """Return a request that needs all the `invited` devices of its running round, if that is a fit.
+
+    `at_least` only decides when a fit starts, because all its sums need the same devices. A
+    schedule is exempt, because its next fit selects devices again.
+    """
+    if not (invited and find_model_type(request.architecture).is_fitted) or request.cron:
+        return request
+    listed = {"participants": tuple(invited), "k_of_n": len(invited)}
+    return request.model_copy(update={**listed, "among": None, "at_least": None})
+
+
+def describe_needed_devices(needed: Sequence[str], advice: str) -> str:
+    """Return why an experiment cannot continue without some removed devices, with the advice."""
+    devices = f"device{'s' * (len(needed) > 1)} {abbreviate_names(needed)}"
+    return f"it needs the removed {devices}; {advice}"
 
 
 def advise_resume(request: ExperimentStart, removed: Container[str]) -> str:
