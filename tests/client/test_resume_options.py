@@ -2,6 +2,7 @@
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.cli.commands.experiment import _has_new_wait
 from roost.cli.options import CommandContext
 from roost.client.errors import RoostError
 from roost.client.experiment_control import describe_affected_experiments
@@ -194,3 +195,11 @@ def test_removal_during_a_fit_with_at_least_predicts_the_failure(tmp_path, offli
     with harness.watch.sharing.wire() as wire:
         (line,) = describe_affected_experiments(wire, "d")
     assert line.startswith(f"experiment e {effect}")
+
+
+def test_wait_without_a_message_is_not_reported(site):
+    """Regression: the end of a row count printed the line `x None`."""
+    state = site.start(is_stopped=False).state().model_copy(update={"waits": True})
+    counting = state.model_copy(update={"message": "waiting for noisy row counts"})
+    assert _has_new_wait(state, counting)
+    assert not _has_new_wait(counting, state)

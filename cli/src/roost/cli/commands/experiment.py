@@ -452,8 +452,9 @@ def _follow(
 def _has_new_wait(before: ExperimentState | None, state: ExperimentState) -> bool:
     """Return whether an experiment reports a new wait, before a round or during a long one."""
     is_same_round = before is not None and before.current_round == state.current_round
-    is_long_round = is_same_round and state.message and state.state is ExperimentStatus.RUNNING
-    return bool(state.waits or is_long_round) and state.message != (before and before.message)
+    is_long_round = is_same_round and state.state is ExperimentStatus.RUNNING
+    is_new = state.message != (before and before.message)
+    return bool(state.message and is_new and (state.waits or is_long_round))
 
 
 def _report_fit(
