@@ -54,6 +54,7 @@ from roost.tables.schemas.schema import OutputColumn
 
 from tests.coordinator.core.test_promotion import start_site
 from tests.coordinator.core.test_resume import play, resume, roll_back, started, time_out
+from tests.coordinator.fit_fleet import RUNTIMES, FitFleet
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import version
 from tests.dashboard import messages
@@ -386,13 +387,16 @@ def test_the_plan_promises_categories_only_to_a_model_that_gains_them(step, arch
     assert str(plan).count(f"for a new {gain}, publish") == 2
 
 
-def dry_run_resume(site, **totals):
+def dry_run_resume(site, selection=None, **totals):
     """Return the plan of resuming the experiment `e` of a coordinator's core, or its refusal."""
     harness = DashboardHarness()
     harness.publish(messages.retained_message(topics.MODEL_INDEX, site.current_index()))
+    harness.publish(*(messages.presence(name, runtimes=RUNTIMES) for name in "abcd"))
     with harness.watch.sharing.wire() as wire:
         try:
-            return plan_resume(QueryContext(wire, 1, print), site.experiment("e"), totals, {})
+            return plan_resume(
+                QueryContext(wire, 1, print), site.experiment("e"), totals, selection or {}
+            )
         except RoostError as refusal:
             return str(refusal)
 
@@ -426,6 +430,19 @@ def test_the_dry_run_of_a_resume_is_refused_if_the_last_version_was_deleted():
     fleet.index()
     assert dry_run_resume(fleet) == resume(fleet)
     assert "no longer stored" in resume(fleet)
+
+
+@pytest.mark.parametrize(
+    "selection", [{"k_of_n": 3}, {"participants_per_round": 3}, {"on_timeout": "aggregate"}]
+)
+def test_the_dry_run_of_a_resume_rejects_a_quorum_that_a_fit_cannot_have(tmp_path, selection):
+    """EXP-086."""
+    fleet = FitFleet(folder=tmp_path, names="abcd").start_fit()
+    fleet.handle(ExperimentStopRequested(fleet.now, "e", "enough", now=True))
+    refusal = resume(fleet, v=2, **selection)
+    assert "cannot combine boosted trees" in refusal
+    assert dry_run_resume(fleet, selection) == refusal
+    assert "one round fits all the trees" in dry_run_resume(fleet, rounds=2)
 
 
 def test_a_fit_that_the_dictionary_rules_out_publishes_no_version():

@@ -11,6 +11,7 @@ from roost.client.projects.requests import plan_training_delivery
 from roost.coordinator.core.events import ExperimentStopRequested, RequestRejected
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentResume
+from roost.protocol.task.topics import PRESENCE
 from roost.wire.refusal import RejectedError
 
 from tests.coordinator.fit_fleet import FitFleet
@@ -197,9 +198,60 @@ def test_removal_during_a_fit_with_at_least_predicts_the_failure(tmp_path, offli
     assert line.startswith(f"experiment e {effect}")
 
 
+def test_reserve_for_secure_aggregation_is_rejected_as_at_a_start(site):
+    """EXP-086. Regression: the error blamed the policy of an owner without a name."""
+    experiment = site.start(participants=tuple("abc"), k_of_n=3, update_type="sum")
+    with pytest.raises(RoostError, match=r"^cannot combine secure aggregation with a reserve"):
+        experiment.resume(reserve=["d"])
+
+
 def test_wait_without_a_message_is_not_reported(site):
     """Regression: the end of a row count printed the line `x None`."""
     state = site.start(is_stopped=False).state().model_copy(update={"waits": True})
     counting = state.model_copy(update={"message": "waiting for noisy row counts"})
     assert _has_new_wait(state, counting)
     assert not _has_new_wait(counting, state)
+
+
+ON_PATIENTS = {"hyperparams": {"dataset": "patients"}}
+
+
+@pytest.mark.parametrize(
+    ("fields", "flags", "problem"),
+    [
+        ({}, "--on a,b,zzz", "unknown devices: zzz"),
+        ({}, "--reserve zzz", "unknown devices: zzz"),
+        ({"update_type": "sum"}, "--on a,b", "needs at least 3 participants"),
+        (ON_PATIENTS, "--on a,b", "needs at least 3 participants"),
+        ({"task_wasm_image": f"program:{'ab' * 32}"}, "--on a,d", "d lacks the experiment's"),
+        ({"task_wasm_image": "program:q"}, "--on a,d", "d cannot take part: cannot run the"),
+    ],
+)
+def test_dry_run_is_refused_like_the_resume(site, roost, monkeypatch, fields, flags, problem):
+    """EXP-086."""
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    listed = tuple("abc" if "task_wasm_image" in fields else "abcd")
+    site.start(participants=listed, k_of_n=len(listed), **fields)
+    command = ("experiment", "resume", "x", "--detach", *flags.split())
+    planned, real = roost(*command, "--dry-run"), roost(*command)
+    assert problem in real.err
+    assert (planned.code, planned.err) == (real.code, real.err)
+
+
+def test_dry_run_is_refused_if_it_needs_a_removed_device(site, roost, monkeypatch):
+    """EXP-087."""
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    site.start()
+    site._announce(messages.retained_message(PRESENCE, None, proplet_id="d"))
+    planned = roost("experiment", "resume", "x", "--dry-run")
+    assert "it needs the removed device d; continue with" in planned.err
+    assert planned.err == roost("experiment", "resume", "x").err
+
+
+def test_dry_run_shows_the_secure_sums_that_owners_require(site, roost, monkeypatch):
+    """EXP-086. It also names the checks that are left to the coordinator."""
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    site.start(**ON_PATIENTS)
+    planned = roost("experiment", "resume", "x", "--on", "a,b,c", "--dry-run")
+    assert "secure aggregation over at least 3 devices" in planned.out
+    assert "the coordinator still checks" in planned.err

@@ -306,7 +306,7 @@ def resume(
     """
     project = pop_project(call, options.pop("project"), options, options.pop("args"))
     if project and dry_run:
-        raise UsageError("--dry-run sends no project; omit PROJECT to see the rest of the plan")
+        raise UsageError("--dry-run sends no project; omit PROJECT, or omit --dry-run to send it")
     selection = merge_request_fields(None, options)
     with call.connect() as connection:
         before = Experiment(experiment_id, lambda: nullcontext(connection)).state()

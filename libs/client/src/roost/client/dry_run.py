@@ -16,9 +16,15 @@ from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import setup_notice
-from roost.client.requests.resume import prepare_resume, stored_request
+from roost.client.requests.resume import (
+    apply_owner_policies,
+    predict_refusal,
+    prepare_resume,
+    stored_request,
+)
 from roost.client.state.queries import (
     experiment_states,
+    list_labeled_presences,
     list_proplets,
     model_index,
     online_proplets,
@@ -64,6 +70,10 @@ from roost.tables.model_extension import SurveyScope
 from roost.wire.name_lists import abbreviate_names
 
 _UNSENT: Final = Approval("unsent", "not sent yet")
+_LEFT_TO_COORDINATOR: Final = (
+    "the coordinator still checks what a dry run cannot: that no secure sum reveals a device's "
+    "data by differencing, that enough epsilon remains, and that its release supports these options"
+)
 
 
 def plan_experiment(
@@ -116,7 +126,7 @@ def plan_resume(
 
     Raises:
         RoostError: If the options are invalid, or the coordinator would refuse the resume for the
-            experiment's state or its model. Only the coordinator checks the privacy budget.
+            experiment's state, model, devices or quorum. A note names the remaining checks.
     """
     wire, name, earlier = context.wire, state.experiment_id, stored_request(state)
     if earlier is None or not state.state.final:
@@ -135,11 +145,17 @@ def plan_resume(
         )
     changes = {"model_uri": follow_extensions(index, topic), "rounds": total}
     request = apply_resume(earlier, options).model_copy(update=changes)
+    presences = list_labeled_presences(wire)
+    if options.selection:
+        request = apply_owner_policies(request, presences)
+    if problem := predict_refusal(state, earlier, options, request, presences):
+        raise RoostError(f"cannot resume experiment '{name}': {problem}")
     table = _read_table(context, request)
     plan = _plan_later_round(wire, Occasion.RESUME, request, table, earlier)
     scheduled = _plan_later_round(wire, Occasion.SCHEDULED_ROUND, request, table)
     for notice in (*plan.notices, *scheduled.notices):
         note.report(notice)
+    note(_LEFT_TO_COORDINATOR)
     request = request.model_copy(update={"epsilon": options.epsilon})
     return ExperimentPlan.of(request, base, plan.steps, scheduled.steps, notes)
 

@@ -20,8 +20,14 @@ from roost.coordinator.core.planning.device_readiness import (
 from roost.protocol.round.messages import ExperimentResume, ExperimentStart
 from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
 from roost.protocol.round.planning.quorum import dataset_name
-from roost.protocol.round.planning.resume import apply_resume, apply_sum_policies
-from roost.protocol.task.projects import project_digest
+from roost.protocol.round.planning.resume import (
+    apply_resume,
+    apply_sum_policies,
+    describe_unable_device,
+    find_missing_code_error,
+    find_unknown_device_error,
+    list_added_devices,
+)
 from roost.wire.name_lists import abbreviate_names
 
 _QUORUM_FIELDS: Final = {
@@ -45,11 +51,8 @@ def change_devices(
     request = apply_resume(before, options)
     if problem := describe_removal(experiment, request, fleet.removed):
         raise ResumeError(problem)
-    named = (*(options.participants or ()), *(options.reserve or ()))
-    if unknown := [name for name in named if name not in fleet.proplets or name in fleet.removed]:
-        raise ResumeError(
-            f"unknown devices: {abbreviate_names(unknown)}; run `roost device list` to see all"
-        )
+    if problem := find_unknown_device_error(options, fleet.proplets.keys() - fleet.removed):
+        raise ResumeError(problem)
     devices = selected_devices(request, fleet)
     sets_quorum = not _QUORUM_FIELDS.isdisjoint(options.selection)
     notices = _check_differencing(experiment, request, fleet, sets_quorum=sets_quorum)
@@ -62,22 +65,19 @@ def change_devices(
         experiment = replace(experiment, payload=request.encode().decode())
         history = replace(history, ready=tuple(sorted({*history.ready} & {*devices})))
     replaced = {*experiment.devices.needed} & {*devices} & fleet.proplets.keys()
-    _require_able(request, sorted({*named} - {*before.participants} | replaced), fleet)
+    _require_able(request, list_added_devices(before, options, replaced), fleet)
     return add_notices(replace(experiment, devices=history), notices)
 
 
 def _require_able(request: ExperimentStart, added: list[str], fleet: FleetSnapshot) -> None:
     """Reject a new device on which the task would fail. An offline one may omit its programs."""
-    digest = project_digest(request.task_wasm_image)
     for name in (name for name in added if not fleet.proplets[name].offline):
         capabilities = fleet.proplets[name].capabilities
-        if digest is not None and digest not in capabilities.programs:
-            raise ResumeError(
-                f"{name} lacks the experiment's project; to send it, repeat the request with its "
-                f"folder, as in `roost experiment resume {request.experiment_id} FOLDER`"
-            )
+        runtimes, programs = capabilities.runtimes, capabilities.programs
+        if problem := find_missing_code_error(request, name, runtimes, programs):
+            raise ResumeError(problem)
         if why := next(unmet_requirements(request, capabilities), None):
-            raise ResumeError(f"{name} cannot take part: {why}; ask its owner, or leave it out")
+            raise ResumeError(describe_unable_device(name, why))
 
 
 def _describe(request: ExperimentStart, devices: list[str]) -> str:

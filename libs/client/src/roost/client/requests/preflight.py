@@ -1,5 +1,7 @@
 """The coordinator's checks, run before a request spends budget or asks for a review."""
 
+from typing import TypeVar, cast
+
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
 from roost.client.requests.idempotency import require_unused_id
@@ -15,6 +17,8 @@ from roost.protocol.round.topics import COORDINATOR_STATE, model_name, unquantiz
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 
+_Request = TypeVar("_Request", bound=TrainingRequest)
+
 
 def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) -> None:
     """Reject a request that the coordinator would reject.
@@ -27,9 +31,8 @@ def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) 
         RoostError: If its policy is invalid, its id or model is in use, or a device is unknown.
     """
     state = get_retained(wire, COORDINATOR_STATE, CoordinatorState)
-    may_be_custom = state is None or state.custom_strategies is not False
-    if may_be_custom and request.strategy not in (None, *BUILT_IN_STRATEGIES):
-        request = request.model_copy(update={"strategy": None, "strategy_settings": None})
+    if state is None or state.custom_strategies is not False:
+        request = omit_custom_strategy(request)
     known = {presence.proplet_id for presence in list_retained(wire, PRESENCE, Presence)}
     if unknown := [name for name in request.participants if name not in known]:
         raise RoostError(f"unknown proplet {unknown[0]!r}; `roost device list` shows all proplets")
@@ -43,6 +46,13 @@ def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) 
         problem = find_policy_error(request, request.round_id, built_in_strategy)
     if problem is not None:
         raise RoostError(problem)
+
+
+def omit_custom_strategy(request: _Request) -> _Request:
+    """Return a request without a strategy that only the coordinator can load and validate."""
+    is_built_in = request.strategy in (None, *BUILT_IN_STRATEGIES)
+    omitted = {} if is_built_in else {"strategy": None, "strategy_settings": None}
+    return cast("_Request", request.model_copy(update=omitted))
 
 
 def _conflicting_experiment(wire: BrokerConnection, request: ExperimentStart) -> str | None:

@@ -12,18 +12,31 @@ from roost.client.requests.defaults import (
     resolve_labels,
 )
 from roost.client.requests.partners import check_training_partners
+from roost.client.requests.preflight import omit_custom_strategy
 from roost.client.requests.sum_quorum import check_sum_quorum
 from roost.client.requests.validation import (
     assume_approved,
     check_devices,
+    check_feature_conflicts,
     check_required_secure_aggregation,
 )
 from roost.client.state.queries import list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentResume, ExperimentStart, ExperimentState
 from roost.protocol.round.planning.quorum import count_sample, dataset_name, exclude_spare_devices
-from roost.protocol.round.planning.resume import apply_resume, apply_sum_policies
-from roost.protocol.task.presence import Presence
+from roost.protocol.round.planning.request_validation import find_experiment_error
+from roost.protocol.round.planning.resume import (
+    advise_resume,
+    apply_resume,
+    apply_sum_policies,
+    describe_needed_devices,
+    find_missing_code_error,
+    find_needed_devices,
+    find_unknown_device_error,
+    list_added_devices,
+)
+from roost.protocol.round.strategy_specs import built_in_strategy
+from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.projects import project_digest
 
 _SAMPLE: Final = "participants_per_round"
@@ -87,6 +100,47 @@ def prepare_resume(
     return options
 
 
+def apply_owner_policies(request: ExperimentStart, known: list[Presence]) -> ExperimentStart:
+    """Return a resumed request with the secure sums that the owners of its devices require."""
+    mount, names = dataset_name(request), set(select_matching(request, known))
+    minimums = (device.sums_of.get(mount, 0) for device in known if device.proplet_id in names)
+    return apply_sum_policies(request, minimums)
+
+
+def predict_refusal(
+    state: ExperimentState,
+    earlier: ExperimentStart,
+    options: ExperimentResume,
+    request: ExperimentStart,
+    presences: list[Presence],
+) -> str | None:
+    """Return why the coordinator would refuse a resume's devices or quorum, or None.
+
+    Args:
+        state: The experiment's state.
+        earlier: The experiment's request before the resume.
+        options: The request to resume.
+        request: The experiment's request after the resume.
+        presences: The presences of all devices. A listed device without a presence was removed.
+    """
+    known = {device.proplet_id: device for device in presences}
+    stranded = state.removed_devices or ()
+    removed = {*earlier.participants, *(earlier.reserve or ()), *stranded} - known.keys()
+    if needed := find_needed_devices(request, removed):
+        is_reported = tuple(needed) == stranded  # That advice also accounts for differencing.
+        advice = advise_resume(request, removed)
+        return state.message if is_reported else describe_needed_devices(needed, advice)
+    if problem := find_unknown_device_error(options, known):
+        return problem
+    replaced = {*stranded} & {*select_matching(request, presences)} & known.keys()
+    for name in list_added_devices(earlier, options, replaced):
+        device = known[name]
+        problem = find_missing_code_error(request, name, device.runtimes, device.programs)
+        if problem and device.status is not PresenceStatus.OFFLINE:
+            return problem
+    return find_experiment_error(omit_custom_strategy(request), built_in_strategy)
+
+
 def _resolve_selector(
     wire: BrokerConnection, earlier: ExperimentStart | None, given: RequestFields
 ) -> RequestFields:
@@ -115,7 +169,8 @@ def _check_devices(
     """Apply the checks of a start to the known devices of a resumed request."""
     mount, names = dataset_name(request), set(select_matching(request, known))
     selected = [device for device in known if device.proplet_id in names]
-    request = apply_sum_policies(request, (device.sums_of.get(mount, 0) for device in selected))
+    check_feature_conflicts(dict(request))
+    request = apply_owner_policies(request, known)
     preview = request.model_copy(update={"participants": tuple(d.proplet_id for d in selected)})
     presences = assume_approved(preview, known)
     check_sum_quorum(preview, tell, is_at_least_explicit=False)

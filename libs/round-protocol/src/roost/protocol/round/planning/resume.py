@@ -1,6 +1,6 @@
 """A resumed experiment's devices, and reasons to refuse it, for clients and the coordinator."""
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 from typing import Any, Final
 
 from roost.protocol.round.messages import (
@@ -11,6 +11,8 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.quorum import choose_quorum, find_required_sum_size, has_quorum
+from roost.protocol.task.projects import project_digest
+from roost.protocol.task.runtimes import can_run_image
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
@@ -124,6 +126,45 @@ def describe_needed_devices(needed: Sequence[str], advice: str) -> str:
     """Return why an experiment cannot continue without some removed devices, with the advice."""
     devices = f"device{'s' * (len(needed) > 1)} {abbreviate_names(needed)}"
     return f"it needs the removed {devices}; {advice}"
+
+
+def list_named_devices(options: ExperimentResume) -> tuple[str, ...]:
+    """Return the participants and reserve devices that a resume names."""
+    return (*(options.participants or ()), *(options.reserve or ()))
+
+
+def find_unknown_device_error(options: ExperimentResume, known: Container[str]) -> str | None:
+    """Return which devices of a resume are not among the `known` ones, or None."""
+    if unknown := [name for name in list_named_devices(options) if name not in known]:
+        return f"unknown devices: {abbreviate_names(unknown)}; run `roost device list` to see all"
+    return None
+
+
+def list_added_devices(
+    earlier: ExperimentStart, options: ExperimentResume, replaced: Iterable[str]
+) -> list[str]:
+    """Return the devices that are new to an experiment: named ones, and the `replaced` ones."""
+    return sorted({*list_named_devices(options)} - {*earlier.participants} | {*replaced})
+
+
+def find_missing_code_error(
+    request: ExperimentStart, name: str, runtimes: Collection[str], programs: Collection[str]
+) -> str | None:
+    """Return why an added device with these runtimes and programs lacks the code, or None."""
+    digest = project_digest(request.task_wasm_image)
+    if digest is not None and digest not in programs:
+        return (
+            f"{name} lacks the experiment's project; to send it, repeat the request with its "
+            f"folder, as in `roost experiment resume {request.experiment_id} FOLDER`"
+        )
+    images = request.task_wasm_image.split(" ")
+    can_run = any(can_run_image(image, runtimes, programs) for image in images)
+    return None if can_run else describe_unable_device(name, "cannot run the program")
+
+
+def describe_unable_device(name: str, reason: str) -> str:
+    """Return why a resume cannot add a device on which the task would fail for `reason`."""
+    return f"{name} cannot take part: {reason}; ask its owner, or leave it out"
 
 
 def advise_resume(request: ExperimentStart, removed: Container[str]) -> str:
