@@ -89,3 +89,12 @@ def test_up_without_server_dependencies_names_the_fix_before_starting(capsys, mo
     monkeypatch.setattr("roost.cli.commands.up.LocalRoost", None)
     assert main(["up"]) == 1
     assert 'pip install "roost @ git+URL"' in capsys.readouterr().err
+
+
+@pytest.mark.system
+def test_a_device_can_fetch_a_dictionary_without_server_dependencies() -> None:
+    """`roost data import --dictionary` imports this module only when it runs."""
+    missing = " ".join(dependencies(".") - dependencies("deploy/board"))
+    argv = [sys.executable, "-c", IMPORT_MODULES, missing, "roost.client.tabular.dictionaries"]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stdout) == (0, ""), result.stderr

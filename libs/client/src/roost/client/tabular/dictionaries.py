@@ -14,7 +14,6 @@ from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutErr
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import fetch_model_catalog
-from roost.protocol.round.formats.tensorfile import read_header
 from roost.protocol.round.messages import ModelLine
 from roost.protocol.round.published_dictionaries import DICTIONARY_KEY, DICTIONARY_SUFFIX
 from roost.protocol.task.presence import Presence
@@ -22,11 +21,11 @@ from roost.tables.dictionary.table_schema import format_table_schema, parse_tabl
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
 from roost.tables.public_columns import DataDictionary
 from roost.wire.name_lists import abbreviate_names
-from roost.wire.refusal import RejectedError
 
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}"
 REFERENCE: Final = re.compile(rf"({_NAME})(?:@([0-9]{{1,9}}))?")
 _MAX_BYTES: Final = 700_000
+_LENGTH_BYTES: Final = 8
 
 
 def is_dictionary_model(name: str) -> bool:
@@ -105,9 +104,11 @@ def fetch_dictionary(wire: BrokerConnection, reference: str, timeout_s: float) -
             "runs `roost data dictionary publish`"
         )
     content = wire.fetch_prefix(versions[-1].topic, 3 * _MAX_BYTES, timeout_s)
+    # The shared parser of safetensors headers needs NumPy, which a device may lack.
+    end = _LENGTH_BYTES + int.from_bytes(content[:_LENGTH_BYTES], "little")
     try:
-        schema = json.loads(read_header(content).metadata[DICTIONARY_KEY])
-    except (RejectedError, ValueError, LookupError, TypeError, RecursionError) as error:
+        schema = json.loads(json.loads(content[_LENGTH_BYTES:end])["__metadata__"][DICTIONARY_KEY])
+    except (ValueError, LookupError, TypeError, RecursionError) as error:
         raise RoostError(f"{versions[-1].topic} is not a data dictionary") from error
     return replace(parse_table_schema(schema), reference=f"{name}@{versions[-1].version}")
 
