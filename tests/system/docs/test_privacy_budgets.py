@@ -127,6 +127,8 @@ def test_budget_is_enforced_for_the_documented_script(owner: Owner) -> None:
     )
     wait_until(lambda: "own" in owner.run("roost device list"), deadline_s=2 * DEADLINE_S)
     start = "roost experiment start --program own --rounds 2"
+    # The proplet polls its programs and its policies separately.
+    wait_until(lambda: "policy does not allow" not in owner.try_run(f"{start} --dry-run")[1])
     assert "requires differential privacy; add --epsilon" in owner.try_run(start)[1]
     assert "2 of 2 rounds, epsilon 2\n" in owner.run(f"{start} --epsilon 2")
     assert json.loads(owner.run("roost data budget --mount train --json"))["spent"] == 2
