@@ -106,7 +106,7 @@ def test_three_codings_give_the_pooled_model_after_a_server_restart(tmp_path):
             devices.callback(devices.enter_context(start(folder, join)).terminate)
         pooled = write_exports(tmp_path)
         run(tmp_path, "roost user add alice --role analyst")
-        [alice] = tmp_path.rglob("alice.env")
+        alice = tmp_path / ".roost/broker/people/alice.env"
         wait_for_presences(tmp_path, b'"sums"')
         partners = "".join(run(folder, SHELL["fingerprint"]) for folder in folders)
         for folder in folders:
