@@ -75,16 +75,21 @@ def feature_table() -> str:
 
 def model_type_table() -> str:
     """Return one row for each model type, with the way to get such a model."""
-    rows = [(each.title, f"`{each.name}`", each.origin) for each in MODEL_TYPES]
+    rows = [
+        (model_type.title, f"`{model_type.name}`", model_type.origin) for model_type in MODEL_TYPES
+    ]
     return markdown(("Model type", "Architecture", "Created by"), rows)
 
 
 def model_type_conflict_table() -> str:
     """Return the reason for every conflict that a model type declares."""
     rows = [
-        (f"{each.title} + {' or '.join(option.title for option in item.options)}", item.reason)
-        for each in MODEL_TYPES
-        for item in each.conflicts
+        (
+            f"{model_type.title} + {' or '.join(option.title for option in item.options)}",
+            item.reason,
+        )
+        for model_type in MODEL_TYPES
+        for item in model_type.conflicts
     ]
     return markdown(("Pair", "Reason"), rows)
 
@@ -102,8 +107,8 @@ def note_table() -> str:
     """Return the conditions and limits of pairs that combine."""
     rows = [(f"{first.title} + {second.title}", note) for (first, second), note in NOTES.items()]
     rows += [
-        (f"{each.title} + {feature.title}", note)
-        for each in MODEL_TYPES
-        for feature, note in each.notes.items()
+        (f"{model_type.title} + {feature.title}", note)
+        for model_type in MODEL_TYPES
+        for feature, note in model_type.notes.items()
     ]
     return markdown(("Pair", "Note"), rows)

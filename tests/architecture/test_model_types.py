@@ -71,7 +71,7 @@ def _has_name(node: ast.AST) -> bool:
             operands = [node.value]
         case _:
             return False
-    return any(isinstance(each, ast.Constant) and each.value in NAMES for each in operands)
+    return any(isinstance(item, ast.Constant) and item.value in NAMES for item in operands)
 
 
 def test_only_a_types_own_modules_branch_on_it():

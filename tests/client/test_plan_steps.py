@@ -157,7 +157,7 @@ class Site:
         self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
 
     def take_steps(self):
-        """Return the steps since the last call. A survey begins with fit checks of its own."""
+        """Return the steps since the last call. A survey begins with separate fit checks."""
         steps, self.seen = [step for step, _ in itertools.groupby(self.seen)], []
         if Step.SURVEY_TABLES in steps and steps[0] is Step.CHECK_TABLES:
             del steps[0]

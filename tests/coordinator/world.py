@@ -405,10 +405,10 @@ class World:
             return
         all_ = list(participants.values())
         assert round_.tally.invited >= len(all_)
-        assert round_.tally.updates == sum(each.accepted is not None for each in all_)
-        assert round_.tally.held == sum(each.held is not None for each in all_)
-        assert round_.tally.failures == sum(each.failed is not None for each in all_)
-        assert round_.tally.out == sum(each.cannot_contribute for each in all_)
+        assert round_.tally.updates == sum(member.accepted is not None for member in all_)
+        assert round_.tally.held == sum(member.held is not None for member in all_)
+        assert round_.tally.failures == sum(member.failed is not None for member in all_)
+        assert round_.tally.out == sum(member.cannot_contribute for member in all_)
         assert set(round_.diagnostics.first_failed) <= {
             who for who, participant in participants.items() if participant.failed
         }

@@ -171,7 +171,7 @@ def test_revoked_phone_is_reported_offline_before_its_presence_is_cleared() -> N
     made.do(phone_status(1.0))
     made.published.clear()
     made.do(RevocationRequested(2.0, "phone"))
-    last, cleared = (each.payload for each in made.published if each.topic.endswith("/presence"))
+    last, cleared = (sent.payload for sent in made.published if sent.topic.endswith("/presence"))
     assert (b'"status":"offline"' in last, cleared) == (True, b"")
 
 

@@ -58,7 +58,7 @@ class ModelType:
     """A kind of model, such as an MLP or boosted trees. A subclass overrides what differs.
 
     This class itself is the type of a model about which Roost knows nothing, such as a script's:
-    rounds aggregate its updates, and it has no conflicts of its own.
+    rounds aggregate its updates, and it declares no conflicts.
 
     Attributes:
         name: The `architecture` in the metadata of its models.

@@ -18,7 +18,7 @@ _UNKNOWN: Final = ModelType()
 def find_model_type(architecture: object) -> ModelType:
     """Return the type with a name, as a model's metadata or a request's `architecture` gives it.
 
-    None or an unknown name gives the plain `ModelType`, which has no rules of its own. A complete
+    None or an unknown name gives the plain `ModelType`, which declares no rules. A complete
     request names only a fitted type, because the coordinator runs all other rounds alike.
     """
     return next((known for known in MODEL_TYPES if known.name == architecture), _UNKNOWN)

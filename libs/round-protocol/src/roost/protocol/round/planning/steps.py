@@ -30,7 +30,7 @@ _OLD_GUEST: Final = (
 
 
 class Step(StrEnum):
-    """A step that prepares training. A start runs its steps in this order."""
+    """A step that prepares training. A start runs its steps in the order listed."""
 
     AWAIT_APPROVALS = "await_approvals"
     CREATE_MODEL = "create_model"
