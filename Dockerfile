@@ -27,7 +27,7 @@ ARG PACKAGE=roost-cli
 # Proplets never use external storage.
 RUN --mount=type=cache,target=/root/.cache/uv \
     uv sync --frozen --no-default-groups --no-editable --package "$PACKAGE" \
-    $([ "$PACKAGE" = roost-proplet ] || echo --package roost-chassis --extra postgresql --extra s3)
+    $([ "$PACKAGE" = roost-proplet ] || echo --package roost-chassis --extra alerts --extra postgresql --extra s3)
 # Remove the libraries' tests, stubs, headers, static archives and debug symbols. The shared libraries
 # of NumPy and psycopg were patched after linking, and `strip` breaks them.
 RUN find /opt/roost -depth \( -type d -name tests -o -name "*.pyi" -o -name "*.h" -o -name "*.a" \) -exec rm -r {} + \
