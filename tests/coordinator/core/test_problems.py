@@ -101,16 +101,6 @@ def test_a_round_that_waits_far_longer_than_usual_is_a_problem_until_it_ends(ear
     assert listed(fleet) == []
 
 
-def test_a_round_that_the_model_server_never_completes_is_a_problem():
-    fleet = start(Fleet(), participants=("a", "b"), k_of_n=2, at_least=None)
-    fleet.server_away = True
-    fleet.train("e:0001")
-    fleet.now += 6 * 3600
-    assert listed(fleet) == ["experiment_waiting: has been waiting in a round"]
-    (problem,) = last_list(fleet.effects, COORDINATOR_PROBLEMS).problems
-    assert problem.cause == "round e:0001 is still publishing"
-
-
 @pytest.mark.parametrize("status", [TaskStatus.FAILED, TaskStatus.EXPIRED])
 def test_a_device_that_fails_in_every_round_is_a_problem_until_it_contributes(status):
     fleet = start(Fleet(), participants=("a", "b"), k_of_n=1, at_least=None, rounds=9)

@@ -25,6 +25,7 @@ with server_imports():
     from roost.coordinator.core.external_state import RetentionLimits
     from roost.coordinator.core.handle import CoordinatorCore
     from roost.coordinator.core.problems import ExperimentProblemCode
+    from roost.coordinator.core.round_problems import RoundProblemCode
     from roost.coordinator.settings import CoordinatorSettings
     from roost.protocol.round.topics import OPERATOR, TOPICS
 
@@ -41,7 +42,9 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     spool = UpdateSpool(folder / "spool", lambda: f"{process}-{next(count)}", clock, context.files)
     models = ModelCache(folder / "models", clock, spool.unsynced.add, context.files)
     context.metrics.register_gauges(GAUGES, LABEL, lambda: read_model_gauges(context.state))
-    register_problem_gauge(context.metrics, map(str, ExperimentProblemCode), context.state)
+    register_problem_gauge(
+        context.metrics, [*ExperimentProblemCode, *RoundProblemCode], context.state
+    )
     max_bytes = settings.keep_mb * 1_000_000
     keep = RetentionLimits(
         settings.keep_rounds,

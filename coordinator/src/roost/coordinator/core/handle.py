@@ -196,6 +196,7 @@ _VOLATILE_KINDS: Final[frozenset[str]] = frozenset(
         kinds.TASK,
         kinds.ORPHAN_SINCE,
         kinds.CHECKED_PARTICIPANTS,
+        kinds.STATUS_SINCE,
         round_dispatch.LAST_PUBLICATION,
         kinds.REJECTED_START,
         kinds.UNBOUND,

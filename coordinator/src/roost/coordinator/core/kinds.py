@@ -52,5 +52,7 @@ ORPHAN_SINCE: Final[Kind[float]] = Kind("stray")
 """When a task of each unknown round was first seen."""
 CHECKED_PARTICIPANTS: Final[Kind[int]] = Kind("seen")
 """The number of each round's first participants that have passed its check for presence."""
+STATUS_SINCE: Final[Kind[float]] = Kind("status_since")
+"""When each running round began to aggregate or to publish."""
 FINISHED_TASKS: Final[Kind[tuple[str, ...]]] = Kind("read")
 """The tasks of each model's last round whose updates the devices may discard."""

@@ -10,11 +10,12 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.state import Experiment, Waiting
 from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round.fit.state import FIT
+from roost.coordinator.core.round_problems import find_round_faults
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
 from roost.wire.name_lists import abbreviate_names
 
-SCANNED_KINDS: Final = (kinds.EXPERIMENT,)
+SCANNED_KINDS: Final = (kinds.EXPERIMENT, kinds.ROUND)
 MIN_WAIT_S: Final = 3600.0
 """The shortest wait that counts as unusually long."""
 READINESS_WAIT_S: Final = 86_400.0
@@ -51,6 +52,7 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
         fault = fault or _long_round(state, experiment) or _failing_devices(state, experiment)
         if fault := fault or _lost_datasets(state, experiment) or _skipped_rows(experiment):
             yield fault
+    yield from find_round_faults(state, at)
     status = state.get(STATUS, "")
     for name in status.unadopted if status else ():
         yield Fault(
@@ -176,13 +178,10 @@ def _long_wait(experiment: Experiment) -> Fault | None:
 def _long_round(state: TypedChanges, experiment: Experiment) -> Fault | None:
     """Return the fault of an experiment whose current round takes far longer than usual."""
     round_ = state.get(kinds.ROUND, experiment.current_round or "")
-    if round_ is None or round_.status.final:
+    if round_ is None or not round_.is_collecting_updates:
         return None
     name, durations = experiment.experiment_id, experiment.timing.durations
-    cause, culprits = round_.timing.wait_status, "those devices"
-    if not round_.is_collecting_updates:
-        cause = f"round {round_.round_id} is still {round_.status}"
-        culprits = "the services with `roost doctor`"
+    cause = round_.timing.wait_status
     if cause is None:
         return None
     since = round_.started_at
@@ -194,7 +193,7 @@ def _long_round(state: TypedChanges, experiment: Experiment) -> Fault | None:
         "experiment",
         name,
         "has been waiting in a round",
-        f"Check {culprits}, or cancel the round with `roost experiment stop {name} --now`",
+        f"Check those devices, or cancel the round with `roost experiment stop {name} --now`",
         cause,
         since,
         grace_s,

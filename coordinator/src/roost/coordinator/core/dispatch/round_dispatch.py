@@ -200,6 +200,7 @@ def _finish(context: RoundContext) -> None:
     changes.put(kinds.START_PAYLOAD, round_id, None)
     changes.put(kinds.SHAPES, round_id, None)
     changes.put(kinds.CHECKED_PARTICIPANTS, round_id, None)
+    changes.put(kinds.STATUS_SINCE, round_id, None)
     transfers.forget_transfers(context)
     done = [
         proplet_id

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, SetTimer
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import (
     Average,
     CancelFetches,
@@ -74,6 +75,7 @@ def _open(context: RoundContext) -> None:
 
 
 def _aggregating(context: RoundContext) -> None:
+    context.changes.put(kinds.STATUS_SINCE, context.round.round_id, context.at)
     context.update_group("metrics", objective=declared_objective(context))
     record_pooled_metrics(context)
     round_ = context.round
@@ -109,13 +111,14 @@ def _aggregating(context: RoundContext) -> None:
     _close(context)
 
 
-def _publishing(_context: RoundContext) -> None:
-    """Do nothing when a round enters the publishing status.
+def _publishing(context: RoundContext) -> None:
+    """Record when a round entered the publishing status.
 
     Every step in that status already sends the model.
 
     For an evaluation round, the model server reads the results from the round's state.
     """
+    context.changes.put(kinds.STATUS_SINCE, context.round.round_id, context.at)
 
 
 def _completed(context: RoundContext) -> None:

@@ -113,6 +113,7 @@ PROBLEM_SUBJECTS: Final = {
     "model": EntityKind.MODEL,
     "schedule": EntityKind.SCHEDULE,
     "experiment": EntityKind.EXPERIMENT,
+    "round": EntityKind.ROUND,
 }
 """The kind of entity that a problem is about, by `Problem.kind`. The server itself has none."""
 _REDACTED_TOPICS: Final = topics_with_copies(topic for topic, _ in SOURCE_TOPICS)

@@ -28,3 +28,7 @@ class ProblemCode(StrEnum):
     BACKUP_MISSING = "backup_missing"
     CERTIFICATE_EXPIRING = "certificate_expiring"
     BRIDGE_DOWN = "bridge_down"
+    DATASET_MISSING = "dataset_missing"
+    CLOCK_SKEW = "clock_skew"
+    TASKS_FAILING = "tasks_failing"
+    SCHEDULE_UNMATCHED = "schedule_unmatched"

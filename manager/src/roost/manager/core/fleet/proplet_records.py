@@ -38,6 +38,8 @@ DUPLICATE_ID_FLAG_S: Final = 180.0
 """How long a duplicate id stays flagged. Two running duplicates alternate within seconds."""
 JUMP_S: Final = 240.0
 """The clock change that counts as a jump; longer than telemetry can wait at the broker."""
+MAX_SKEW_S: Final = 300.0
+"""The largest offset of a device's clock that is not a problem."""
 _STARTS: Final = 4
 _LOST_KEPT: Final = 8
 _LOST_CHARS: Final = 200
@@ -115,9 +117,14 @@ def record_input_faults(
 def record_clock_offset(
     changes: ManagerChanges, proplet_id: str, ahead_s: float, at: float
 ) -> None:
-    """Record a jump in a proplet's clock offset, without judging which clock is right."""
+    """Record a large change in a proplet's clock offset, without judging which clock is right."""
     known = changes.get(KNOWN_PROPLET, proplet_id)
-    if known is not None and abs(ahead_s - known.clock_ahead_s) > JUMP_S:
+    if known is None:
+        return
+    was_skewed = abs(known.clock_ahead_s) > MAX_SKEW_S
+    # The two limits differ, so that an offset near one of them is not recorded repeatedly.
+    has_crossed = abs(ahead_s) < JUMP_S if was_skewed else abs(ahead_s) > MAX_SKEW_S
+    if has_crossed or abs(ahead_s - known.clock_ahead_s) > JUMP_S:
         _store(changes, replace(known, clock_ahead_s=ahead_s, clock_since=at), known)
 
 

@@ -6,6 +6,8 @@ from typing import Final
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.manager.core.fleet.device_faults import OFFLINE_GRACE_S, find_device_fault
+from roost.manager.core.problems.device_setup import find_setup_faults
+from roost.manager.core.problems.failing_tasks import find_failing_programs
 from roost.manager.core.problems.schedules import find_schedule_faults
 from roost.manager.core.problems.services import find_service_faults
 from roost.manager.core.problems.tasks import find_failed_updates, find_waiting_tasks
@@ -41,6 +43,8 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
     yield from find_failed_updates(state, at)
     yield from find_waiting_tasks(state)
     yield from find_schedule_faults(state)
+    yield from find_setup_faults(state, at)
+    yield from find_failing_programs(state, at)
 
 
 def _find_input_faults(device: str, known: KnownProplet) -> Iterator[Fault]:

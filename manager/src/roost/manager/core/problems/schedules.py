@@ -6,17 +6,19 @@ from typing import Final
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.manager.core.schedule_planning import FailedRuns, Schedule
-from roost.manager.core.states import SCHEDULE
+from roost.manager.core.states import KNOWN_PROPLET, SCHEDULE
 from roost.protocol.task.failure_remedies import suggest_remedy
+from roost.protocol.task.presence import matches_labels
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.state import TaskStatus
+from roost.wire.name_lists import abbreviate_names
 
 LONG_RUN_S: Final = 300.0
 """How long a run may take before the runs that it displaces are a problem."""
 
 
 def find_schedule_faults(state: TypedChanges) -> Iterator[Fault]:
-    """Yield a fault for each schedule that cannot be planned, or fails or skips its runs."""
+    """Yield a fault for each schedule that cannot run, or fails or skips its runs."""
     for id_, schedule in state.all(SCHEDULE).items():
         if schedule.paused:
             continue
@@ -24,6 +26,13 @@ def find_schedule_faults(state: TypedChanges) -> Iterator[Fault]:
             code = ProblemCode.SCHEDULE_INVALID
             fix = f"Replace it with `roost schedule add {id_}`, its options and the right times"
             yield Fault(code, "schedule", id_, "does not run", fix, schedule.problem)
+        elif (cause := _describe_missing_devices(state, schedule)) is not None:
+            fix = (
+                "Enroll or label a device, which `roost device list` shows, or replace the "
+                f"schedule with `roost schedule add {id_}`, its options and the right --on"
+            )
+            code = ProblemCode.SCHEDULE_UNMATCHED
+            yield Fault(code, "schedule", id_, "targets a device that does not exist", fix, cause)
         elif (failed := _failed_runs(schedule)) is not None:
             device = f" on {failed.proplet}" if failed.proplet else ""
             text = f"fails{device}" + (f", {failed.count} times in a row" * (failed.count > 1))
@@ -35,6 +44,20 @@ def find_schedule_faults(state: TypedChanges) -> Iterator[Fault]:
             yield Fault(code, "schedule", id_, text, fix, failed.cause, failed.since)
         elif (skipping := _skipped_run(state, schedule)) is not None:
             yield skipping
+
+
+def _describe_missing_devices(state: TypedChanges, schedule: Schedule) -> str | None:
+    """Name the devices or labels that a schedule needs and the fleet lacks; None if it has all."""
+    request, fleet = schedule.request, state.all(KNOWN_PROPLET)
+    several = request.proplets if isinstance(request.proplets, tuple) else ()
+    if unknown := [name for name in (request.proplet, *several) if name and name not in fleet]:
+        return f"no enrolled device is named {abbreviate_names(unknown)}"
+    wanted = request.selector
+    if not wanted or any(
+        matches_labels(wanted, k.labeled_card.effective_labels) for k in fleet.values()
+    ):
+        return None
+    return f"no device has {', '.join(f'{name}={value}' for name, value in wanted.items())}"
 
 
 def _skipped_run(state: TypedChanges, schedule: Schedule) -> Fault | None:
