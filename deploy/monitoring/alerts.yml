@@ -70,17 +70,17 @@ groups:
           summary: "{{ $labels.instance }} abandoned an event or effect: {{ $labels.event }}"
           description: "Report this with the log lines"
       - alert: RoostRoundFailed
-        expr: 'increase(roost_events_total{event="round.failed"}[10m]) > 0 or (roost_events_total{event="round.failed"} unless roost_events_total{event="round.failed"} offset 10m) > 0'
+        expr: 'increase(roost_events_total{event="round.failed", reason!="cancelled"}[10m]) > 0 or (roost_events_total{event="round.failed", reason!="cancelled"} unless roost_events_total{event="round.failed", reason!="cancelled"} offset 10m) > 0'
         labels: {severity: warning}
         annotations:
           summary: "A round failed: {{ $labels.reason }}"
           description: "`roost round show` shows which participants failed, and why"
       - alert: RoostExperimentFailed
-        expr: 'increase(roost_events_total{event="experiment.failed"}[10m]) > 0 or (roost_events_total{event="experiment.failed"} unless roost_events_total{event="experiment.failed"} offset 10m) > 0'
+        expr: 'roost_problems{code="experiment_failed"} > 0'
         labels: {severity: warning}
         annotations:
           summary: "An experiment failed"
-          description: "`roost experiment list` shows which one, and why"
+          description: "`roost status` shows which one, and why"
       - alert: RoostCandidateRejected
         expr: 'increase(roost_events_total{event="promotion.rejected"}[10m]) > 0 or (roost_events_total{event="promotion.rejected"} unless roost_events_total{event="promotion.rejected"} offset 10m) > 0'
         labels: {severity: warning}
@@ -109,8 +109,9 @@ groups:
         annotations:
           summary: "No process of {{ $labels.service }} is the leader"
           description: "Check PostgreSQL; `/healthz` shows what the standbys are waiting for"
+      # RoostBoardAway, RoostExperimentFailed and RoostServiceDown report the excluded problems.
       - alert: RoostProblem
-        expr: 'roost_problems{code!="device_offline"} > 0'
+        expr: 'roost_problems{code!~"device_offline|experiment_failed"} > 0 unless (roost_problems{code="server_down"} and on () up{job="roost"} == 0)'
         for: 10m
         labels: {severity: warning}
         annotations:

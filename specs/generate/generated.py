@@ -105,8 +105,8 @@ def all_parts() -> Mapping[str, Callable[[], str]]:
     parts: dict[str, Callable[[], str]] = {
         "topics of blobs": partial(topic_table, BLOB_TOPICS),
         "topics of services": partial(topic_table, SERVICE_TOPICS),
-        "topics of tasks": partial(topic_table, TASK_TOPICS),
-        "topics of rounds": partial(topic_table, ROUND_TOPICS, {"ProblemList": "task-protocol.md"}),
+        "topics of tasks": partial(topic_table, TASK_TOPICS, {"ProblemList": "wire.md"}),
+        "topics of rounds": partial(topic_table, ROUND_TOPICS, {"ProblemList": "wire.md"}),
         "topics of phones": partial(topic_table, PHONE_TOPICS),
         "strategies": strategy_table,
         "features": compatibility.feature_table,

@@ -176,7 +176,8 @@ MAY_READ = {
     | {"fl/rounds/start", "fl/rounds/evaluate", "meters/north/check",
        "fl/models/production/global_model",
        "proplets/manager-fwd/tasks/r1:p1/report", "proplets/manager/presence",
-       "blobs/manager/" + "a" * 64 + "/0", "services/manager/log-level"},
+       "blobs/manager/" + "a" * 64 + "/0", "services/manager/log-level",
+       "services/p1/heartbeat", "services/p1/problems"},
     "manager-fwd": {"fl/rounds/r1/updates/p1", "fl/rounds/r1/total", "meters/north/results/p1",
                     "fl/rounds/r1/updates/manager"},
 }  # fmt: skip

@@ -75,7 +75,7 @@ class _Host:
     def start(self):
         context = SimpleNamespace(session=self.session, clock=lambda: self.at)
         self.monitor = host_problems.HostProblemMonitor(
-            context, HOST_PROBLEMS, self.file, lambda _at: self.faults,
+            context, HOST_PROBLEMS.template, self.file, lambda _at: self.faults,
             deliver=self.alerts.append, alert_after_s=60,
         )  # fmt: skip
 

@@ -2,15 +2,13 @@
 
 from contextlib import nullcontext
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 from roost.cli.commands import status as command
-from roost.client.mqtt.broker_discovery import LocalInstance
-from roost.site import status
 from roost.site.context import SiteContext
 from roost.site.lockout import Lockout
-from roost.site.status import DOWN, RUNNING, ServedModel, SiteStatus
+from roost.site.service_status import DOWN, RUNNING
+from roost.site.status import ServedModel, SiteStatus
 from roost.wire.problems import Problem, ProblemList
 
 from tests.support.ports import free_port
@@ -66,14 +64,3 @@ def test_alerts_that_a_restore_turned_off_are_a_warning() -> None:
     site = replace(HEALTHY, restored="these options are off since the restore: alert_url")
     assert (HEALTHY.is_healthy, site.is_healthy) == (True, False)
     assert command.format_status(site).endswith(f"warning     {site.restored}")
-
-
-def test_only_the_services_that_roost_up_started_must_respond(state, monkeypatch) -> None:
-    """A bridge or dashboard that was turned off is not missed, but a dead sum server is."""
-    replies = [SimpleNamespace(service=name) for name in ("manager", "coordinator", "model-server")]
-    monkeypatch.setattr(status, "ping_services", lambda *_: replies)
-    connection = SimpleNamespace(retained=lambda _topic: object())
-    with state.locked():
-        state.write_instance(LocalInstance(1, "", "embedded", 1, 0, {"ROOST_PHONE_PORT": 8470}))
-        services = status._ping(connection, status._started_services(state))
-    assert [name for name, value in services.items() if value != RUNNING] == ["sum-server"]

@@ -2,26 +2,49 @@
 rule_files: [../../deploy/monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
-  - name: the first and a later failed experiment, but no completed one
+  - name: a failed experiment alerts at once and only once, until its problem ends
     interval: 1m
     input_series:
-      - series: roost_events_total{instance="c", event="experiment.failed"}
-        values: _x5 1x24 2x30
-      - series: roost_events_total{instance="c", event="experiment.completed"}
-        values: 1+1x60
+      - series: roost_problems{instance="c", code="experiment_failed"}
+        values: 0x4 1x20 0x30
     alert_rule_test:
       - {eval_time: 4m, alertname: RoostExperimentFailed}
       - &failed
         eval_time: 6m
         alertname: RoostExperimentFailed
         exp_alerts:
-          - exp_labels: {instance: c, event: experiment.failed, severity: warning}
+          - exp_labels: {instance: c, code: experiment_failed, severity: warning}
             exp_annotations:
               summary: An experiment failed
-              description: "`roost experiment list` shows which one, and why"
-      - {eval_time: 25m, alertname: RoostExperimentFailed}
-      - {<<: *failed, eval_time: 32m}
-      - {eval_time: 50m, alertname: RoostExperimentFailed}
+              description: "`roost status` shows which one, and why"
+      - {<<: *failed, eval_time: 24m}
+      - {eval_time: 24m, alertname: RoostProblem}
+      - {eval_time: 30m, alertname: RoostExperimentFailed}
+
+  - name: a cancelled round is no failure
+    interval: 1m
+    input_series:
+      - series: roost_events_total{instance="c", event="round.failed", reason="cancelled"}
+        values: _x4 1x10
+    alert_rule_test:
+      - {eval_time: 6m, alertname: RoostRoundFailed}
+
+  - name: a silent service is a problem only if Prometheus does not miss it too
+    interval: 1m
+    input_series:
+      - series: roost_problems{instance="m", code="server_down"}
+        values: 1x40
+      - series: up{instance="c", job="roost"}
+        values: 0x15 1x25
+    alert_rule_test:
+      - {eval_time: 14m, alertname: RoostProblem}
+      - eval_time: 30m
+        alertname: RoostProblem
+        exp_alerts:
+          - exp_labels: {instance: m, code: server_down, severity: warning}
+            exp_annotations:
+              summary: "Roost has an open problem: server_down"
+              description: "`roost status` shows its subject and the fix"
 
   - name: accuracy that falls across a failover, but no noise or short dip
     interval: 1m

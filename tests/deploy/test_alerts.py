@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.metrics import Metrics
+from roost.chassis.problems import gauge
 from roost.coordinator.adapters import learning_metrics
-from roost.protocol.round.messages import ExperimentStatus
+from roost.coordinator.core.problems import ExperimentProblemCode
+from roost.protocol.task.problem_codes import ProblemCode
 
 from tests.support.programs import require_program
 
@@ -31,14 +33,17 @@ def test_the_cases_use_series_that_services_export() -> None:
     metrics = Metrics()
     model = dict.fromkeys(learning_metrics.GAUGES, 1.0)
     metrics.register_gauges(learning_metrics.GAUGES, learning_metrics.LABEL, lambda: {"m": model})
-    metrics.events.labels("experiment.failed", "").inc()
+    metrics.events.labels("round.failed", "").inc()
+    metrics.register_gauges(gauge.GAUGES, gauge.LABEL, lambda: {"c": {gauge.NAME: 0.0}})
     exported = {
         sample.name: {*sample.labels, "instance", "service"}  # Prometheus adds these two.
         for family in metrics.registry.collect()
         for sample in family.samples
     }
+    exported["up"] = {"instance", "job"}
     series = re.findall(r"series: (\w+)\{(.*)\}", CASES.read_text())
     assert series
     for name, labels in series:
         assert set(re.findall(r"(\w+)=", labels)) <= exported[name]
-    assert set(re.findall(r"event=\"experiment\.(\w+)", CASES.read_text())) <= set(ExperimentStatus)
+    codes = {*ProblemCode, *ExperimentProblemCode}
+    assert set(re.findall(r'code="(\w+)', CASES.read_text())) <= codes

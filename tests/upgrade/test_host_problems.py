@@ -16,7 +16,12 @@ def test_recorded_problem_stays_open_and_its_alert_is_delivered(tmp_path):
     file, delivered = tmp_path / FILE_NAME, []
     file.write_text(RECORD)
     monitor = HostProblemMonitor(
-        Mock(), HOST_PROBLEMS, file, lambda _at: (), deliver=delivered.append, alert_after_s=60
+        Mock(),
+        HOST_PROBLEMS.template,
+        file,
+        lambda _at: (),
+        deliver=delivered.append,
+        alert_after_s=60,
     )
     monitor.send_alerts()
     (entry,) = monitor.problems().entries

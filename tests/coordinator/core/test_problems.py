@@ -55,12 +55,23 @@ def test_failed_nights_are_one_problem_until_a_round_completes():
     assert (listed(fleet), "no longer" in cleared) == ([], True)
 
 
-def test_failed_rounds_outlast_their_experiment_by_a_day():
-    fleet = start_nightly(rounds=1)
-    run_night(fleet, 10, "crashes")
-    assert (fleet.experiment("e").state, len(listed(fleet))) == ("failed", 1)
+def test_failed_rounds_outlast_their_completed_experiment_by_a_day():
+    fleet = start_nightly(rounds=2)
+    run_night(fleet, 10, "trains")
+    run_night(fleet, 11, "crashes")
+    assert (fleet.experiment("e").state, len(listed(fleet))) == ("completed", 1)
     fleet.now += DAY
     assert listed(fleet) == []
+
+
+def test_failed_rounds_that_fail_their_experiment_are_not_reported_as_cleared():
+    """WIRE-102."""
+    fleet = start_nightly(rounds=2)
+    run_night(fleet, 10, "crashes")
+    listed(fleet)
+    run_night(fleet, 11, "crashes")
+    assert [line.partition(":")[0] for line in listed(fleet)] == ["experiment_failed"]
+    assert ["no longer" in alert.text for alert in fleet.effects_of(SendAlert)] == [False, False]
 
 
 def test_stopping_an_experiment_clears_its_problem():

@@ -4,10 +4,11 @@ from dataclasses import replace
 from itertools import combinations, combinations_with_replacement
 
 import pytest
-from roost.coordinator.core.effects import SendAlert
+from roost.chassis.pending_changes import TypedChanges
 from roost.coordinator.core.events import FleetPageRead, PropletPresenceCleared, SecureSumFinished
 from roost.coordinator.core.experiment.differencing import find_exposure
 from roost.coordinator.core.planning import removed_devices
+from roost.coordinator.core.problems import find_faults
 from roost.protocol.task.presence import CLEANUP_PROPERTY
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
@@ -51,9 +52,8 @@ def test_experiment_that_needs_a_removed_device_fails_at_once_with_the_command_t
     advice = "it needs the removed device c; continue with `roost experiment resume e --on a,b`"
     assert (state.state, state.message, state.measuring) == ("failed", advice, False)
     assert state.removed_devices == ("c",)
-    assert [alert.text for alert in fleet.effects_of(SendAlert)] == [
-        f"experiment e failed: {advice}"
-    ]
+    (fault,) = find_faults(TypedChanges(fleet.states), fleet.now)
+    assert (fault.cause, "resume" in fault.fix) == (advice, False)
     assert "c: proplet_removed" in fleet.outcome("e:0002").message
 
 

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 from roost.chassis.core import TimerFired
 from roost.chassis.effects import Publish
-from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentResumeRequested,
@@ -108,14 +107,6 @@ def test_failed_experiment_finishes_its_rounds_under_new_ids_and_keeps_its_curve
     assert (state.rounds_replaced, state.rounds_failed, state.message) == (1, None, None)
     curve = ExperimentCurve.decode(fleet.published_on("fl/experiments/e/curve/0")[-1])
     assert [point.outcome for point in curve.points] == ["completed", "failed", *["completed"] * 2]
-
-
-def test_failure_in_mid_run_sends_one_alert_with_the_resume_command():
-    """EXP-003."""
-    (alert,) = time_out(play(started(), evaluation=SCORE)).effects_of(SendAlert)
-    assert alert.text.startswith("experiment e failed: round e:0002")
-    assert alert.text.endswith("continue with `roost experiment resume e`")
-    assert not started(k_of_n=5).effects_of(SendAlert), "its user is still there"
 
 
 def test_best_version_is_scored_again_after_the_data_has_changed():

@@ -3,7 +3,8 @@
 import json
 
 import pytest
-from roost.coordinator.core.effects import FetchInitialModel, PublishModel, SendAlert, Tidy
+from roost.chassis.pending_changes import TypedChanges
+from roost.coordinator.core.effects import FetchInitialModel, PublishModel, Tidy
 from roost.coordinator.core.events import (
     EvaluationArrived,
     ExperimentRequested,
@@ -14,6 +15,7 @@ from roost.coordinator.core.events import (
     PropletPresenceReceived,
 )
 from roost.coordinator.core.external_state import PropletCapabilities
+from roost.coordinator.core.problems import find_faults
 from roost.coordinator.core.submission import handlers
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelLine, RefusedPublish
 from roost.protocol.round.planning.base_version import ProjectRun, choose_model
@@ -186,13 +188,14 @@ def test_rejection_and_expiry_fail_and_free_the_id():
     assert "c: cannot receive" in fleet().report("c", "pending", runtimes=()).submit().message
 
 
-def test_failure_before_the_first_round_sends_an_alert():
+def test_failure_before_the_first_round_is_a_problem():
     """EXP-003. Regression: nobody was told, although the user need not wait for the owners."""
     study = fleet().submit()
-    assert not study.effects_of(SendAlert)
-    (alert,) = study.report("b", "rejected").effects_of(SendAlert)
-    assert "b: rejected by the owner" in alert.text
-    assert alert.text.endswith("After a fix, start it again")
+    assert not any(f.is_urgent for f in find_faults(TypedChanges(study.states), study.now))
+    study.report("b", "rejected")
+    (fault,) = find_faults(TypedChanges(study.states), study.now)
+    assert "b: rejected by the owner" in fault.cause
+    assert fault.fix.startswith("After a fix, start it again")
 
 
 def test_lost_deliveries_are_named(monkeypatch):

@@ -90,7 +90,6 @@ def test_bad_content_is_rolled_back_and_withheld_from_new_devices(world):
     world.core = ManagerCore(alert_after_s=600)
     publish(world, "2")
     crash(world)
-    assert world.asked[-1].what == "rolled back an update"
     assert world.state("s")["update"]["state"] == "rolled_back"
     world.restart()
     world.connect()

@@ -9,8 +9,8 @@ from roost.chassis.server_imports import server_imports
 
 with server_imports():
     from roost.chassis.alerts import AlertChannels
+    from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
     from roost.chassis.machine_limits import known_proplet_limit
-    from roost.chassis.problems.gauge import register_problem_gauge
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.coordinator.adapters.audit import audit
     from roost.coordinator.adapters.effect_handlers import EffectHandlers
@@ -18,16 +18,14 @@ with server_imports():
     from roost.coordinator.adapters.learning_metrics import GAUGES, LABEL, read_model_gauges
     from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.coordinator.adapters.model_cache import ModelCache
-    from roost.coordinator.adapters.problems import experiment_problems, send_alert
+    from roost.coordinator.adapters.problems import experiment_problems, monitor_host, send_alert
     from roost.coordinator.adapters.update_spool import UpdateSpool
     from roost.coordinator.core.aggregation.strategy_loader import add_strategy_directory
     from roost.coordinator.core.effects import SendAlert
     from roost.coordinator.core.external_state import RetentionLimits
     from roost.coordinator.core.handle import CoordinatorCore
-    from roost.coordinator.core.problems import ExperimentProblemCode
-    from roost.coordinator.core.round_problems import RoundProblemCode
     from roost.coordinator.settings import CoordinatorSettings
-    from roost.protocol.round.topics import OPERATOR, TOPICS
+    from roost.protocol.round.topics import COORDINATOR, OPERATOR, TOPICS
 
 _WORKERS: Final = 24
 """Concurrent effects. Downloads must leave enough for aggregating and publishing."""
@@ -42,9 +40,6 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     spool = UpdateSpool(folder / "spool", lambda: f"{process}-{next(count)}", clock, context.files)
     models = ModelCache(folder / "models", clock, spool.unsynced.add, context.files)
     context.metrics.register_gauges(GAUGES, LABEL, lambda: read_model_gauges(context.state))
-    register_problem_gauge(
-        context.metrics, [*ExperimentProblemCode, *RoundProblemCode], context.state
-    )
     max_bytes = settings.keep_mb * 1_000_000
     keep = RetentionLimits(
         settings.keep_rounds,
@@ -65,6 +60,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         separate_scores=settings.generated_acl,
     )
     alerts = AlertChannels(settings.alert_command, settings.alert_url, clock, context.stopping.wait)
+    servers = HeartbeatWatcher(context, COORDINATOR)
     return ServiceComponents(
         core=CoordinatorCore(keep, settings.retry_pause_s),
         decode=FleetPageDecoder(
@@ -76,9 +72,13 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         auditor=audit,
         performers={**performers.table(), SendAlert: partial(send_alert, settings, alerts)},
         workers=_WORKERS,
+        background=(
+            HeartbeatSender(context, COORDINATOR, folder),
+            monitor_host(context, settings, alerts, servers),
+        ),
         before_commit=spool.unsynced.sync_all,
         topics=TOPICS,
-        problems=experiment_problems(settings),
+        problems=experiment_problems(settings, servers.was_silent),
     )
 
 

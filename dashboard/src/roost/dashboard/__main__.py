@@ -8,6 +8,7 @@ from typing import Final
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.heartbeats import HeartbeatSender
     from roost.chassis.service import (
         PeriodicTask,
         ServiceComponents,
@@ -76,6 +77,7 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
             WebServer(web, listening, watch.wait_for_retained, public),
             PeriodicTask(_SWEEP_INTERVAL_S, "sweeper", watch.resync_retained),
             PeriodicTask(_CONNECTION_CHECK_S, "connection", watch.check_connection),
+            HeartbeatSender(context, NAME, is_optional=True),
         ),
     )
 

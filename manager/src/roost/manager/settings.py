@@ -60,6 +60,12 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         description="folder whose lack of a daily backup is reported as a problem; `roost up "
         "--backups` sets it",
     )
+    watched_services: str = Field(
+        default="",
+        pattern=r"^([a-z][a-z-]{0,31}(,[a-z][a-z-]{0,31})*)?$",
+        description="comma-separated services that are reported as a problem while they do not "
+        "respond; default: each service that has run on the site; `roost up` sets it",
+    )
     forwarder_username: str | None = Field(
         default=None,
         description="username of the forwarding connection; default: the manager's username plus "
@@ -69,6 +75,11 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         default=None,
         description="password of the forwarding connection; default: the manager's password",
     )
+
+    @property
+    def site_services(self) -> tuple[str, ...] | None:
+        """The services that the site must run, or None if they are not listed."""
+        return tuple(self.watched_services.split(",")) if self.watched_services else None
 
     @property
     def binding_layers(self) -> BindingLayers:

@@ -6,6 +6,7 @@ import sys
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.heartbeats import HeartbeatSender
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.model_server.adapters.audit import audit
     from roost.model_server.adapters.effect_handlers import EffectHandlers
@@ -42,6 +43,7 @@ def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComp
         auditor=audit,
         performers=performers.table(),
         workers=_LANES,
+        background=(HeartbeatSender(context, OWNER, settings.state_dir),),
     )
 
 

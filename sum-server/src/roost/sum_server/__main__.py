@@ -6,6 +6,7 @@ import sys
 from roost.chassis.import_gc import gc_paused_for_imports
 
 with gc_paused_for_imports():
+    from roost.chassis.heartbeats import HeartbeatSender
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.transfer.file_publisher import FilePublisher
     from roost.chassis.transfer.transport import MqttTransport
@@ -63,6 +64,7 @@ def build(settings: SumServerSettings, context: ServiceContext) -> ServiceCompon
             Tidy: tidy,
         },
         workers=WORKERS,
+        background=(HeartbeatSender(context, OWNER, settings.state_dir, is_optional=True),),
         before_commit=files.unsynced.sync_all,
         topics=TOPICS,
     )

@@ -253,10 +253,15 @@ def list_(call: CommandContext) -> None:
 )
 @with_broker_options
 def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> int:
-    """Stop an experiment after its current round, or while it waits."""
+    """Stop an experiment after its current round, or while it waits.
+
+    Stopping a failed experiment dismisses it from the open problems. You can still resume it.
+    """
     with call.connect() as connection:
         state = stop_experiment(connection, experiment_id, reason, call.timeout_s, now=now)
     call.out.result(state, "\n".join([format_experiment(state), *format_ignored_fields(state)]))
+    if state.dismissed:
+        call.out.note("the failure is dismissed, so it is no longer an open problem")
     if running_fit(state) and not now:
         call.out.note(
             f"the fit runs to its end; `roost experiment stop {experiment_id} --now` interrupts it"

@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
 from roost.coordinator.core import kinds
+from roost.coordinator.core.experiment import failures
 from roost.coordinator.core.experiment.state import Experiment, Waiting
 from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round.fit.state import FIT
@@ -27,7 +28,7 @@ FIT_WAIT_S: Final = 300.0
 USUAL_ROUNDS: Final = 3
 """A wait must also outlast this many of the experiment's longest recent rounds."""
 ENDED_FOR_S: Final = 86_400.0
-"""How long failed rounds remain a problem after they have ended their experiment."""
+"""How long failed rounds remain a problem after their experiment has completed."""
 MIN_DEVICE_FAILURES: Final = 2
 """This many failures of one device in a row are unlikely to be a coincidence."""
 _MIN_SKIPPED_ROWS: Final = 5
@@ -38,6 +39,7 @@ _MAX_NAMES_SHOWN: Final = 5
 class ExperimentProblemCode(StrEnum):
     """A type of problem of an experiment or a model."""
 
+    EXPERIMENT_FAILED = "experiment_failed"
     ROUNDS_FAILING = "rounds_failing"
     EXPERIMENT_WAITING = "experiment_waiting"
     PARTICIPANTS_FAILING = "participants_failing"
@@ -53,6 +55,18 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
         if fault := fault or _lost_datasets(state, experiment) or _skipped_rows(experiment):
             yield fault
     yield from find_round_faults(state, at)
+    for experiment, age_s in failures.list_open_failures(state, at):
+        yield Fault(
+            ExperimentProblemCode.EXPERIMENT_FAILED,
+            "experiment",
+            experiment.experiment_id,
+            "has failed, and has not run",
+            _add_class_advice(experiment, failures.suggest_remedy(experiment)),
+            failures.describe_cause(experiment),
+            at - age_s,
+            has_own_alert=experiment.failure is None,
+            is_urgent=True,
+        )
     status = state.get(STATUS, "")
     for name in status.unadopted if status else ():
         yield Fault(
@@ -136,7 +150,7 @@ def _lost_datasets(state: TypedChanges, experiment: Experiment) -> Fault | None:
 
 def _failing_rounds(experiment: Experiment, at: float) -> Fault | None:
     failed = experiment.failed_rounds
-    if failed is None or experiment.status is ExperimentStatus.STOPPED:
+    if failed is None or experiment.status in (ExperimentStatus.STOPPED, ExperimentStatus.FAILED):
         return None
     if experiment.status.final and at - failed.last_at >= ENDED_FOR_S:
         return None

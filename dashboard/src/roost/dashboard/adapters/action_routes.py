@@ -215,7 +215,7 @@ def _preview_experiment(watch: LiveModelDep, body: ExperimentBody) -> Disclosure
 @router.post(
     "/experiments/{experiment_id}/stop",
     response_model=ExperimentItem,
-    summary="Stop an experiment after its current round, or now",
+    summary="Stop an experiment after its current round or now, or dismiss its failure",
 )
 def _stop(
     watch: LiveModelDep, experiment_id: str, body: ExperimentStopOptions | None = None

@@ -14,7 +14,6 @@ from roost.chassis.files import write_atomic
 from roost.chassis.problems.records import Fault, OpenProblems
 from roost.chassis.problems.tracker import CheckTimes, track
 from roost.chassis.service import BackgroundComponent, PeriodicTask, ServiceContext
-from roost.wire.topic import Topic
 
 FILE_NAME: Final = "host-problems.json"
 CHECK_INTERVAL_S: Final = 5.0
@@ -38,7 +37,7 @@ class HostProblemMonitor(BackgroundComponent):
     def __init__(
         self,
         context: ServiceContext,
-        topic: Topic,
+        topic: str,
         file: Path,
         find_faults: Callable[[float], Iterable[Fault]],
         *,
@@ -104,9 +103,7 @@ class HostProblemMonitor(BackgroundComponent):
         payload = self.problems().message().encode()
         if (generation, payload) != self._published:
             self._published = generation, payload
-            self._session.publish(
-                Publish(self._topic.template, payload, retain=True, durable=False)
-            )
+            self._session.publish(Publish(self._topic, payload, retain=True, durable=False))
 
     def send_alerts(self) -> None:
         """Deliver the pending alerts in order."""

@@ -100,6 +100,7 @@ class ServiceContext:
         files: The storage of the files that the state refers to.
         refresh_ca: Fetches the site's CA, in case it has been renewed.
         subscribe_states: Subscribes to more retained topics, whose messages go to ``decode``.
+        is_stop_requested: Returns whether SIGTERM or SIGINT is the cause of the shutdown.
     """
 
     session: Session
@@ -121,6 +122,7 @@ class ServiceContext:
     files: DurableFiles = LOCAL_FILES
     refresh_ca: Callable[[], object] = lambda: None
     subscribe_states: Callable[[Sequence[str]], None] = lambda _names: None
+    is_stop_requested: Callable[[], bool] = lambda: False
 
     @cached_property
     def blob_server(self) -> BlobServer:
@@ -294,7 +296,7 @@ class _Process:
     ) -> None:
         self._log = get_logger()
         self._settings = settings
-        self._failed = self._restarts = False
+        self._failed = self._restarts = self._is_stop_requested = False
         self._next: Sequence[str] = ()
         self._stopping = threading.Event()
         self._metrics = Metrics()
@@ -440,6 +442,7 @@ class _Process:
             is_first_start=backend.is_first_start,
             state=backend.reader,
             files=self._files.files,
+            is_stop_requested=lambda: self._is_stop_requested,
         )
 
     def _download_failed(self, error: Exception) -> None:
@@ -514,7 +517,7 @@ class _Process:
 
     def _watch_signals(self) -> None:
         def handle(_signal: int, _frame: object) -> None:
-            self._next = ()
+            self._next, self._is_stop_requested = (), True
             # The interrupted thread may hold a lock that stopping needs.
             threading.Thread(target=self._stop, name="stop", daemon=True).start()
 

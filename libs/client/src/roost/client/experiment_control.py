@@ -46,19 +46,26 @@ def stop_experiment(
 ) -> ExperimentState:
     """Stop an experiment after its current round, or `now`, and return its state.
 
+    Stopping a failed experiment dismisses its problem.
+
     Raises:
         NotFound: If the experiment is unknown.
         WaitTimeoutError: If the coordinator does not confirm in time.
     """
 
     def is_confirmed(state: ExperimentState) -> bool:
+        if is_dismissal and state.dismissed is False:
+            return False
         has_ended = state.state.final and not state.measuring
         return has_ended if now else state.state is not ExperimentStatus.RUNNING
 
     before = _read_state(wire, name)
+    is_dismissal = before is not None and before.dismissed is False
     request = ExperimentStop(reason=reason, now=now or None)
     wire.publish(EXPERIMENT_STOP.format(experiment_id=name), request)
-    if before is not None and (not before.state.final or (now and before.measuring)):
+    if before is not None and (
+        not before.state.final or is_dismissal or (now and before.measuring)
+    ):
         wire.raise_unless_owner(before.requested_by, f"stop experiment '{name}'")
     wire.subscribe(EXPERIMENT_STATE.format(experiment_id=name))
     problem = f"experiment {name} has not confirmed the stop request"

@@ -242,6 +242,7 @@ class Experiment:
         """Stop the experiment after its current round and return its state.
 
         With `now`, cancel that round instead. It creates no version, but its privacy spend counts.
+        Stopping a failed experiment dismisses its problem.
 
         Raises:
             NotFound: If the experiment is unknown.

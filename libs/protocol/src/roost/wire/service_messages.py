@@ -3,6 +3,8 @@
 Every service accepts a request to change its log level temporarily, and reports errors that stop it
 from writing its state. None of this outlives the process, so nothing needs cleaning up: requests
 are not retained, and the log level reverts automatically.
+
+A server is a service that is not a device. It also publishes a retained heartbeat.
 """
 
 from enum import StrEnum
@@ -10,17 +12,19 @@ from typing import Annotated, Final
 
 from pydantic import Field
 from roost.wire.ids import Id
-from roost.wire.message import Message
-from roost.wire.topic import MAX_TOPIC_BYTES, Topic
+from roost.wire.message import Message, MessagePart
+from roost.wire.problems import ProblemList
+from roost.wire.topic import MAX_TOPIC_BYTES, OBSERVER, Topic
 
 DEFAULT_LOG_LEVEL_DURATION_S: Final = 600.0
 MAX_LOG_LEVEL_DURATION_S: Final = 604_800.0
 MAX_LOCATION_CHARS: Final = 1024
 MAX_FAULT_CHARS: Final = 4096
 MAX_DENIED_TOPICS: Final = 64
+HEARTBEAT_INTERVAL_S: Final = 3.0
 _PLAIN_TOPIC: Final = r"^[a-z]{1,32}(/[a-z]{1,32}){0,3}$"
 
-OPERATOR, SERVICE = "operator", "service"
+OPERATOR, SERVICE, SERVER = "operator", "service", "server"
 
 
 class Level(StrEnum):
@@ -85,6 +89,33 @@ class ServiceTrouble(Message):
     )
 
 
+class DiskStatus(MessagePart):
+    """The status of the disk that holds a server's state."""
+
+    id: Id = Field(description="equal for the servers that share the disk")
+    symptom: Annotated[str, Field(max_length=MAX_FAULT_CHARS)] | None = Field(
+        default=None, description="its fault, such as `is nearly full`; absent if it has none"
+    )
+    cause: Annotated[str, Field(max_length=MAX_FAULT_CHARS)] | None = Field(
+        default=None, description="the free space or the write error, with the folder"
+    )
+
+
+class Heartbeat(Message):
+    """Evidence that a server is running, unless it is the broker's retained copy."""
+
+    disk: DiskStatus | None = Field(
+        default=None, description="disk of the server's state; the manager reports its faults"
+    )
+    site_services: tuple[Id, ...] | None = Field(
+        default=None,
+        description="from the manager: the site's other servers; if absent, those with a heartbeat",
+    )
+    removed: bool | None = Field(
+        default=None, description="true in the last message of an optional server that was stopped"
+    )
+
+
 LOG_LEVEL: Final = Topic(
     "services/{service}/log-level",
     SetLogLevel,
@@ -106,4 +137,20 @@ TROUBLE: Final = Topic(
     (OPERATOR, "launcher"),
     about="The error that prevents a service from writing its state.",
 )
-TOPICS: Final = (LOG_LEVEL, LOG_LEVEL_NOW, TROUBLE)
+HEARTBEAT: Final = Topic(
+    "services/{service}/heartbeat",
+    Heartbeat,
+    (SERVER,),
+    (OBSERVER,),
+    retained=True,
+    about="A server's heartbeat, every three seconds.",
+)
+SERVICE_PROBLEMS: Final = Topic(
+    "services/{service}/problems",
+    ProblemList,
+    (SERVER,),
+    (OBSERVER,),
+    retained=True,
+    about="The open problems that a server other than the manager tracks outside its store.",
+)
+TOPICS: Final = (LOG_LEVEL, LOG_LEVEL_NOW, TROUBLE, HEARTBEAT, SERVICE_PROBLEMS)

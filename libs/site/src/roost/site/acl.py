@@ -42,7 +42,7 @@ from roost.wire.blob import BLOB_REQUEST
 from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
 from roost.wire.redaction import REDACTED_SUFFIX, copy_suffixes, topics_with_copies
 from roost.wire.requester import Requester, RequesterRole, attributed_filters, attributed_topic
-from roost.wire.service_messages import SERVICE
+from roost.wire.service_messages import SERVER, SERVICE
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
 from roost.wire.topic import OBSERVER, Topic, covers, overlaps
 
@@ -67,6 +67,7 @@ _PUBLIC_OWNERS: Final = tuple(
 """Owners whose blobs (images, inputs, models) are public. Other blobs are private results."""
 _EVERYONE: Final = (ANYONE, OBSERVER)
 """The roles that every person and service has. Devices have only the first."""
+_SERVER_ROLES: Final = (OWNER, SERVICE, SERVER, *_EVERYONE)
 _TASK_SIDE: Final = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS)
 _SERVED: Final = (*_TASK_SIDE, *ROUND_TOPICS)
 _ALL_TOPICS: Final = (*_SERVED, *PHONE_TOPICS)
@@ -223,7 +224,7 @@ def _topic_lines(rights: Permissions, prefix: str, keyword: str = "topic") -> It
 
 
 def _service_permissions(workloads: WorkloadTopics) -> dict[str, Permissions]:
-    manager = _table_permissions(_TASK_SIDE, MANAGER, OWNER, SERVICE, *_EVERYONE).for_user(MANAGER)
+    manager = _table_permissions(_TASK_SIDE, MANAGER, *_SERVER_ROLES).for_user(MANAGER)
     manager.read += (*workloads.launches, *workloads.followed, CARD.filter, PHONE_LIST.filter)
     # It restores the followed inputs and the projects that the broker has lost.
     manager.write += _followed_outside_tables(workloads)
@@ -252,11 +253,11 @@ def _with_attributed(rights: Permissions, workloads: WorkloadTopics) -> Permissi
 def _role_permissions(service: ServiceDefinition, workloads: WorkloadTopics) -> Permissions:
     """Return the permissions of a service's roles. The operator role adds workload topics."""
     if OPERATOR not in service.roles:
-        rights = _table_permissions(_SERVED, *service.roles, OWNER, SERVICE, *_EVERYONE)
+        rights = _table_permissions(_SERVED, *service.roles, *_SERVER_ROLES)
         if SUM_SERVER in service.roles:  # it publishes for devices
             rights.write += (*workloads.totals, RESULTS)
         return rights.for_user(service.name)
-    operator_rights = _table_permissions(_ALL_TOPICS, *service.roles, OWNER, SERVICE, *_EVERYONE)
+    operator_rights = _table_permissions(_ALL_TOPICS, *service.roles, *_SERVER_ROLES)
     # Programs and large models that it uploads for people belong to `operator`, like theirs.
     operator_rights.write += _table_permissions(BLOB_TOPICS, OWNER).for_user(OPERATOR).write
     return _with_workloads(operator_rights.for_user(service.name), workloads)
@@ -471,7 +472,7 @@ def _table_permissions(topics: Iterable[Topic], *roles: str) -> Permissions:
 
 def _filter(topic: Topic, roles: frozenset[str]) -> str:
     """Return a topic's ACL filter, limited to the user's own name for roles that users share."""
-    own = roles <= {PROPLET, OWNER, SERVICE}
+    own = roles <= {PROPLET, OWNER, SERVICE, SERVER}
     return template_to_filter(
         topic.template, lambda name: USER if own and name in _OWN_NAME_FIELDS else ANY
     )

@@ -1,25 +1,19 @@
 """A summary of a running site: its services, devices, work, models and open problems."""
 
 from collections import Counter
-from collections.abc import Container, Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from roost.client.errors import RoostError
 from roost.client.models import list_serving_devices
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.site.broker.external_broker_checks import ping_services
 from roost.site.lockout import Lockout, describe_restored_options, find_lockout
-from roost.site.service_registry import SERVICES
-from roost.site.state_dir import SERVICES as ALWAYS_STARTED
+from roost.site.service_status import DOWN, check_services
 from roost.site.state_dir import StateDir
 from roost.wire.problems import ProblemList
 
-RUNNING, DOWN, UNKNOWN = "running", "not responding", "unknown"
-_REQUIRED: Final = "manager"
 _KINDS: Final = (EntityKind.PROPLET, EntityKind.TASK, EntityKind.EXPERIMENT)
 
 
@@ -37,7 +31,7 @@ class SiteStatus:
     """The state of a site at one moment.
 
     Attributes:
-        services: `RUNNING` or `DOWN` by service, or `UNKNOWN` if this user may not ping them.
+        services: The result of `check_services`.
         devices: The number of devices with each presence status.
         experiments: The ids of the unfinished experiments.
         tasks: The number of unfinished tasks by status or fault. A group counts once.
@@ -64,7 +58,7 @@ class SiteStatus:
 
 
 def read_status(connection: BrokerConnection, state: StateDir | None = None) -> SiteStatus:
-    """Read a site's status from its broker, and ping its services.
+    """Read a site's status from its broker, and check its services.
 
     Args:
         connection: The connection to the site's broker.
@@ -73,7 +67,7 @@ def read_status(connection: BrokerConnection, state: StateDir | None = None) -> 
     site = load_snapshot(connection, *_KINDS)
     devices = site.summaries(EntityKind.PROPLET).values()
     return SiteStatus(
-        services=_ping(connection, _started_services(state)),
+        services=check_services(connection, state),
         devices=dict(Counter(str(row.status) for row in devices)),
         experiments=tuple(row.id for row in site.unfinished(EntityKind.EXPERIMENT)),
         tasks=dict(Counter(_task_statuses(site))),
@@ -82,32 +76,6 @@ def read_status(connection: BrokerConnection, state: StateDir | None = None) -> 
         lockout=None if state is None else find_lockout(state),
         restored=None if state is None else describe_restored_options(state),
     )
-
-
-def _started_services(state: StateDir | None) -> set[str]:
-    """Return the services that the folder's running `roost up` has started, or else the manager.
-
-    The phone bridge is optional: its absence is a problem only while phones are paired.
-    """
-    with suppress(OSError):  # The folder belongs to another user.
-        if state is not None and state.running_pid() and (instance := state.read_instance()):
-            return set(ALWAYS_STARTED) - (set() if instance.dashboard else {"dashboard"})
-    return {_REQUIRED}
-
-
-def _ping(connection: BrokerConnection, required: Container[str]) -> dict[str, str]:
-    """Ping the required services, and each other service that has ever published its state."""
-    names = [
-        service.name
-        for service in SERVICES
-        if service.name in required
-        or (service.state is not None and connection.retained(service.state.template) is not None)
-    ]
-    try:
-        running = {reply.service for reply in ping_services(connection, names)}
-    except RoostError:
-        return dict.fromkeys(names, UNKNOWN)
-    return {name: RUNNING if name in running else DOWN for name in names}
 
 
 def _task_statuses(site: ReadModel) -> Iterator[str]:

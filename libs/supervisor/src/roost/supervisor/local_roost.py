@@ -373,6 +373,8 @@ class LocalRoost:
         watched = {"ROOST_WATCHED_CERTIFICATES": os.pathsep.join(map(str, files))} if hosted else {}
         if self.backups is not None:
             watched["ROOST_WATCHED_BACKUPS"] = str(self.backups.absolute())
+        servers = service_names(always_started_services())
+        watched["ROOST_WATCHED_SERVICES"] = ",".join(s.name for s in services if s.name in servers)
         extra_env[MANAGER] = {**extra_env[MANAGER], **watched}
         site = None
         if any(program.name == "join" for program in extra_programs):

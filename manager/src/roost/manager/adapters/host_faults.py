@@ -1,8 +1,6 @@
-"""Faults of the server that are not in the manager's state: disk, backups, certificates, bridge."""
+"""Faults of the server that are not in the manager's state: backups, certificates, bridge."""
 
 import os
-import shlex
-import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -11,7 +9,6 @@ from typing import Final
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.problems.records import RECONNECT_S, Fault
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.storage.disk_faults import is_low_on_space
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
 from roost.protocol.phone.topics import CARD, PHONES
 from roost.protocol.task.problem_codes import ProblemCode
@@ -23,31 +20,7 @@ CERTIFICATE_NOTICE_S: Final = 21 * 86_400.0
 BACKUP_AGE_S: Final = 86_400.0
 BACKUP_GRACE_S: Final = 1800.0
 """The time that a backup may take once it is due."""
-_MB: Final = 1024 * 1024
 _MAX_NAMES_SHOWN: Final = 5
-
-
-def find_disk_faults(folder: Path, write_error: str | None) -> Iterator[Fault]:
-    """Yield a fault if the state folder is unwritable, or its disk is nearly full.
-
-    Args:
-        folder: The manager's state folder.
-        write_error: The error that prevents the manager from writing its state, or None.
-    """
-    path = shlex.quote(str(folder.absolute()))
-    text, cause = "cannot be written", write_error
-    if cause is None:
-        try:
-            disk = shutil.disk_usage(folder)
-        except OSError as error:
-            cause = str(error)
-        else:
-            if not is_low_on_space(disk.free, disk.total):
-                return
-            text = "is nearly full"
-            cause = f"{disk.free // _MB} of {disk.total // _MB} MB are free in {path}"
-    fix = "Free up space on the server; `roost doctor` there has the details"
-    yield Fault(ProblemCode.DISK_FULL, "server", "disk", text, fix, cause)
 
 
 def find_certificate_faults(files: Iterable[Path], wall: float) -> Iterator[Fault]:

@@ -4,19 +4,27 @@ import os
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
 from roost.chassis.alerts import AlertChannels
+from roost.chassis.heartbeats import HeartbeatWatcher
 from roost.chassis.host_problems import FILE_NAME, HostProblemMonitor
 from roost.chassis.problems.gauge import register_problem_gauge
 from roost.chassis.problems.records import Fault
 from roost.chassis.problems.reporting_core import ProblemSource
 from roost.chassis.service import ServiceContext
+from roost.chassis.storage.disk_status import read_disk_status
 from roost.manager.adapters import host_faults
 from roost.manager.core.effects import Alert
 from roost.manager.core.problems import detection
 from roost.manager.settings import ManagerSettings
 from roost.protocol.task.problem_codes import ProblemCode
-from roost.protocol.task.topics import HOST_PROBLEMS, PROBLEMS
+from roost.protocol.task.topics import HOST_PROBLEMS, MANAGER, PROBLEMS
+
+_SILENT_SERVER_FIX: Final = (
+    "Run `roost doctor` on its machine. If you removed it, list the remaining services in the "
+    "manager's ROOST_WATCHED_SERVICES"
+)
 
 
 def work_problems(alert_after_s: float | None) -> ProblemSource:
@@ -37,12 +45,14 @@ def monitor_host(
     alert_after_s: float | None,
 ) -> HostProblemMonitor:
     """Create the monitor of the server's own problems, and register the gauge of both lists."""
+    servers = HeartbeatWatcher(context, MANAGER, settings.site_services)
     bridge = host_faults.BridgeWatcher(context.session)
     watched = [Path(name) for name in settings.watched_certificates.split(os.pathsep) if name]
     backups = host_faults.BackupWatcher(Path(settings.watched_backups))
 
     def find_faults(at: float) -> Iterator[Fault]:
-        yield from host_faults.find_disk_faults(settings.state_dir, context.trouble())
+        yield from servers.find_silent_servers(at, _SILENT_SERVER_FIX)
+        yield from servers.find_disk_faults(read_disk_status(settings.state_dir, context.trouble()))
         yield from host_faults.find_certificate_faults(watched, time.time())
         if settings.watched_backups:
             yield from backups.find_faults(at, time.time())
@@ -51,7 +61,7 @@ def monitor_host(
 
     monitor = HostProblemMonitor(
         context,
-        HOST_PROBLEMS,
+        HOST_PROBLEMS.template,
         settings.state_dir / FILE_NAME,
         find_faults,
         deliver=alerts.deliver,

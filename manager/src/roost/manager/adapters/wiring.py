@@ -3,6 +3,7 @@
 import random
 from typing import Final
 
+from roost.chassis.heartbeats import HeartbeatSender
 from roost.chassis.logs import get_logger
 from roost.chassis.machine_limits import known_proplet_limit
 from roost.chassis.mqtt.session import Session
@@ -43,7 +44,7 @@ from roost.manager.core.events import BindingsRead, ForwardDropped
 from roost.manager.core.fleet.eviction import MAX_KNOWN_PROPLETS
 from roost.manager.core.handle import ManagerCore
 from roost.manager.settings import ManagerSettings
-from roost.protocol.task.topics import FLEET_QUERY, OPERATOR, TOPICS
+from roost.protocol.task.topics import FLEET_QUERY, MANAGER, OPERATOR, TOPICS
 
 _FORWARD_SESSION_EXPIRY_S: Final = 7 * 86_400
 """How long the broker queues messages to forward while the manager is offline."""
@@ -185,6 +186,7 @@ def build(
         background=(
             _ForwarderComponent(context, bindings, settings.binding_layers.paths, forwarder),
             directory,
+            HeartbeatSender(context, MANAGER, site_services=settings.site_services),
             monitor_host(context, settings, alerts, _alert_after_s(settings)),
         ),
         topics=TOPICS,

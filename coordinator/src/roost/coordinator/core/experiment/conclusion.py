@@ -5,7 +5,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, note
-from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.experiment import early_stopping, phases
 from roost.coordinator.core.experiment.differencing import (
     advise_on_exposure,
@@ -26,7 +25,6 @@ from roost.coordinator.core.experiment.state import (
     Evaluating,
     Experiment,
     FinalEvaluation,
-    Received,
     Training,
 )
 from roost.coordinator.core.planning import client_sampling
@@ -172,23 +170,9 @@ def _record_outcome(
         **({"message": message} if message else {}),
     )
     timer = ClearTimer(timer_key(experiment.experiment_id))
-    alerts = _failure_alerts(experiment, message) if outcome is ExperimentStatus.FAILED else ()
-    return replace(experiment, message=message, devices=devices), (timer, log_entry, *alerts)
-
-
-def _failure_alerts(experiment: Experiment, message: str | None) -> tuple[SendAlert, ...]:
-    """Return the alert for a failure, unless the user learns of it in another way.
-
-    A request that is rejected on arrival gets a response, and a scheduled round opens a problem.
-    """
-    name, cause = experiment.experiment_id, (message or "").rstrip(".")
-    if experiment.devices.needed:  # The cause has the advice.
-        return (SendAlert(f"experiment {name} failed: {cause}"),)
-    has_started = experiment.current_round is not None
-    if isinstance(experiment.phase, Received) or (has_started and experiment.schedule is not None):
-        return ()
-    fix = f"continue with `roost experiment resume {name}`" if has_started else "start it again"
-    return (SendAlert(f"experiment {name} failed: {cause}. After a fix, {fix}"),)
+    if outcome is ExperimentStatus.FAILED:
+        experiment = replace(experiment, failure="open")
+    return replace(experiment, message=message, devices=devices), (timer, log_entry)
 
 
 def _enter_end(experiment: Experiment, outcome: ExperimentStatus) -> Experiment:

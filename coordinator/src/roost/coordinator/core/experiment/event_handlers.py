@@ -181,7 +181,7 @@ def _handle_duplicate(changes: StateChanges, known: Experiment, event: Experimen
 
 
 def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> None:
-    """Make an experiment stop, after its current round has finished or was cancelled."""
+    """Make an experiment stop, after its current round has ended, or dismiss its failure."""
     experiment = changes.get(kinds.EXPERIMENT, event.experiment_id)
     if experiment is None:
         count_refusal(
@@ -190,14 +190,23 @@ def on_stop_requested(changes: StateChanges, event: ExperimentStopRequested) -> 
             BAD_EXPERIMENT,
             f"cannot stop unknown experiment '{event.experiment_id}'",
         )
-    elif _awaits_a_round(experiment) if event.now else not published_status(experiment).final:
-        action = f"stop experiment '{event.experiment_id}'"
-        try:
-            require_owner(event.requester, name_of(experiment.requester), action)
-        except RejectedError as error:
-            count_refusal(changes, event.at, error.refusal, error.detail)
-            return
+        return
+    can_stop = _awaits_a_round(experiment) if event.now else not published_status(experiment).final
+    if not (can_stop or experiment.is_dismissible):
+        return
+    action = f"stop experiment '{event.experiment_id}'"
+    try:
+        require_owner(event.requester, name_of(experiment.requester), action)
+    except RejectedError as error:
+        count_refusal(changes, event.at, error.refusal, error.detail)
+        return
+    if experiment.is_dismissible:
+        experiment = replace(experiment, failure="dismissed")
+    if can_stop:
         apply_change(changes, lifecycle.stop(experiment, event.reason, now=event.now), event.at)
+    else:  # Its end time stays the same.
+        changes.put(kinds.EXPERIMENT, experiment.experiment_id, experiment)
+        changes.emit(state_message(experiment, changes.retention.expiry_s))
 
 
 def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:

@@ -78,6 +78,14 @@ def _progress_message(experiment: Experiment) -> str | None:
     return f"training each device alone, round {min(max(1, baselines.step), total)} of {total}"
 
 
+def _is_dismissed(experiment: Experiment) -> bool | None:
+    if experiment.is_dismissible:
+        return False
+    return (
+        experiment.status is ExperimentStatus.FAILED and experiment.failure == "dismissed"
+    ) or None
+
+
 def state_message(experiment: Experiment, expiry_s: float) -> Publish:
     """Build an experiment's retained state message, which outlasts its versions by `expiry_s`."""
     phase, schedule, status = experiment.phase, experiment.schedule, published_status(experiment)
@@ -106,6 +114,7 @@ def state_message(experiment: Experiment, expiry_s: float) -> Publish:
         time_left_s=None if waits or schedule else time_estimate.time_left_s(experiment),
         waits=waits if experiment.devices.ready or waits else None,
         end_time=format_time(ended_at, "UTC") if ended_at else None,
+        dismissed=_is_dismissed(experiment),
         last_resume=experiment.last_resume,
         removed_devices=experiment.devices.needed or None,
         next_round_at=schedule.next_at if schedule and waits else None,

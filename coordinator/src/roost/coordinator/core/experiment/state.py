@@ -358,6 +358,8 @@ class Experiment:
         failed_rounds: With `cron`, the latest failures, or None if the last round completed.
         extended_uri: The latest extended version of a table model that it continued from, or None.
         fit: With boosted trees, the progress of the latest fit.
+        failure: Whether a user has dismissed its latest failure. None if it has never failed, or
+            if an earlier release recorded the failure and sent the alert.
     """
 
     experiment_id: str
@@ -391,6 +393,7 @@ class Experiment:
     failed_rounds: FailedRounds | None = None
     extended_uri: str | None = None
     fit: FitStatus | None = None
+    failure: Literal["open", "dismissed"] | None = None
 
     @property
     def request(self) -> ExperimentStart:
@@ -403,6 +406,17 @@ class Experiment:
         if isinstance(self.phase, FinalEvaluation | Baselines | Ended):
             return self.phase.outcome
         return ExperimentStatus.STOPPING if self.is_stopping else ExperimentStatus.RUNNING
+
+    @property
+    def is_rejected(self) -> bool:
+        """Whether its request was rejected on arrival, so that it never started."""
+        return self.history == (Ended(self.status).name,)
+
+    @property
+    def is_dismissible(self) -> bool:
+        """Whether it has failed after it started, and no user has stopped or dismissed it."""
+        has_failed = self.status is ExperimentStatus.FAILED and not self.is_rejected
+        return has_failed and not self.is_stopping and self.failure != "dismissed"
 
     @property
     def submission(self) -> Submission | None:

@@ -20,6 +20,7 @@ class Fault:
         since: When it began, on the service's clock; None if it is first observed now.
         grace_s: How long it must last to become a problem.
         has_own_alert: Whether its owner alerts about it directly, so that the tracker must not.
+        is_urgent: Whether its alert is sent at once, instead of after the usual delay.
         is_unproven: Whether it is only too early to tell that the fault has ended. That keeps an
             open problem as it is, and opens none.
     """
@@ -34,6 +35,7 @@ class Fault:
     grace_s: float = 0.0
     has_own_alert: bool = False
     is_unproven: bool = False
+    is_urgent: bool = False
 
 
 @dataclass(frozen=True, slots=True)

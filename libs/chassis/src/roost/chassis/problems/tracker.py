@@ -47,11 +47,11 @@ def track(
     """
     current = {(fault.code, fault.subject[:MAX_TEXT_CHARS]): fault for fault in faults}
     entries, alerts = list[OpenProblem](), list[AlertLine]()
-    listed, omitted = Counter[str](), Counter[str]()
+    listed, omitted, ended = Counter[str](), Counter[str](), list[Problem]()
 
     def add(entry: OpenProblem, fault: Fault) -> None:
         after_s = None if entry.is_alerted or fault.has_own_alert else times.alert_after_s
-        if after_s is not None and times.at - entry.began_at >= after_s:
+        if after_s is not None and (fault.is_urgent or times.at - entry.began_at >= after_s):
             entry = replace(entry, is_alerted=True)
             alerts.append(_opening_alert(entry.problem))
         entries.append(entry)
@@ -62,7 +62,10 @@ def track(
             problem = entry.problem if fault.is_unproven else _describe(fault, entry.problem.since)
             add(replace(entry, problem=problem), fault)
         elif entry.is_alerted and times.alert_after_s is not None:
-            alerts.append(_closing_alert(entry.problem))
+            ended.append(entry.problem)
+    # A subject whose problem has become an urgent one has not recovered.
+    escalated = {(fault.kind, fault.subject) for fault in current.values() if fault.is_urgent}
+    alerts += (_closing_alert(p) for p in ended if (p.kind, p.subject) not in escalated)
     for fault in current.values():
         began_at = times.at if fault.since is None else min(fault.since, times.at)
         is_reconnecting = times.at - times.connected_at < min(fault.grace_s, RECONNECT_S)

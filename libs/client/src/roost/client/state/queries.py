@@ -45,7 +45,7 @@ def fetch_problems(connection: BrokerConnection) -> ProblemList:
     The list of a service that is down is the last one that it published.
     """
     site = ReadModel()
-    for received in connection.collect(*(topic.template for topic in PROBLEM_TOPICS)):
+    for received in connection.collect(*(topic.filter for topic in PROBLEM_TOPICS)):
         site.apply(received, time.time())
     return read_problems(site)
 

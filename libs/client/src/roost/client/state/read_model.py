@@ -54,6 +54,7 @@ from roost.wire.message import Message
 from roost.wire.problems import ProblemList
 from roost.wire.redaction import redact_payload, topics_with_copies
 from roost.wire.refusal import RejectedError
+from roost.wire.service_messages import SERVICE_PROBLEMS
 from roost.wire.topic import Topic
 from roost.wire.transfers import TransferDirection, TransferProgress, largest_by_task
 
@@ -102,6 +103,7 @@ SOURCE_TOPICS: Final = (
     (tasks.PROBLEMS, None),
     (tasks.HOST_PROBLEMS, None),
     (round_topics.COORDINATOR_PROBLEMS, None),
+    (SERVICE_PROBLEMS, None),
     (phones.CARD, EntityKind.PROPLET),
     (phones.PHONES, EntityKind.PROPLET),
 )
@@ -177,7 +179,7 @@ class ReadModel:
         self._derived: dict[str, dict[str, Any]] = {}
         self._phones: dict[str, PhoneLine] = {}
         self._stopped_bridge_boot_id: str | None = None
-        self._problem_subjects: dict[str, set[tuple[EntityKind | None, str]]] = {}
+        self._problem_lists: dict[str, ProblemList] = {}
         self._index = ModelIndex()
         self._lateness: StragglerCounts | None = None
         self._caches_decoded = keeps_read
@@ -350,6 +352,11 @@ class ReadModel:
         assert decoded is not None
         return decoded
 
+    def problem_lists(self, topic: Topic) -> list[ProblemList]:
+        """Return the list of open problems of each owner that publishes on a topic."""
+        lists = self._problem_lists
+        return [lists[name] for name in sorted(lists) if topic.match(name) is not None]
+
     def names(self, kind: EntityKind) -> list[str]:
         """Return the IDs of all objects of a kind in natural order: pi-9 before pi-10."""
         return [line.id for line in sorted(self._summaries[kind].values(), key=_by_name)]
@@ -469,7 +476,7 @@ class ReadModel:
         elif source is round_topics.EXPERIMENT_CURVE:
             yield from self._on_curve_changed(topic, id_)
         elif source is not None and source.payload is ProblemList:
-            yield from self._on_problems_changed(source)
+            yield from self._on_problems_changed(source, id_)
         elif kind is not None:
             yield from self._refresh(kind, id_, self._retained.get(topic))
 
@@ -529,15 +536,14 @@ class ReadModel:
             for name in sorted(self._phones):
                 yield from self._refresh(EntityKind.PROPLET, name, None)
 
-    def _on_problems_changed(self, topic: Topic) -> Iterator[EntityChange]:
+    def _on_problems_changed(self, topic: Topic, owner: str) -> Iterator[EntityChange]:
         """Yield a change for each entity that has a problem in a list, or had one before."""
-        problems = (self.read(topic, ProblemList) or ProblemList()).problems
+        name = format_topic(topic, owner)
+        before = self._problem_lists.get(name, ProblemList())
+        after = self._problem_lists[name] = self.read(topic, ProblemList, owner) or ProblemList()
+        problems = (*before.problems, *after.problems)
         subjects = {(PROBLEM_SUBJECTS.get(problem.kind), problem.subject) for problem in problems}
-        before, self._problem_subjects[topic.template] = (
-            self._problem_subjects.get(topic.template, set()),
-            subjects,
-        )
-        for kind, id_ in subjects | before:
+        for kind, id_ in subjects:
             if kind is not None and id_ in self._summaries[kind]:
                 yield EntityChange(kind, id_)
 

@@ -23,6 +23,7 @@ class ProblemCode(StrEnum):
     SCHEDULE_FAILING = "schedule_failing"
     SCHEDULE_INVALID = "schedule_invalid"
     SCHEDULE_SKIPPING = "schedule_skipping"
+    SERVER_DOWN = "server_down"
     DISK_FULL = "disk_full"
     ALERTS_UNDELIVERED = "alerts_undelivered"
     BACKUP_MISSING = "backup_missing"

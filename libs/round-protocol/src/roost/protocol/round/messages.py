@@ -1056,6 +1056,10 @@ class ExperimentState(Message):
     last_resume: ResumeOutcome | None = Field(
         default=None, description="response to the latest request to resume it"
     )
+    dismissed: bool | None = Field(
+        default=None,
+        description="after a failure: whether a stop request has dismissed it as a problem",
+    )
     removed_devices: tuple[Id, ...] | None = Field(
         default=None,
         description="the removed devices without which it could not continue; `message` then has "

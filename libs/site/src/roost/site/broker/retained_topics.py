@@ -14,6 +14,7 @@ from roost.site.broker.external_broker_checks import ping_services
 from roost.site.service_registry import service_names, singleton_services
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.redaction import copy_suffixes
+from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
 from roost.wire.topic import Topic
 
 _REDACTED_COPIES: Final = tuple(
@@ -24,7 +25,14 @@ _REDACTED_COPIES: Final = tuple(
 # The entries of the topic tables whose messages are retained.
 RETAINED: Final = tuple(
     row
-    for table in (TASK_TOPICS, ROUND_TOPICS, PHONE_TOPICS, BLOB_TOPICS, _REDACTED_COPIES)
+    for table in (
+        TASK_TOPICS,
+        ROUND_TOPICS,
+        PHONE_TOPICS,
+        BLOB_TOPICS,
+        SERVICE_TOPICS,
+        _REDACTED_COPIES,
+    )
     for row in table
     if row.retained
 )

@@ -13,7 +13,6 @@ from roost.manager.core.states import KNOWN_PROPLET, SINGLETON_ID, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.refusals import STALE_INPUT
-from roost.protocol.task.request import TaskRequest
 
 _MANAGER: Final = "the manager"
 # These three values are stored in `KnownProplet.alerted`. Never reword them.
@@ -54,16 +53,6 @@ def on_connected(changes: ManagerChanges, at: float) -> None:
     """Emit a recovery alert on reconnecting, if an alert reported the broker connection as lost."""
     if changes.link.alerted:
         _emit(changes, Alert(_MANAGER, "has reconnected to the broker", at))
-
-
-def alert_rollback(changes: ManagerChanges, request: TaskRequest) -> None:
-    """Alert that a service with followed inputs was rolled back, since nobody watches those."""
-    if request.followed_inputs and changes.alert_after_s is not None:
-        id_ = request.task_id
-        fix = (
-            f"Run `roost task show {id_}` for the cause, and `roost service restart {id_}` to retry"
-        )
-        _emit(changes, Alert(f"service {id_}", "rolled back an update", cure=fix))
 
 
 def alert_stale_input(changes: ManagerChanges, topic: str, why: str) -> None:

@@ -9,7 +9,6 @@ from dataclasses import replace
 from roost.chassis.effects import note
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch.input_pinning import unpinned
-from roost.manager.core.fleet.alerts import alert_rollback
 from roost.manager.core.handlers.rolling_updates import roll_back, switch_version
 from roost.manager.core.rolling_update_planning import DeviceProgress, RollingUpdate
 from roost.manager.core.services.fallbacks import members_with_declared_version
@@ -67,7 +66,6 @@ def _roll_back_device(
     previous = service.fallbacks[-1]
     switch_version(changes, task, previous.request, previous.launch, at)
     changes.emit(note("update.taken_back", "warning", task_id=task.id, why=why))
-    alert_rollback(changes, service.request)
     if (update := changes.get(UPDATE, service.id)) is not None:
         given = {**update.given, task.id: DeviceProgress(at, failed=why)}
         changes.put(UPDATE, service.id, replace(update, given=given))

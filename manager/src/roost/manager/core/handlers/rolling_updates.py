@@ -24,7 +24,6 @@ from roost.manager.core.dispatch.images import (
 )
 from roost.manager.core.dispatch.input_pinning import input_wait_reason, pin_latest
 from roost.manager.core.events import Heartbeat
-from roost.manager.core.fleet.alerts import alert_rollback
 from roost.manager.core.placement.proplet import ONLINE_S, Proplet, is_offline, quiet_since
 from roost.manager.core.rolling_update_planning import (
     DeviceProgress,
@@ -290,7 +289,6 @@ def _roll_back_device(
     task = changes.require(TASK, step.failed)
     switch_version(changes, task, update.before, update.before_launch, at)
     changes.emit(note("update.taken_back", "warning", task_id=task.id, why=step.failure))
-    alert_rollback(changes, update.request)
     return {**step.given, task.id: DeviceProgress(at, failed=step.failure)}
 
 
@@ -463,7 +461,6 @@ def roll_back(changes: ManagerChanges, update: RollingUpdate, why: str, at: floa
     membership.reconcile_service(changes, id_, at)
     _publish_status(changes, id_, replace(update, given={}), UpdateState.ROLLED_BACK, at, why)
     changes.emit(note("update.rolled_back", "warning", task_id=id_, why=why))
-    alert_rollback(changes, update.request)
 
 
 def _complete(

@@ -111,5 +111,5 @@ def find_failed_updates(state: TypedChanges, at: float) -> Iterator[Fault]:
             update.message,
             at - age_s,
             0.0 if is_rolled_back else WAIT_GRACE_S,
-            has_own_alert=is_rolled_back and bool(task.request.followed_inputs),
+            is_urgent=bool(task.request.followed_inputs),  # Nobody watches such an update.
         )

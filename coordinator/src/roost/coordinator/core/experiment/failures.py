@@ -1,0 +1,58 @@
+"""Failed experiments, which are open problems until someone responds to them (EXP-095 ff.)."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from roost.chassis.pending_changes import TypedChanges
+from roost.coordinator.core import kinds
+from roost.coordinator.core.experiment.state import Experiment
+from roost.protocol.round import refusals
+from roost.protocol.round.topics import model_name
+
+FAILED_FOR_S: Final = 7 * 86_400.0
+"""How long a failed experiment remains a problem if nobody responds to it."""
+_ROUND_REFUSALS: Final = (
+    refusals.UNREACHABLE_QUORUM,
+    refusals.NOT_LAUNCHED,
+    refusals.NO_SUM,
+    refusals.FIT_FAILED,
+)
+"""The refusals whose own remedy says how to continue, and would compete with the problem's."""
+
+
+def list_open_failures(state: TypedChanges, at: float) -> Iterator[tuple[Experiment, float]]:
+    """Yield each failed experiment that needs attention, with the seconds since it failed."""
+    experiments = [e for e in state.all(kinds.EXPERIMENT).values() if not e.is_rejected]
+    for experiment in experiments:
+        ended_at = experiment.results.ended_at  # Releases before 0.5.0 did not store it.
+        if not experiment.is_dismissible or ended_at is None:
+            continue
+        age_s = state.clock_steps.wall_time(at) - ended_at
+        if age_s < FAILED_FOR_S and not any(_follows(other, experiment) for other in experiments):
+            yield experiment, age_s
+
+
+def _follows(other: Experiment, failed: Experiment) -> bool:
+    """Return whether an experiment was started or resumed on a failed one's model, after it."""
+    if other.timing.started_at <= failed.timing.started_at:
+        return False
+    return model_name(other.model_uri) == model_name(failed.model_uri) != ""
+
+
+def describe_cause(experiment: Experiment) -> str:
+    """Return why an experiment failed, without the advice to start another round."""
+    cause = experiment.message or ""
+    for refusal in _ROUND_REFUSALS:
+        cause = cause.replace(refusal.cure.removesuffix("."), "")
+    return cause.replace(". .", ".").rstrip(" .:")
+
+
+def suggest_remedy(experiment: Experiment) -> str:
+    """Return the one way to continue after a failure, and the command that dismisses it."""
+    name = experiment.experiment_id
+    dismissal = f"To dismiss this problem, run `roost experiment stop {name}`"
+    if experiment.devices.needed:  # The cause has the command, with the remaining devices.
+        return dismissal
+    if experiment.current_round is None:
+        return f"After a fix, start it again. {dismissal}"
+    return f"After a fix, continue with `roost experiment resume {name}`. {dismissal}"

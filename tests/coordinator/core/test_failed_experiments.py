@@ -1,0 +1,121 @@
+"""A failed experiment is an open problem until someone responds to it."""
+
+from dataclasses import replace
+
+import pytest
+from roost.chassis.problems.reporting_core import ProblemReportingCore
+from roost.coordinator.adapters.problems import experiment_problems
+from roost.coordinator.core import kinds
+from roost.coordinator.core.effects import SendAlert
+from roost.coordinator.core.events import ExperimentStopRequested
+from roost.protocol.round.topics import COORDINATOR_PROBLEMS
+from roost.protocol.task.state import TaskStatus
+from roost.wire.requester import Requester
+
+from tests.coordinator.fleet import Fleet
+from tests.support.problems import last_list
+
+from .test_problems import DAY, SETTINGS
+from .test_resume import SCORE, play, resume, stop, time_out
+
+REQUEST = {"participants": ("a", "b"), "k_of_n": 2, "at_least": None, "timeout_s": 30.0}
+
+
+def start(**fields):
+    fleet = Fleet()
+    fleet.core = ProblemReportingCore(fleet.core, experiment_problems(SETTINGS))
+    fleet.connect_and_sync("a", "b").start_experiment(**REQUEST | fields)
+    return fleet
+
+
+def failed(fleet):
+    fleet.advance_time(5)
+    return [problem.subject for problem in last_list(fleet.effects, COORDINATOR_PROBLEMS).problems]
+
+
+def alerts(fleet):
+    return [alert.text for alert in fleet.effects_of(SendAlert)]
+
+
+def test_a_failure_alerts_at_once_with_one_remedy_and_ends_after_a_week():
+    """EXP-003, EXP-095, EXP-096."""
+    fleet = start()
+    fleet.task("a", TaskStatus.FAILED, "e:0001")
+    fleet.advance_time(10)
+    fleet.task("a", TaskStatus.FAILED, "e:0001")
+    assert (failed(time_out(fleet)), len(alerts(fleet))) == (["e"], 1)
+    assert "start a new round" in fleet.experiment("e").message
+    fleet.restart()
+    fleet.connect_and_sync("a", "b")
+    fleet.now += 6 * DAY
+    assert failed(fleet) == ["e"]
+    (alert,) = alerts(fleet)
+    assert ("new round" in alert, alert.count("roost experiment resume e")) == (False, 1)
+    fleet.now += DAY
+    assert failed(fleet) == []
+
+
+@pytest.mark.parametrize("now", [False, True])
+@pytest.mark.parametrize("rounds", [0, 1], ids=["ended", "evaluating"])
+def test_a_stop_dismisses_a_failure_but_not_the_next_one(now, rounds):
+    """EXP-097."""
+    fleet = time_out(play(start(), rounds, evaluation=SCORE))
+    before = fleet.experiment("e")
+    assert (failed(fleet), before.dismissed) == (["e"], False)
+    stop(fleet, now=now)
+    state = fleet.experiment("e")
+    assert (failed(fleet), state.state, state.dismissed) == ([], "failed", True)
+    assert state.message == before.message
+    assert rounds or state.end_time == before.end_time
+    fleet.advance_time(100)
+    assert (resume(fleet), fleet.experiment("e").dismissed) == (None, None)
+    assert failed(time_out(fleet)) == ["e"]
+
+
+def test_an_analyst_cannot_dismiss_the_failure_of_another_user():
+    """EXP-097."""
+    fleet = time_out(start())
+    eve = Requester.parse("analyst/eve")
+    fleet.handle(ExperimentStopRequested(fleet.now, "e", "enough", requester=eve))
+    assert failed(fleet) == ["e"]
+
+
+def test_resuming_clears_the_problem():
+    """EXP-095."""
+    fleet = time_out(start())
+    assert (failed(fleet), resume(fleet), failed(fleet)) == (["e"], None, [])
+
+
+def test_only_an_accepted_experiment_on_the_same_model_clears_the_problem():
+    """EXP-095."""
+    fleet = time_out(start())
+    fleet.start_experiment(**REQUEST | {"experiment_id": "rejected", "k_of_n": 5})
+    assert (fleet.experiment("rejected").state, failed(fleet)) == ("failed", ["e"])
+    other = {"experiment_id": "other", "model_uri": "fl/models/other_v0"}
+    fleet.start_experiment(**REQUEST | other)
+    assert "e" in failed(fleet)
+    fleet.start_experiment(**REQUEST, experiment_id="next")
+    assert "e" not in failed(fleet)
+
+
+@pytest.mark.parametrize("now", [False, True])
+def test_a_stop_is_never_a_failure(now):
+    """EXP-095."""
+    fleet = start()
+    stop(fleet, now=now)
+    fleet.advance_time(3600)
+    assert (fleet.experiment("e").state, failed(fleet), alerts(fleet)) == ("stopped", [], [])
+
+
+@pytest.mark.parametrize(("has_end_time", "expected"), [(True, ["e"]), (False, [])])
+def test_a_failure_from_before_the_upgrade_is_not_alerted_again(has_end_time, expected):
+    """EXP-096."""
+    fleet = Fleet().connect_and_sync("a", "b")
+    fleet.start_experiment(**REQUEST)
+    stored = time_out(fleet).states.get(kinds.EXPERIMENT, "e")
+    results = stored.results if has_end_time else replace(stored.results, ended_at=None)
+    fleet.states.put((kinds.EXPERIMENT, "e"), replace(stored, failure=None, results=results))
+    fleet.core = ProblemReportingCore(fleet.core, experiment_problems(SETTINGS))
+    fleet.restart()
+    fleet.connect_and_sync("a", "b")
+    assert (failed(fleet), alerts(fleet)) == (expected, [])
