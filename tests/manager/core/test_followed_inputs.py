@@ -7,7 +7,6 @@ from roost.manager.bindings import InvalidBindingsError
 from roost.manager.core.bindings.topics import topics_of
 from roost.manager.core.effects import CopyInput, WatchInput, WithdrawInputs
 from roost.manager.core.events import InputChanged, InputCopied
-from roost.manager.core.handle import ManagerCore
 
 from tests.manager.core.test_service_membership import announce, declare, members, report, settle
 from tests.manager.world import bindings_of, make_world, starts
@@ -87,7 +86,6 @@ def test_change_reaches_one_device_at_a_time_and_the_old_copy_is_deleted(world):
 
 def test_bad_content_is_rolled_back_and_withheld_from_new_devices(world):
     """TASK-312."""
-    world.core = ManagerCore(alert_after_s=600)
     publish(world, "2")
     crash(world)
     assert world.state("s")["update"]["state"] == "rolled_back"

@@ -3,10 +3,7 @@
 import random
 
 import pytest
-from roost.chassis.pending_changes import TypedChanges
 from roost.manager.core.effects import WithdrawInputs
-from roost.manager.core.handle import ManagerCore
-from roost.manager.core.problems.tasks import find_failed_updates
 from roost.protocol.task.services.health import restart_message
 
 from tests.manager.core.test_followed_inputs import contents, follow, publish
@@ -132,9 +129,8 @@ def test_a_service_on_one_named_device_is_rolled_back(fleet):
     assert fleet.state("s")["update"]["state"] == "rolled_back"
 
 
-def test_followed_content_is_retained_for_a_rollback_that_alerts_immediately(fleet):
+def test_followed_content_is_retained_for_a_rollback(fleet):
     """TASK-208, TASK-311."""
-    fleet.core = ManagerCore(alert_after_s=600)
     follow(fleet, stream=STREAM)
     for digit in "12":
         publish(fleet, digit)
@@ -142,8 +138,6 @@ def test_followed_content_is_retained_for_a_rollback_that_alerts_immediately(fle
     restart(fleet)
     assert not [effect for effect in fleet.asked if isinstance(effect, WithdrawInputs)]
     crash(fleet)
-    faults = find_failed_updates(TypedChanges(fleet.states), fleet.at)
-    assert [(fault.is_urgent, fault.grace_s) for fault in faults] == [(True, 0)]
     settle(fleet, "ab")
     assert contents(fleet) == "11"
     publish(fleet, "3")

@@ -14,7 +14,7 @@ from roost.chassis.problems.records import RECONNECT_S, Fault
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.service import PeriodicTask, ServiceContext, publish_final_message
 from roost.chassis.storage.disk_status import read_disk_status
-from roost.protocol.task.problem_codes import ProblemCode
+from roost.wire.problems import DISK_FULL, SERVER_DOWN
 from roost.wire.refusal import RejectedError
 from roost.wire.service_messages import HEARTBEAT, HEARTBEAT_INTERVAL_S, DiskStatus, Heartbeat
 
@@ -158,7 +158,7 @@ class HeartbeatWatcher:
         for name, silence_s in silences_s.items():
             if silence_s >= MAX_SILENCE_S or name not in seen:
                 yield Fault(
-                    ProblemCode.SERVER_DOWN,
+                    SERVER_DOWN,
                     "server",
                     name,
                     "has not responded",
@@ -184,7 +184,7 @@ class HeartbeatWatcher:
         for id_ in (*faults, *users.keys() - reporting):
             disk = faults.get(id_, own)
             yield Fault(
-                ProblemCode.DISK_FULL,
+                DISK_FULL,
                 "server",
                 "disk" if id_ == own.id else f"disk of {users[id_][0]}",
                 disk.symptom or "",

@@ -9,6 +9,9 @@ from roost.wire.redaction import hide_text
 MAX_PER_CODE: Final = 50
 """The number of problems with one code that a list describes. It only counts the others."""
 MAX_TEXT_CHARS: Final = 1000
+SERVER_DOWN: Final = "server_down"
+DISK_FULL: Final = "disk_full"
+"""The codes of the problems that heartbeats reveal."""
 
 _Text = Annotated[str, Field(max_length=MAX_TEXT_CHARS)]
 

@@ -2,6 +2,8 @@
 
 from enum import StrEnum
 
+from roost.wire import problems
+
 
 class ProblemCode(StrEnum):
     """A type of problem of a device, a task, a service, a schedule or the server."""
@@ -23,8 +25,8 @@ class ProblemCode(StrEnum):
     SCHEDULE_FAILING = "schedule_failing"
     SCHEDULE_INVALID = "schedule_invalid"
     SCHEDULE_SKIPPING = "schedule_skipping"
-    SERVER_DOWN = "server_down"
-    DISK_FULL = "disk_full"
+    SERVER_DOWN = problems.SERVER_DOWN
+    DISK_FULL = problems.DISK_FULL
     ALERTS_UNDELIVERED = "alerts_undelivered"
     BACKUP_MISSING = "backup_missing"
     CERTIFICATE_EXPIRING = "certificate_expiring"
