@@ -154,7 +154,7 @@ class Site:
         self.index = ModelIndex(models={**self.index.models, name: line})
         self.stored[entry.topic] = metadata
         self.harness.publish(ReceivedMessage(entry.topic, content))
-        self._announce(messages.retained_message(topics.MODEL_INDEX, self.index))
+        self.announce(messages.retained_message(topics.MODEL_INDEX, self.index))
 
     def take_steps(self):
         """Return the steps since the last call. A survey begins with separate fit checks."""
@@ -220,7 +220,8 @@ class Site:
                 EvaluationArrived(core.now, name, device, {"num_samples": 500}, is_private=True)
             )
 
-    def _announce(self, message):
+    def announce(self, message):
+        """Deliver a retained message to both the client and the core."""
         self.harness.publish(message)
         self.core.handle(self._decode(message, self.core.now))
 
@@ -234,7 +235,7 @@ class Site:
         }
         for name in DEVICES:
             terms = {"sums_of": {"t": 3}} if name in self.summing else {}
-            self._announce(messages.presence(name, **card, **terms))
+            self.announce(messages.presence(name, **card, **terms))
 
     def _receive(self, received, token):
         self._session.ack(token)
@@ -385,6 +386,31 @@ def test_the_plan_promises_categories_only_to_a_model_that_gains_them(step, arch
     request = ExperimentStart.model_construct(**fields, participants=(), architecture=architecture)
     plan = ExperimentPlan.of(request, "newest", (step,), (step,), ())
     assert str(plan).count(f"for a new {gain}, publish") == 2
+
+
+@pytest.mark.parametrize(
+    ("built_in", "options", "invited"),
+    [
+        (True, {}, "abcde"),
+        (True, {"k": 6}, "abcdef"),
+        (True, {"participants": list("af")}, "af"),
+        (None, {}, "abcdef"),
+    ],
+)
+def test_a_project_does_not_wait_for_a_built_in_device_without_its_dataset(
+    built_in, options, invited
+):
+    """PROG-095: an enrolled device stays, because its owner may add the dataset later."""
+    Path("study/train.py").write_text(f"{SCRIPT}fl.data_folder('data')\n")
+    site = Site(*create_model(MODEL_TYPES[0], CLASSES))
+    runtimes = ("wasm", "program", "projects")
+    site.announce(messages.presence("f", runtimes=runtimes, built_in=built_in))
+    plan = site.sdk.plan("x", project="study", data="t", **options)
+    assert "".join(plan.participants) == "".join(plan.approvals) == invited
+    if "f" not in invited:
+        site.sdk.start("x", project="study", data="t", detach=True)
+        site.await_round()
+        assert "".join(site.core.starts["x:0001"].participants) == invited
 
 
 def dry_run_resume(site, selection=None, **totals):

@@ -359,3 +359,5 @@ def test_local_proplets_get_distinct_shards(
     services = local_services(StateDir.at(tmp_path), plan, names, BindingLayers(tmp_path))
     told = [each.env.get("ROOST_SHARD") for each in services if each.name in names]
     assert told == shards
+    built_in = [service.name for service in services if service.env.get("ROOST_BUILT_IN")]
+    assert built_in == names

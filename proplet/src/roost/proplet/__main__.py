@@ -148,6 +148,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
         boot_id=boot_id,
         device_boot_id=device_boot_id() or None,
         release=roost_version(),
+        built_in=settings.built_in or None,
         labels=settings.labels,
         resources=detect_resources(),
         device_model=detect_model(),

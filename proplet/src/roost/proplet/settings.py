@@ -80,6 +80,11 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="this proplet's data partition, such as 2/3, when one machine simulates "
         "several proplets; passed to programs as ROOST_SHARD",
     )
+    built_in: bool = Field(
+        default=False,
+        description="whether this is one of the server's own proplets (set by `roost up`), which "
+        "a project leaves out if it lacks the dataset",
+    )
     public_seeds: bool = Field(
         default=False,
         description="whether programs may use random seeds that the server can compute, to "

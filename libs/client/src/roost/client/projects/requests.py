@@ -157,10 +157,8 @@ def plan_training_delivery(
     spare = [name for name in (*tests, *(fields.get("reserve") or ())) if name not in names]
     selected = select_devices(wire, names, fields.get("labels") or {})
     trainers = {name: device for name, device in selected.items() if name not in spare}
-    quorum = fields.get("at_least") or fields.get("k_of_n") or len(names) or _count_online(trainers)
-    minimums = (quorum, fields.get("sum_of"), fields.get("participants_per_round"))
-    needed = max(count for count in minimums if isinstance(count, int))
-    if not names and not _can_join(fields):
+    needed = _count_needed(fields, trainers)
+    if selects_once := not names and not _can_join(fields):
         trainers = _prefer_online(trainers, needed)
     devices = trainers | (select_devices(wire, spare, {}) if spare else {})
     dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
@@ -175,6 +173,13 @@ def plan_training_delivery(
     )
     if packed.left_out_warning:
         note.warn(packed.left_out_warning, code=NoticeCode.LEFT_OUT)
+    if packed.uses_data_folder and selects_once:
+        others = _omit_empty_built_in_devices(note, fields, str(dataset), trainers)
+        if len(others) < len(trainers):
+            devices = {name: devices[name] for name in (*others, *spare)}
+            trainers, needed = others, _count_needed(fields, others)
+            names = [name for name, device in others.items() if PROJECTS in device.runtimes]
+            fields = {**fields, "labels": None, "participants": names}
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
     if packed.declares_objective:
@@ -190,6 +195,30 @@ def plan_training_delivery(
     if packed.values:
         fields["hyperparams"] = dict(packed.values)
     return TrainingDelivery(fields, packed, progress, list(trainers))
+
+
+def _count_needed(fields: RequestFields, trainers: Mapping[str, Presence]) -> int:
+    """Return the number of trainers that must have approved a project before its first round."""
+    everyone = len(fields.get("participants") or ()) or _count_online(trainers)
+    quorum = fields.get("at_least") or fields.get("k_of_n") or everyone
+    minimums = (quorum, fields.get("sum_of"), fields.get("participants_per_round"))
+    return max(count for count in minimums if isinstance(count, int))
+
+
+def _omit_empty_built_in_devices(
+    note: NoticeReporter, fields: RequestFields, dataset: str, trainers: dict[str, Presence]
+) -> dict[str, Presence]:
+    """Omit the devices of `roost up` that lack a dataset, if the other trainers suffice.
+
+    An enrolled device stays, because its owner may add the data when they approve the project.
+    """
+    empty = sorted(n for n, d in trainers.items() if d.built_in and dataset not in d.mounts)
+    others = {name: device for name, device in trainers.items() if name not in empty}
+    receivers = sum(PROJECTS in device.runtimes for device in others.values())
+    if not empty or receivers < _count_needed(fields, others):
+        return trainers
+    note(f"leaving out the server's built-in {abbreviate_names(empty)}: no dataset {dataset!r}")
+    return others
 
 
 def _list_programs(devices: Mapping[str, Presence]) -> set[str]:

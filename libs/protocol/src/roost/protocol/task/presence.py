@@ -157,6 +157,9 @@ class Presence(Message):
     release: ShortText | None = Field(
         default=None, description="Roost version that it runs; absent before 0.2"
     )
+    built_in: bool | None = Field(
+        default=None, description="true if `roost up` runs it on the server; absent otherwise"
+    )
     labels: dict[Id, ShortText] = Field(default_factory=dict, max_length=64)
     resources: Resources | None = None
     device_model: Description | None = Field(
