@@ -182,10 +182,25 @@ def test_removal_names_its_effect_on_each_running_experiment(site, fields, effec
 )
 def test_removal_during_a_fit_with_at_least_predicts_the_failure(tmp_path, offline, sums, effect):
     """EXP-087. Regression: it predicted that the fit continues."""
-    fleet, harness = FitFleet(folder=tmp_path, names="abcd"), DashboardHarness()
+    fleet = FitFleet(folder=tmp_path, names="abcd")
     for name in offline:
         fleet.take_offline(name)
     fleet.start_fit(at_least=3).run_sums(sums).advance_time(2)
+    assert describe_removal(fleet, "d").startswith(f"experiment e {effect}")
+
+
+def test_removal_during_a_scheduled_fit_predicts_that_only_this_fit_fails(tmp_path):
+    """EXP-087. Regression: it printed only that the experiment continues."""
+    fleet = FitFleet(folder=tmp_path, names="abcd")
+    fleet.set_clock("2026-01-10T01:59:00+00:00")
+    fleet.start_fit(at_least=3, cron="0 * * * *", rounds=3).advance_time(60)
+    fleet.advance_time(2)
+    assert "the running fit fails if d takes part" in describe_removal(fleet, "d")
+
+
+def describe_removal(fleet, device):
+    """Return how the removal of a device affects the experiment `e` during its first round."""
+    harness = DashboardHarness()
     harness.publish(
         *map(messages.presence, "abcd"),
         messages.retained_message(topics.ROUND_STATE, fleet.state("e:0001"), round_id="e:0001"),
@@ -194,8 +209,8 @@ def test_removal_during_a_fit_with_at_least_predicts_the_failure(tmp_path, offli
         ),
     )
     with harness.watch.sharing.wire() as wire:
-        (line,) = describe_affected_experiments(wire, "d")
-    assert line.startswith(f"experiment e {effect}")
+        (line,) = describe_affected_experiments(wire, device)
+    return line
 
 
 def test_reserve_for_secure_aggregation_is_rejected_as_at_a_start(site):

@@ -17,12 +17,14 @@ from roost.client.state.queries import experiment_states, list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import (
     CoordinatorState,
+    ExperimentStart,
     ExperimentState,
     ExperimentStatus,
     ExperimentStop,
     RoundState,
     UpdateType,
 )
+from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning.resume import (
     advise_resume,
     apply_resume,
@@ -185,10 +187,21 @@ def _describe_effect(
             f"now waits for another device; to continue with fewer, run `roost experiment stop "
             f"{name} --now` and `roost experiment resume {name} --at-least {max(left, 1)}`"
         )
-    retry = f"; if its current round fails, run `roost experiment resume {name}`"
-    may_fail = request.participants_per_round and request.at_least is None
-    scores = ", and so without test scores" if device == request.test_on else ""
-    return f"continues without {device}{scores}{retry if may_fail else ''}"
+    return f"continues without {device}{_describe_caveat(wire, state, request, device)}"
+
+
+def _describe_caveat(
+    wire: BrokerConnection, state: ExperimentState, request: ExperimentStart, device: str
+) -> str:
+    """Return what an experiment loses when it continues without a device; empty if nothing."""
+    name = state.experiment_id
+    caveat = ", and so without test scores" if device == request.test_on else ""
+    is_fitted = find_model_type(request.architecture).is_fitted
+    if is_fitted and request.cron and _count_training_devices(wire, state):
+        caveat += f" from its next fit; the running fit fails if {device} takes part"
+    elif request.participants_per_round and request.at_least is None:
+        caveat += f"; if its current round fails, run `roost experiment resume {name}`"
+    return caveat
 
 
 def _count_training_devices(wire: BrokerConnection, state: ExperimentState) -> int:
