@@ -23,6 +23,8 @@ def record() -> dict[str, float]:
     world.connect()
     adopt(world)
     world.handle(RollbackRequested(world.now + 0.01, Rollback(version=3, rollback_id="undo")))
+    proposal = Rollback(version=2, rollback_id="proposal")
+    world.handle(RollbackRequested(world.now + 0.02, proposal, "ada"))
     timers = {key: at for key, at in world.timers.items() if key.startswith("early/")}
     return {key: round(at - world.now, 2) for key, at in timers.items()}
 

@@ -379,7 +379,8 @@ def test_only_extensions_of_a_version_are_followed():
     for parent in (0, 2, 1):
         site.extend_manually(parent)
     topics = [entry.topic for entry in site.versions]
-    followed = [follow_extensions(site.current_index(), t) for t in (*topics, "fl/models/x_v0")]
+    index = site.current_index()
+    followed = [follow_extensions(index, t, None) for t in (*topics, "fl/models/x_v0")]
     assert followed == [*(topics[n] for n in (3, 4, 3, 3, 4)), "fl/models/x_v0"]
 
 

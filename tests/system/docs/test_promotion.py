@@ -15,7 +15,7 @@ from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
 GUIDE = (Path(__file__).parents[3] / "docs/guides/training/promotion.md").read_text()
-AUTOMATIC, MANUAL = re.findall(r"```sh\n(.*?)\n```", GUIDE, re.DOTALL)
+AUTOMATIC, MANUAL, PROTECT = re.findall(r"```sh\n(.*?)\n```", GUIDE, re.DOTALL)
 HYPERPARAMS = """--hyperparams '{"epochs": 5, "seed": 1}'"""
 
 
@@ -28,7 +28,7 @@ def write_readings(seed, *, is_miswired=False):
 
 
 def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, roost):
-    """EXP-070, EXP-072, MODEL-100."""
+    """EXP-070, EXP-072, MODEL-100, MODEL-104."""
     state, alerts = StateDir.at(tmp_path / "state"), tmp_path / "alerts"
 
     def run(command):
@@ -65,6 +65,7 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
         assert "version 3; experiment good: accuracy" in run("roost audit --json")
 
         give(2, "--replace")
+        assert "pumps is protected" in run(PROTECT)
         held_out = "--dataset pumps --model pumps@production --promote --rounds 1 --id held-out"
         assert "for version 2 on 60 held-out" in run(
             f"roost experiment start {held_out} {HYPERPARAMS}"
@@ -73,6 +74,8 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
         with httpx.Client(base_url=f"{ready['dashboard']}/api/v1/", timeout=DEADLINE_S) as api:
             assert api.post("models/pumps/promote", json={"version": 1}).json()["version"] == 1
             wait_until(lambda: api.get("models/pumps").json()["production"] == 1)
+            assert api.get("models/pumps").json()["protected"]
+            assert api.post("models/pumps/unprotect", json={}).status_code == 204
             assert api.get("models/pumps/versions/production/file").is_success
             assert api.get("experiments/bad").json()["promotion"]["outcome"] == "rejected"
             assert "Experiment bad did not promote" in api.get("now").text

@@ -35,6 +35,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "model push": ("fruit.safetensors --model fruit",),
     "model export": ("--model fruit@production -o fruit.onnx",),
     "model promote": ("fruit@3 --reason 'fewer false alarms'",),
+    "model protect": ("fruit",),
     "model serve": ("pumps --on hall=a",),
     "model answer": ("fruit",),
     "data import": (

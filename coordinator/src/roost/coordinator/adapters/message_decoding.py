@@ -113,6 +113,7 @@ from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
 from roost.wire.json import read_json, read_object
 from roost.wire.refusal import MALFORMED, RETAINED_REQUEST, RejectedError
+from roost.wire.requester import analyst_name
 from roost.wire.service_messages import TROUBLE
 from roost.wire.topic import matches
 from roost.wire.transfers import TransferProgress, largest_by_task
@@ -408,7 +409,8 @@ def _extract_round_id(payload: bytes) -> str | None:
 
 
 def _rollback(received: ReceivedMessage, at: float) -> RollbackRequested:
-    return RollbackRequested(at, decode_request(Rollback, received.payload))
+    request = decode_request(Rollback, received.payload)
+    return RollbackRequested(at, request, analyst_name(received.requester))
 
 
 def _adopt(received: ReceivedMessage, at: float) -> ModelAdoptionRequested:

@@ -24,6 +24,7 @@ from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.core.effects import DropOutgoing, PublishModel
 from roost.coordinator.core.round.task_tracking import OWN_REQUEST
 from roost.protocol.round.formats.model_label import SCORES_PROPERTY, ModelLabel, ModelScores
+from roost.protocol.round.protection import ANALYST_PROPERTY
 from roost.protocol.round.topics import MODEL_PUBLISH
 from roost.wire.blob import Manifest, inline_limit
 
@@ -127,8 +128,10 @@ class ModelPublisher:
         return self._separate_scores and effect.accepts_scores
 
     def _request(self, effect: PublishModel, message: Publish) -> Publish:
-        """Label a request as the coordinator's, for the audit trail, and add separate metrics."""
+        """Label a request as the coordinator's, and add its analyst and its separate metrics."""
         properties = (*message.properties, *OWN_REQUEST)
+        if effect.analyst is not None:
+            properties += ((ANALYST_PROPERTY, effect.analyst),)
         if self._sends_scores(effect):
             scores = ModelScores(
                 metrics=dict(effect.metrics), parent_evaluation=effect.parent_evaluation

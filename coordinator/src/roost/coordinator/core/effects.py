@@ -166,7 +166,7 @@ class PublishModel:
 
     ``at`` is the time of the request, in epoch seconds. ``on_demand`` is whether the model server
     can request a large model, so that no chunks need to be retained. ``accepts_scores`` is whether
-    it accepts the metrics outside the model's file.
+    it accepts the metrics outside the model's file. ``analyst`` is as in `ModelPublication`.
     """
 
     publish_id: str
@@ -183,6 +183,7 @@ class PublishModel:
     ancestry: str | None = None
     code: str | None = None
     accepts_scores: bool = False
+    analyst: str | None = None
 
     lane = "publish"  # Versions must arrive in order.
     ahead = True  # The model server creates one version, however often the model is sent.

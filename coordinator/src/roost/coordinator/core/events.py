@@ -296,9 +296,10 @@ class AggregationFailed(Event):
 
 @dataclass(frozen=True, slots=True)
 class RollbackRequested(Event):
-    """A model rollback was requested."""
+    """A model rollback was requested, by the named analyst if `analyst` is not None."""
 
     request: Rollback
+    analyst: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

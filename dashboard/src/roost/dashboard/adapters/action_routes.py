@@ -399,6 +399,19 @@ def _roll_back(watch: LiveModelDep, name: str, to: RollbackTarget) -> Response:
     return Response(version.model_dump_json(), media_type=JSON)
 
 
+@router.post("/models/{name}/protect", status_code=204, summary="Protect a model")
+def _protect(watch: LiveModelDep, name: str) -> None:
+    """Afterwards, only administrators and operators can change what is in production."""
+    with limit_concurrency_and_map_errors():
+        watch.sharing.roost().models.protect(name)
+
+
+@router.post("/models/{name}/unprotect", status_code=204, summary="End a model's protection")
+def _unprotect(watch: LiveModelDep, name: str) -> None:
+    with limit_concurrency_and_map_errors():
+        watch.sharing.roost().models.unprotect(name)
+
+
 @router.post("/models/{name}/promote", response_model=ModelVersion, summary="Promote a version")
 def _promote(watch: LiveModelDep, name: str, to: PromotionTarget) -> Response:
     """Move the model's `production` alias to a newer or older version."""

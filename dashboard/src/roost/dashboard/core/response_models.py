@@ -419,6 +419,9 @@ class ModelItem(ResponseModel):
         default=None, description="the version with the best evaluation, if any has one"
     )
     production: int | None = Field(default=None, description="the version in production, if any")
+    protected: bool | None = Field(
+        default=None, description="true if analysts may not change what is in production"
+    )
     promotions: tuple[Promotion, ...] | None = Field(
         default=None, description="the last moves of the production alias, oldest first"
     )

@@ -205,6 +205,8 @@ class Models(_AsyncWrapper[model_api.Models]):
     extend = _wrap_method(model_api.Models.extend)
     configure = _wrap_method(model_api.Models.configure)
     promote = _wrap_method(model_api.Models.promote)
+    protect = _wrap_method(model_api.Models.protect)
+    unprotect = _wrap_method(model_api.Models.unprotect)
     serving = _wrap_method(model_api.Models.serving)
     promotions = _wrap_method(model_api.Models.promotions)
     delete = _wrap_method(model_api.Models.delete)

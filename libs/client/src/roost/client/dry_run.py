@@ -62,12 +62,14 @@ from roost.protocol.round.planning.steps import (
     plan_steps,
 )
 from roost.protocol.round.privacy import subtract_mechanisms
+from roost.protocol.round.protection import find_protection_error
 from roost.protocol.round.published_dictionaries import find_announced_dictionary
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import PresenceStatus
 from roost.tables.model_extension import SurveyScope
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.requester import Requester, name_of
 
 _UNSENT: Final = Approval("unsent", "not sent yet")
 _LEFT_TO_COORDINATOR: Final = (
@@ -135,7 +137,10 @@ def plan_resume(
     note, notes = _collect_notes(context.tell)
     options = prepare_resume(wire, earlier, totals, selection, note)
     index, total = model_index(wire) or ModelIndex(), options.rounds or earlier.rounds
-    topic, base = _choose_resumed_base(wire, index, state, is_scheduled=earlier.cron is not None)
+    # A state names no role. Analysts can resume only their own experiments.
+    owner = wire.requester if name_of(wire.requester) == state.requested_by else None
+    is_scheduled = earlier.cron is not None
+    topic, base = _choose_resumed_base(wire, index, state, owner, is_scheduled=is_scheduled)
     problem = _find_state_error(wire, state) or find_total_error(
         earlier, state.rounds_completed, total
     )
@@ -143,12 +148,13 @@ def plan_resume(
         raise RoostError(
             f"cannot resume experiment '{name}': {problem or describe_missing_version(topic)}"
         )
-    changes = {"model_uri": follow_extensions(index, topic), "rounds": total}
+    changes = {"model_uri": follow_extensions(index, topic, owner), "rounds": total}
     request = apply_resume(earlier, options).model_copy(update=changes)
     presences = list_labeled_presences(wire)
     if options.selection:
         request = apply_owner_policies(request, presences)
-    if problem := predict_refusal(state, earlier, options, request, presences):
+    problem = predict_refusal(state, earlier, options, request, presences)
+    if problem := problem or find_protection_error(index, request, topic, owner):
         raise RoostError(f"cannot resume experiment '{name}': {problem}")
     table = _read_table(context, request)
     plan = _plan_later_round(wire, Occasion.RESUME, request, table, earlier)
@@ -172,11 +178,16 @@ def _find_state_error(wire: BrokerConnection, state: ExperimentState) -> str | N
 
 
 def _choose_resumed_base(
-    wire: BrokerConnection, index: ModelIndex, state: ExperimentState, *, is_scheduled: bool
+    wire: BrokerConnection,
+    index: ModelIndex,
+    state: ExperimentState,
+    owner: Requester | None,
+    *,
+    is_scheduled: bool,
 ) -> tuple[str, str]:
     """Return the topic from which an experiment resumes, and why, as in `ExperimentPlan.base`."""
     name, last = state.experiment_id, state.model_topic or ""
-    if restored := find_restored_version(index, last, name):
+    if restored := find_restored_version(index, last, name, owner):
         return restored, "newest"
     line = index.models.get(model_name(last)) if last else None
     ended = state.rounds_completed + (state.rounds_failed or 0) + (state.rounds_replaced or 0)

@@ -19,7 +19,13 @@ from roost.client.ids import require_id
 from roost.client.model_choice import TableArchitecture, check_architecture
 from roost.client.model_download import resumable_download, save_model
 from roost.client.model_serving import check_deployment, serving_request
-from roost.client.model_storage import delete_model, promote_version, retain_version
+from roost.client.model_storage import (
+    delete_model,
+    find_version_to_promote,
+    promote_version,
+    protect_model,
+    retain_version,
+)
 from roost.client.models import (
     check_model_name,
     find_version,
@@ -466,11 +472,27 @@ class Models:
 
         Raises:
             NotFound: If there is no such version.
+            RoostError: If the model's protection rules the promotion out.
         """
         with self._connect() as connection:
-            version = find_version(connection, name, str(which))
+            version = find_version_to_promote(connection, name, str(which))
             promote_version(connection, version, reason, RESPONSE_TIMEOUT_S)
         return version
+
+    def protect(self, name: str = DEFAULT_MODEL_NAME) -> None:
+        """Let only administrators, operators and their experiments change what is in production.
+
+        Raises:
+            NotFound: If there is no such model.
+            ForbiddenError: If you are an analyst.
+        """
+        with self._connect() as connection:
+            protect_model(connection, name, RESPONSE_TIMEOUT_S, is_enabled=True)
+
+    def unprotect(self, name: str = DEFAULT_MODEL_NAME) -> None:
+        """End a model's protection, so that analysts' proposals become ordinary versions."""
+        with self._connect() as connection:
+            protect_model(connection, name, RESPONSE_TIMEOUT_S, is_enabled=False)
 
     def extend(
         self,

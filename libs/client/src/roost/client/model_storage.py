@@ -1,14 +1,16 @@
-"""Requests to the model server: deleting, retaining and promoting versions."""
+"""Requests to the model server: deleting, retaining and promoting versions, and protection."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from typing import Final
 
 from pydantic import ValidationError
 from roost.chassis.received_message import ReceivedMessage
 from roost.checkpoints.attachments import archive_model_of, is_archive_model
-from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
+from roost.client.errors import ForbiddenError, NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header
+from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import FAULT_TOPICS, FaultTracker
@@ -20,11 +22,19 @@ from roost.protocol.round.messages import (
     ModelRequestOutcome,
     ModelVersion,
 )
-from roost.protocol.round.refusals import UNKNOWN_VERSION
+from roost.protocol.round.refusals import PROTECTED_MODEL, UNKNOWN_VERSION
 from roost.protocol.round.topics import MODEL, MODEL_INDEX, MODEL_PUBLISH, model_name
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import STATE
 from roost.wire.message import summarize_validation_error
+from roost.wire.refusal import FORBIDDEN
+from roost.wire.requester import analyst_name
+
+_ERRORS: Final[Mapping[int | None, type[RoostError]]] = {
+    UNKNOWN_VERSION.code: NotFound,
+    FORBIDDEN.code: ForbiddenError,
+    PROTECTED_MODEL.code: ForbiddenError,
+}
 
 
 def delete_model(
@@ -98,6 +108,41 @@ def retain_version(
     )
 
 
+def protect_model(
+    connection: BrokerConnection, name: str, timeout_s: float, *, is_enabled: bool
+) -> None:
+    """Protect a model, or end its protection. See `delete_model` for errors."""
+    index = model_index(connection)
+    action = ModelAction.PROTECT if is_enabled else ModelAction.UNPROTECT
+    if index is not None and index.protection_requests is None:
+        raise RoostError(
+            f"cannot {action} {name}: the model server runs Roost 0.5.0 or earlier; upgrade Roost "
+            "on the server"
+        )
+    _request(connection, timeout_s, action=action, name=name)
+
+
+def find_version_to_promote(connection: BrokerConnection, name: str, which: str) -> ModelVersion:
+    """Look up a version like `find_version`, but do not accept a proposal by accident.
+
+    Raises:
+        RoostError: If `latest` or `best` is an analyst's proposal for a protected model.
+    """
+    version = find_version(connection, name, which)
+    if (
+        version.proposed_by
+        and which in {"latest", "best"}
+        and not analyst_name(connection.requester)
+    ):
+        model = model_name(version.topic)
+        raise RoostError(
+            f"the {which} version of the protected model {model} is a proposal by analyst "
+            f"{version.proposed_by}; to accept it, run `roost model promote "
+            f"{model}@{version.version}`"
+        )
+    return version
+
+
 def promote_version(
     connection: BrokerConnection, version: ModelVersion, reason: str | None, timeout_s: float
 ) -> None:
@@ -136,8 +181,7 @@ def _request(
     connection.publish(MODEL_PUBLISH.template, request, expiry_s=max(1.0, timeout_s))
     outcome = _await_outcome(connection, request, timeout_s)
     if outcome.reason is not None:
-        error_type = NotFound if outcome.code == UNKNOWN_VERSION.code else RoostError
-        raise error_type(outcome.reason, code=outcome.code)
+        raise _ERRORS.get(outcome.code, RoostError)(outcome.reason, code=outcome.code)
     return outcome
 
 

@@ -21,7 +21,7 @@ from roost.client.state.serving_status import ServingDevice, describe_serving_de
 from roost.modeling.architectures import init_linear, init_mlp
 from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import Model, ModelFormat, digest
-from roost.protocol.round.formats.model_label import ModelLabel, has_same_content, read_label
+from roost.protocol.round.formats.model_label import ModelLabel, read_label
 from roost.protocol.round.formats.tensorfile import Array
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.messages import (
@@ -37,6 +37,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.objective import objective_hint
 from roost.protocol.round.privacy import DEFAULT_DELTA, Spent
 from roost.protocol.round.promotion import PRODUCTION, Promotion
+from roost.protocol.round.protection import is_redundant_rollback
 from roost.protocol.round.publish_ids import rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.topics import (
@@ -51,6 +52,7 @@ from roost.protocol.round.topics import (
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import STATE
 from roost.wire.blob import INLINE_LIMIT
+from roost.wire.requester import analyst_name
 
 _MAX_VERSIONS_SHOWN = 5
 _MIN_ROLLBACK_BYTES_PER_S = 2_000_000
@@ -363,7 +365,8 @@ def latest_with_content(connection: BrokerConnection, old: ModelVersion) -> Mode
     """Return a model's latest version if it has the content of `old`, and otherwise None."""
     index, name = model_index(connection) or ModelIndex(), model_name(old.topic)
     latest = select_version(index, name, "latest")
-    return latest if has_same_content(index.models[name], latest, old) else None
+    analyst = analyst_name(connection.requester)
+    return latest if is_redundant_rollback(index.models[name], latest, old, analyst) else None
 
 
 def roll_back(
@@ -402,6 +405,12 @@ def roll_back(
 
 def describe_affected_experiments(wire: BrokerConnection, restored: ModelVersion) -> list[str]:
     """Return a note for each unfinished experiment on the model of a rollback's new version."""
+    if restored.proposed_by is not None:
+        note = (
+            f"{model_name(restored.topic)} is protected, so {restored.topic} is a proposal: only "
+            "the experiments of analysts continue from it, and production is unchanged"
+        )
+        return [note]
     return [
         f"experiment {state.experiment_id} continues from {restored.topic}"
         if state.waits

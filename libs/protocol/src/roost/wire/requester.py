@@ -65,6 +65,12 @@ def name_of(requester: Requester | None) -> str | None:
     return None if requester is None else requester.name
 
 
+def analyst_name(requester: Requester | None) -> str | None:
+    """Return a requester's user name if the requester is an analyst, and otherwise None."""
+    is_analyst = requester is not None and requester.role is RequesterRole.ANALYST
+    return name_of(requester) if is_analyst else None
+
+
 def attributed_topic(requester: Requester | None, topic: str) -> str:
     """Return the topic on which a person sends a request; `topic` itself for anyone else."""
     if requester is None or requester.is_shared:
@@ -96,8 +102,8 @@ def require_administrator(requester: Requester | None, action: str) -> None:
     Raises:
         RejectedError: If the requester is an analyst (forbidden).
     """
-    if requester is not None and requester.role is RequesterRole.ANALYST:
-        raise RejectedError(FORBIDDEN, f"analyst {requester.name} may not {action}")
+    if (name := analyst_name(requester)) is not None:
+        raise RejectedError(FORBIDDEN, f"analyst {name} may not {action}")
 
 
 def require_owner(requester: Requester | None, owner: str | None, action: str) -> None:

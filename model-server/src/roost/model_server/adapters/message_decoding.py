@@ -1,5 +1,6 @@
 """Decoding of MQTT messages into events. A model is on disk before its event is created."""
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
@@ -8,7 +9,7 @@ from roost.chassis.handwritten import decode_request
 from roost.chassis.received_message import ReceivedMessage
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.model_server.adapters.retained_chunks import replaces_inline, with_retained
-from roost.model_server.adapters.submissions import with_scores
+from roost.model_server.adapters.submissions import with_properties
 from roost.model_server.core.chunk_retention import MAX_RETAINED_BYTES
 from roost.model_server.core.events import (
     ExperimentStateReceived,
@@ -24,6 +25,7 @@ from roost.model_server.core.states import OWNER
 from roost.protocol.round.formats.model import JSON_TENSORS, is_json
 from roost.protocol.round.formats.model_label import SCORES_PROPERTY, ModelScores
 from roost.protocol.round.messages import ExperimentState, ModelRequest, RoundStart, RoundState
+from roost.protocol.round.protection import ANALYST_PROPERTY
 from roost.protocol.round.topics import (
     EXPERIMENT_STATE,
     MODEL_INDEX,
@@ -34,8 +36,10 @@ from roost.protocol.round.topics import (
     unquantized_topic,
 )
 from roost.wire.blob import BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest, chunk_size
+from roost.wire.ids import ID_PATTERN
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.refusal import RETAINED_REQUEST, RejectedError
+from roost.wire.requester import analyst_name
 
 _OWN_BLOBS: Final = replace(
     BLOB_MANIFEST, template=BLOB_MANIFEST.template.replace("{owner}", OWNER)
@@ -92,14 +96,22 @@ class MessageDecoder:
         try:
             text = received.property(SCORES_PROPERTY)
             scores = None if text is None else ModelScores.decode(text.encode())
+            analyst = _find_analyst(received)
             if received.content_type == MANIFEST_CONTENT_TYPE:
-                return ModelManifestArrived(at, Manifest.decode(received.payload), scores)
+                return ModelManifestArrived(at, Manifest.decode(received.payload), scores, analyst)
             if _is_operator_request(received.payload):
                 request = decode_request(ModelRequest, received.payload)
                 return OperatorRequestReceived(at, request, received.requester)
-            return with_scores(self._files.store_submission(received.payload, at), scores)
+            submitted = self._files.store_submission(received.payload, at)
+            return with_properties(submitted, scores, analyst)
         except RejectedError as error:
             return InvalidModelSubmitted(at, error.refusal, error.detail)
+
+
+def _find_analyst(received: ReceivedMessage) -> str | None:
+    """Return the analyst who sent a model, or for whom the coordinator sent it, or None."""
+    named = received.property(ANALYST_PROPERTY) or ""
+    return analyst_name(received.requester) or (named if re.fullmatch(ID_PATTERN, named) else None)
 
 
 def _is_operator_request(payload: bytes) -> bool:

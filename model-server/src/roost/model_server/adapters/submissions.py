@@ -18,9 +18,12 @@ FETCH_TIMEOUT_S: Final = 10.0
 """Seconds without progress after which a download fails. Resubmitting resumes it."""
 
 
-def with_scores(event: ModelSubmitted, scores: ModelScores | None) -> ModelSubmitted:
-    """Add the metrics that were sent beside a model's file, if any, to its label."""
-    return event if scores is None else replace(event, label=scores.add_to(event.label))
+def with_properties(
+    event: ModelSubmitted, scores: ModelScores | None, analyst: str | None
+) -> ModelSubmitted:
+    """Add the metrics and the analyst that a request names beside the model's file."""
+    label = event.label if scores is None else scores.add_to(event.label)
+    return replace(event, label=label, analyst=analyst)
 
 
 class SubmissionFetcher:
@@ -45,7 +48,7 @@ class SubmissionFetcher:
             if not self._files.recover_download(source, into):
                 self._fetcher.fetch_blob(source, FETCH_TIMEOUT_S, into, link=trusted)
             event = self._files.read(into, self._clock(), source, trusted=trusted)
-            return [with_scores(event, effect.scores)]
+            return [with_properties(event, effect.scores, effect.analyst)]
         except (ChassisError, OSError) as error:
             refusal, detail = BLOB_UNAVAILABLE, str(error)
             if isinstance(error, InsufficientSpaceError) or is_storage_error(error):

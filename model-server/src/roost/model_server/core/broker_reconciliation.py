@@ -11,7 +11,7 @@ from typing import Any, Final
 from roost.chassis.core import Connected, Disconnected, Started, StateView, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import chunk_retention, production
+from roost.model_server.core import chunk_retention, production, protection
 from roost.model_server.core.effects import (
     Clear,
     PublishAlias,
@@ -170,6 +170,7 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
             stale += (quantized_topic(entry.topic),)
     for entry in evicted:
         changes.put("clearing", entry.id, entry)
+    protection.reconcile(changes, index, deleted)
     aliases = dict(changes.all(production.KIND))
     stale += tuple(production.reconcile(changes, index, deleted))
     has_moved = aliases != changes.all(production.KIND)

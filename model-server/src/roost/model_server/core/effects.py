@@ -21,10 +21,12 @@ class FetchSubmission:
     """Download a submitted model that was sent as a blob.
 
     Results in the same event as an inline model. `scores` are its metrics, if its file omits them.
+    `analyst` is as in `ModelSubmitted`.
     """
 
     manifest: Manifest
     scores: ModelScores | None = None
+    analyst: str | None = None
 
     ahead = True
 

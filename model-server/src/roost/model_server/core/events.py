@@ -25,6 +25,7 @@ class ModelSubmitted(Event):
         form: The file format: json or safetensors.
         blake3: The BLAKE3 digest of the file, if known.
         parameters: The number of parameters of a large safetensors model, otherwise None.
+        analyst: The analyst who published it or whose round produced it; None for other users.
     """
 
     file: str
@@ -35,6 +36,7 @@ class ModelSubmitted(Event):
     form: str
     blake3: str | None = None
     parameters: int | None = None
+    analyst: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +45,7 @@ class ModelManifestArrived(Event):
 
     manifest: Manifest
     scores: ModelScores | None = None
+    analyst: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +199,7 @@ class ChunksFailed(Event):
 
 @dataclass(frozen=True, slots=True)
 class OperatorRequestReceived(Event):
-    """An operator requested that versions be deleted, retained in the broker or promoted."""
+    """A user requested that versions be deleted, retained or promoted, or a model protected."""
 
     request: ModelRequest
     requester: Requester | None = None

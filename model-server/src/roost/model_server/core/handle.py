@@ -25,6 +25,7 @@ from roost.model_server.core import (
     chunk_retention,
     operator_requests,
     production,
+    protection,
     retention,
 )
 from roost.model_server.core.effects import (
@@ -68,6 +69,7 @@ from roost.model_server.core.states import (
     PendingBlobRepublish,
     PinnedVersions,
     ProductionAlias,
+    Protection,
     RejectedPublishRequests,
     RetainedChunks,
     RetentionHold,
@@ -106,6 +108,7 @@ class ModelServerCore:
         "requests": AnsweredRequests,
         "deleted": DeletedModel,
         production.KIND: ProductionAlias,
+        protection.KIND: Protection,
     }
     volatile = frozenset({"link", "fetching", "budget"})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
@@ -163,7 +166,7 @@ def _offered(changes: PendingChanges, event: ModelManifestArrived) -> None:
         changes.emit(note("model.repeated", sha256=sha256))
     else:
         changes.put("fetching", sha256, event.at)
-        changes.emit(FetchSubmission(event.manifest, event.scores))
+        changes.emit(FetchSubmission(event.manifest, event.scores, event.analyst))
 
 
 def _unreadable(changes: PendingChanges, event: InvalidModelSubmitted) -> None:
@@ -183,7 +186,8 @@ def _submitted(changes: PendingChanges, event: ModelSubmitted) -> None:
         changes.emit(DropIncoming(event.file))
         _refuse(changes, event, problem)
     else:
-        version = build_version(event)
+        proposer = protection.find_proposer(event, changes)
+        version = replace(build_version(event), proposed_by=proposer)
         changes.put("version", version.id, version)
         broker_reconciliation.release(changes, [version])
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 from roost.chassis.core import StateView
-from roost.model_server.core import production
+from roost.model_server.core import production, protection
 from roost.model_server.core.states import (
     AnsweredRequest,
     AnsweredRequests,
@@ -20,6 +20,7 @@ from roost.protocol.round.messages import (
 )
 from roost.wire.refusal import RejectedError
 
+PROTECTION_ACTIONS: Final = frozenset({ModelAction.PROTECT, ModelAction.UNPROTECT})
 _OUTCOMES_SHOWN: Final = 20
 
 
@@ -72,13 +73,15 @@ def current_index_json(view: StateView) -> str:
     # Earlier releases cannot parse an index whose `requests` has an unknown action.
     outcomes = [entry.outcome for entry in answered_requests(view)]
     promotions = tuple(o for o in outcomes if o.action is ModelAction.PROMOTE)
-    others = tuple(o for o in outcomes if o.action is not ModelAction.PROMOTE)
+    protections = tuple(o for o in outcomes if o.action in PROTECTION_ACTIONS)
+    others = tuple(o for o in outcomes if o.action in {ModelAction.DELETE, ModelAction.RETAIN})
     index = ModelIndex(
         models={
             name: ModelLine(
                 latest=line[-1].version,
                 versions=tuple(map(_entry, line)),
                 promotions=production.history(name, view) or None,
+                protected=protection.is_protected(name, view) or None,
             )
             for name, line in lines.items()
         },
@@ -88,6 +91,7 @@ def current_index_json(view: StateView) -> str:
         retains_all=retains_all(view) or None,
         requests=others[-_OUTCOMES_SHOWN:] or None,
         promotion_requests=promotions[-_OUTCOMES_SHOWN:],
+        protection_requests=protections[-_OUTCOMES_SHOWN:],
     )
     return index.encode().decode()
 
@@ -128,6 +132,7 @@ def _entry(version: Version) -> ModelVersion:
         parameters=version.parameters,
         code=version.code,
         rank=version.rank,
+        proposed_by=version.proposed_by,
     )
 
 
@@ -146,4 +151,5 @@ def _version_from_entry(name: str, entry: ModelVersion) -> Version:
         privacy=entry.privacy,
         parameters=entry.parameters,
         code=entry.code,
+        proposed_by=entry.proposed_by,
     )

@@ -1,13 +1,19 @@
-"""Operators' requests to delete, retain and promote model versions (MODEL-070 ff.)."""
+"""Users' requests to delete, retain and promote versions, and to protect models (MODEL-070 ff.)."""
 
 from typing import Final
 
 from roost.chassis.core import StateView, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import broker_reconciliation, chunk_retention, production, retention
+from roost.model_server.core import (
+    broker_reconciliation,
+    chunk_retention,
+    production,
+    protection,
+    retention,
+)
 from roost.model_server.core.events import OperatorRequestReceived
-from roost.model_server.core.model_index import answered_requests, versions_of
+from roost.model_server.core.model_index import PROTECTION_ACTIONS, answered_requests, versions_of
 from roost.model_server.core.publish_validation import Problem
 from roost.model_server.core.states import (
     AnsweredRequest,
@@ -63,6 +69,8 @@ def _perform(changes: PendingChanges, event: OperatorRequestReceived) -> ModelRe
     elif problem is None and request.action is ModelAction.PROMOTE:
         if (problem := production.promote(changes, event, chosen)) is None:
             broker_reconciliation.publish_alias(changes, chosen[0])
+    elif problem is None and request.action in PROTECTION_ACTIONS:
+        protection.set_protection(changes, stored, is_enabled=request.action is ModelAction.PROTECT)
     elif problem is None:
         problem = _retain(changes, chosen, at, request.seconds)
     outcome = ModelRequestOutcome(
@@ -81,9 +89,10 @@ def _perform(changes: PendingChanges, event: OperatorRequestReceived) -> ModelRe
 
 
 def _forbidden(event: OperatorRequestReceived) -> Problem | None:
-    if event.request.action is ModelAction.DELETE:
+    request = event.request
+    if request.action in {ModelAction.DELETE, *PROTECTION_ACTIONS}:
         try:
-            require_administrator(event.requester, f"delete model {event.request.name}")
+            require_administrator(event.requester, f"{request.action} model {request.name}")
         except RejectedError as error:
             return error.refusal, error.detail
     return None
@@ -108,7 +117,7 @@ def _delete(
                     "deleted together with the whole model, by specifying no versions"
                 )
         for version in chosen:
-            if production.is_protected(version, changes):
+            if production.is_current_or_previous(version, changes):
                 return BAD_MODEL_REQUEST, (
                     f"version {version.version} is the current or previous production version of "
                     f"{request.name}; promote other versions first, or delete the whole model"
@@ -121,6 +130,7 @@ def _delete(
         _set_hold(changes, version, None)
     if request.versions is None:
         changes.put(production.KIND, request.name, None)
+        changes.put(protection.KIND, request.name, None)
         _remember_deleted(changes, chosen[0], latest.version)
     return None
 

@@ -6,15 +6,17 @@ from typing import Final
 from roost.chassis.core import StateView
 from roost.chassis.effects import note
 from roost.chassis.pending_changes import PendingChanges
+from roost.model_server.core import protection
 from roost.model_server.core.events import OperatorRequestReceived
 from roost.model_server.core.publish_validation import Problem
 from roost.model_server.core.states import ProductionAlias, Version
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.promotion import MAX_HISTORY, Promotion
-from roost.protocol.round.refusals import BAD_MODEL_REQUEST, STALE_EVIDENCE
+from roost.protocol.round.protection import find_promotion_refusal
+from roost.protocol.round.refusals import BAD_MODEL_REQUEST, PROTECTED_MODEL, STALE_EVIDENCE
 from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.cron import format_time
-from roost.wire.requester import name_of
+from roost.wire.requester import analyst_name, name_of
 
 KIND: Final = "production"
 
@@ -34,7 +36,7 @@ def is_current(version: Version, view: StateView) -> bool:
     return any(last.version == version.version for last in history(version.name, view)[-1:])
 
 
-def is_protected(version: Version, view: StateView) -> bool:
+def is_current_or_previous(version: Version, view: StateView) -> bool:
     """Return whether a version is the alias's current or previous target."""
     return any(version.version in (p.version, p.previous) for p in history(version.name, view)[-1:])
 
@@ -49,6 +51,13 @@ def promote(
         return BAD_MODEL_REQUEST, f"only one version can be promoted, got {len(chosen)}"
     if not version.released:
         return BAD_MODEL_REQUEST, f"cannot promote {version.topic}: it is still being published"
+    analyst, is_automatic = analyst_name(event.requester), request.evidence is not None
+    if protection.is_protected(request.name, changes) and (
+        refusal := find_promotion_refusal(
+            version.topic, analyst, version.proposed_by, is_automatic=is_automatic
+        )
+    ):
+        return PROTECTED_MODEL, refusal
     if request.if_sequence not in (None, sequence):
         return STALE_EVIDENCE, f"cannot promote {version.topic}: the alias has moved meanwhile"
     if is_current(version, changes):
@@ -64,6 +73,7 @@ def promote(
         evidence=request.evidence,
     )
     changes.put(KIND, request.name, ProductionAlias((*earlier, promotion)[-MAX_HISTORY:]))
+    protection.accept(changes, version)
     changes.emit(note("model.promoted", topic=version.topic, why=promotion.describe()))
     return None
 

@@ -128,7 +128,7 @@ def versions_to_evict(
     awaited = [version for version in versions if version.publish_id in in_use]
     kept = [*newest[: min(limits.versions, MIN_NEWEST_VERSIONS)], best_version(versions)]
     kept += [version for version in newest if version.rank and version.rank.is_best][:1]
-    kept += [version for version in versions if production.is_protected(version, view)]
+    kept += [version for version in versions if production.is_current_or_previous(version, view)]
     cutoff = newest[0].version - ROLLBACK_RETENTION_VERSIONS
     awaited += [e for e in versions if e.version > cutoff and is_rollback_publish_id(e.publish_id)]
     evictable = [

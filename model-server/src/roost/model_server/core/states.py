@@ -52,6 +52,7 @@ class Version:
         parameters: The number of parameters of a large safetensors model, if known.
         code: The code that trained it, from its label.
         rank: Its experiment's verdict on it, or None if there is none.
+        proposed_by: The analyst whose proposal it is, or None unless its model is protected.
     """
 
     name: str
@@ -79,6 +80,7 @@ class Version:
     parameters: int | None = None
     code: ModelCode | None = None
     rank: VersionRank | None = None
+    proposed_by: str | None = None
 
     @property
     def manifest(self) -> Manifest:
@@ -183,6 +185,13 @@ class ProductionAlias:
     """The most recent promotions of one model, oldest first. The last one is in effect."""
 
     promotions: tuple[Promotion, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Protection:
+    """An administrator's last decision on whether a model is protected."""
+
+    is_enabled: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -104,7 +104,7 @@ _COLUMNS = ("model", "version", "latest", "best", "form", "size", "parent", "fro
 _DETAILS = (
     "model", "version", "topic", "architecture", "size", "parent", "from", "code", "inputs",
     "output", "classes", "measured", "test set", "while training", "epsilon", "versions",
-    "best_version", "production_version", "served_on",
+    "best_version", "production_version", "protected", "proposed by", "served_on",
 )  # fmt: skip
 _NO_MODELS = "no models yet; create one with `roost model init --arch mlp --layers 64,32,10`"
 
@@ -113,7 +113,9 @@ _NO_MODELS = "no models yet; create one with `roost model init --arch mlp --laye
     name="model",
     cls=SectionedGroup,
     sections={
-        "Production and inference": "configure extend promote promotions serve predict answer"
+        "Production and inference": (
+            "configure extend promote promotions protect unprotect serve predict answer"
+        )
     },
 )
 def group() -> None:
@@ -124,6 +126,8 @@ group.add_command(model_decision_rule.configure)
 group.add_command(model_extension.extend)
 group.add_command(model_promotion.promote)
 group.add_command(model_promotion.promotions)
+group.add_command(model_promotion.protect)
+group.add_command(model_promotion.unprotect)
 group.add_command(model_serve.serve)
 group.add_command(model_storage.delete)
 group.add_command(model_storage.retain)
@@ -379,6 +383,7 @@ def list_(call: CommandContext) -> None:
     private = ["epsilon"] if any("epsilon" in row for row in rows) else []
     code = ["code"] if any("code" in row for row in rows) else []
     promoted = ["production"] if any("production" in row for row in rows) else []
+    promoted += ["proposed by"] if any("proposed_by" in row for row in rows) else []
     call.out.table(
         (*_COLUMNS, *promoted, *code, "measured", *tested, "while training", *private),
         rows if call.out.as_json else [_format_row(row) for row in rows],
@@ -749,6 +754,8 @@ def _rows(index: ModelIndex) -> list[Row]:
             "latest": v.version == line.latest,
             "best": v is best,
             **({"production": v is line.production} if line.promotions else {}),
+            **({"protected": True} if line.protected else {}),
+            **({"proposed_by": v.proposed_by} if v.proposed_by else {}),
             "form": v.form,
             "size": v.size,
             "parent": v.parent,
@@ -781,6 +788,7 @@ def _format_row(row: Row) -> Row:
         "latest": "*" if row["latest"] else "",
         "best": "*" if row["best"] else "",
         "production": "*" if row.get("production") else "",
+        "proposed by": row.get("proposed_by", ""),
         "measured": format_evaluation(evaluation) + (NOISY if row.get("noisy") else ""),
         "test set": format_evaluation(test),
         "while training": format_metrics(metrics),

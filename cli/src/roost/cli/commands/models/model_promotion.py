@@ -1,12 +1,12 @@
-"""`roost model promote` and `roost model promotions`: the production alias and its history."""
+"""The commands that move a model's production alias, protect it and show its history."""
 
 import click
 from roost.cli.aliases import is_alias_given
 from roost.cli.model_selection import ModelSelection, model_argument, model_name_argument
 from roost.cli.options import CommandContext, with_broker_options
 from roost.client.errors import UsageError
-from roost.client.model_storage import promote_version
-from roost.client.models import find_version, list_serving_devices, promotion_history
+from roost.client.model_storage import find_version_to_promote, promote_version, protect_model
+from roost.client.models import list_serving_devices, promotion_history
 from roost.client.state.queries import model_index
 from roost.client.state.serving_status import ServingDevice
 from roost.wire.name_lists import abbreviate_names
@@ -30,9 +30,45 @@ def promote(call: CommandContext, model: ModelSelection, reason: str | None) -> 
     if model.version is None and is_alias_given("--name"):  # A script's VERSION may be unset.
         raise UsageError(f"specify the version, as in `roost model promote {model.name}@latest`")
     with call.connect() as connection:
-        chosen = find_version(connection, model.name_to_write(model_index(connection)), model.which)
+        name = model.name_to_write(model_index(connection))
+        chosen = find_version_to_promote(connection, name, model.which)
         promote_version(connection, chosen, reason, call.timeout_s)
     call.out.result(chosen.model_dump(mode="json"), f"{chosen.topic} is in production")
+
+
+@click.command("protect")
+@model_name_argument
+@with_broker_options
+def protect(call: CommandContext, model: ModelSelection) -> None:
+    """Let only administrators and operators change what is in production.
+
+    Analysts can still train the model. Their new versions are proposals, which the experiments of
+    administrators and operators ignore until one of them promotes the proposal.
+    """
+    name = _set_protection(call, model, is_enabled=True)
+    text = f"{name} is protected: only administrators and operators can promote its versions"
+    call.out.result({"model": name, "protected": True}, text)
+
+
+@click.command("unprotect")
+@model_name_argument
+@with_broker_options
+def unprotect(call: CommandContext, model: ModelSelection) -> None:
+    """Let analysts promote a protected model again.
+
+    Their proposals become ordinary versions.
+    """
+    name = _set_protection(call, model, is_enabled=False)
+    call.out.result({"model": name, "protected": False}, f"{name} is no longer protected")
+
+
+def _set_protection(call: CommandContext, model: ModelSelection, *, is_enabled: bool) -> str:
+    """Send the request, and return the model's name."""
+    model.require_version(None, "protection applies to the whole model; give only its name")
+    with call.connect() as connection:
+        name = model.name_to_write(model_index(connection))
+        protect_model(connection, name, call.timeout_s, is_enabled=is_enabled)
+    return name
 
 
 @click.command("promotions")

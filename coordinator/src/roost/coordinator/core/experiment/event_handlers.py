@@ -71,8 +71,9 @@ from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
 from roost.coordinator.core.submission.state import Submission
-from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.messages import ModelIndex, RoundStatus
 from roost.protocol.round.planning.request_validation import find_experiment_error
+from roost.protocol.round.protection import find_protection_error
 from roost.protocol.round.publish_ids import experiment_id_of
 from roost.protocol.round.refusals import BAD_EXPERIMENT
 from roost.protocol.round.submission import without_epsilon
@@ -112,6 +113,8 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     problem = find_experiment_error(
         without_epsilon(order) if preparation else order, strategy_class
     ) or find_model_error(changes, order)
+    index = changes.get(kinds.MODEL_INDEX, "") or ModelIndex()
+    problem = problem or find_protection_error(index, order, model_uri, event.requester)
     if problem is not None:
         detail = f"experiment '{order.experiment_id}': {problem}"
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)

@@ -41,6 +41,7 @@ from roost.protocol.round.planning.resume import (
 )
 from roost.protocol.round.planning.resumed_base import find_restored_version, returns_to_production
 from roost.protocol.round.promotion import PromotionOutcome
+from roost.protocol.round.protection import find_protection_error
 from roost.protocol.round.refusals import NOT_RESUMABLE
 from roost.protocol.round.topics import model_name
 from roost.wire.refusal import RejectedError
@@ -110,7 +111,9 @@ def _resume(
     request, notices = _drop_met_criteria(ended, experiment.request)
     request = request.model_copy(update={"rounds": total, "hyperparams": plan.hyperparams})
     planned = request.model_copy(update={"rounds": experiment.rounds})
-    if problem := find_experiment_error(planned, strategy_class):
+    base = experiment.restored_uri or experiment.model_uri
+    problem = find_experiment_error(planned, strategy_class)
+    if problem := problem or find_protection_error(index, request, base, ended.requester):
         raise ResumeError(problem)
     resumed_privacy.carry_spend(changes, experiment, plan)
     notices += [*plan.notices, *_describe(ended, experiment)]
@@ -161,7 +164,8 @@ def _skip_used_round_ids(changes: StateChanges, experiment: Experiment) -> Exper
 
 def _choose_base(changes: StateChanges, experiment: Experiment, index: ModelIndex) -> Experiment:
     """Choose the version that the experiment would train next if it had never ended."""
-    if restored := find_restored_version(index, experiment.model_uri, experiment.experiment_id):
+    name, requester = experiment.experiment_id, experiment.requester
+    if restored := find_restored_version(index, experiment.model_uri, name, requester):
         return replace(experiment, restored_uri=restored)
     decision, is_scheduled = experiment.promotion.decision, experiment.schedule is not None
     if returns_to_production(decision, experiment.rounds_ended, is_scheduled=is_scheduled):

@@ -42,7 +42,7 @@ from roost.protocol.round.published_dictionaries import (
 )
 from roost.protocol.round.topics import INITIAL_MODEL_START, model_name
 from roost.protocol.task.runtimes import can_run_image
-from roost.wire.requester import attributed_topic, sender_properties
+from roost.wire.requester import analyst_name, attributed_topic, sender_properties
 
 STEP_TIMEOUT_S: Final = 120.0
 CHECK_PREFIX: Final = f"{EXTEND}-"
@@ -139,7 +139,7 @@ def _adopt_extension(changes: StateChanges, experiment: Experiment, at: float) -
     """Continue from the base version's extension, if the coordinator or a user published one."""
     index = _index(changes)
     base = index.find(experiment.model_uri)
-    extended = index.find(follow_extensions(index, experiment.model_uri))
+    extended = index.find(follow_extensions(index, experiment.model_uri, experiment.requester))
     if base is None or extended is None or extended == base:
         return experiment
     spend = subtract_mechanisms(total_spend(changes, base), total_spend(changes, extended))
@@ -334,6 +334,7 @@ def _publish(
         privacy=spend,
         ancestry=ancestry.ancestry_of(changes, base.topic, base.version),
         code=base.code,
+        analyst=analyst_name(experiment.requester),
     )
     rollbacks.publish_derived_version(changes, base.topic, publication, at)
 
@@ -347,7 +348,7 @@ def on_index_read(
     if check is None or check.name != "publishing" or not is_published:
         return None
     assert check.base is not None
-    extended = follow_extensions(_index(changes), check.base.topic)
+    extended = follow_extensions(_index(changes), check.base.topic, experiment.requester)
     if extended != check.base.topic:  # Otherwise a user has deleted the base version.
         text = f"{extended} {check.summary}; it extends {check.base.topic}"
         changes.emit(note("model.extended", experiment_id=experiment.experiment_id, why=text))

@@ -22,7 +22,9 @@ _RECHECK_OFFLINE_S: Final = 5.0
 
 def timer_key(event: RollbackRequested | ModelAdoptionRequested) -> str:
     """Return the key of the timer in which a request waits."""
-    action = "rollback" if isinstance(event, RollbackRequested) else "adopt"
+    action = "adopt"
+    if isinstance(event, RollbackRequested):
+        action = "rollback" if event.analyst is None else f"rollback:{event.analyst}"
     return f"{TIMER}/{action}/{event.request.encode().decode()}"
 
 
@@ -43,10 +45,12 @@ def on_requested(changes: StateChanges, event: RollbackRequested | ModelAdoption
 
 def on_timer_fired(changes: StateChanges, event: TimerFired) -> None:
     """Try a deferred request again."""
-    _, action, payload = event.key.split("/", 2)
+    _, attributed, payload = event.key.split("/", 2)
+    action, _, analyst = attributed.partition(":")
     if changes.get(kinds.CONNECTION, "") is None:
         changes.emit(SetTimer(event.key, event.at + _RECHECK_OFFLINE_S))
     elif action == "rollback":
-        on_requested(changes, RollbackRequested(event.at, Rollback.decode(payload.encode())))
+        request = Rollback.decode(payload.encode())
+        on_requested(changes, RollbackRequested(event.at, request, analyst or None))
     else:
         on_requested(changes, ModelAdoptionRequested(event.at, Adopt.decode(payload.encode())))

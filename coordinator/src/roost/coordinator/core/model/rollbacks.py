@@ -13,12 +13,14 @@ from roost.coordinator.core.round.state import Round
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.status import count_refusal
 from roost.protocol.round.formats.model import ModelFormat
-from roost.protocol.round.formats.model_label import has_configured_copy, has_same_content
+from roost.protocol.round.formats.model_label import has_configured_copy
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.messages import Rollback as RollbackRequest
+from roost.protocol.round.protection import is_redundant_rollback, list_trusted_versions
 from roost.protocol.round.publish_ids import is_extension_publish_id, rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION
 from roost.protocol.round.topics import model_name
+from roost.wire.requester import analyst_name
 
 _MAX_VERSIONS_SHOWN = 10
 
@@ -55,7 +57,8 @@ def on_rollback_requested(
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id))
         return
     done = any(version.publish_id == rollback_id for version in line.versions)
-    same = line.latest in versions and has_same_content(line, versions[line.latest], old)
+    latest = versions.get(line.latest)
+    same = latest is not None and is_redundant_rollback(line, latest, old, event.analyst)
     if done or not same:
         # Record it, since the index forgets the new version once that is evicted. Do not record a
         # no-op: the index may be stale, and a client that saw a newer one repeats its request.
@@ -63,7 +66,7 @@ def on_rollback_requested(
     if done or same:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id, latest=line.latest))
         return
-    rollback = _rollback(changes, rollback_id, request.name, old)
+    rollback = _rollback(changes, rollback_id, request.name, old, event.analyst)
     changes.put(
         kinds.ROLLBACK, rollback_id, replace(rollback, redirects_experiment=not is_automatic)
     )
@@ -82,7 +85,8 @@ def roll_back_round(changes: StateChanges, round_: Round, at: float) -> None:
     )
     if line is not None and line.latest == version and round_.outcome.worse_than is not None:
         request = RollbackRequest(name=name, version=round_.outcome.worse_than)
-        on_rollback_requested(changes, RollbackRequested(at, request), is_automatic=True)
+        event = RollbackRequested(at, request, analyst_name(round_.origin.requester))
+        on_rollback_requested(changes, event, is_automatic=True)
 
 
 def _is_duplicate(changes: StateChanges, request_id: str) -> bool:
@@ -96,7 +100,9 @@ def _is_duplicate(changes: StateChanges, request_id: str) -> bool:
     return existing is not None
 
 
-def _rollback(changes: StateChanges, rollback_id: str, name: str, old: ModelVersion) -> Rollback:
+def _rollback(
+    changes: StateChanges, rollback_id: str, name: str, old: ModelVersion, analyst: str | None
+) -> Rollback:
     binary = old.form == ModelFormat.SAFETENSORS
     publication = ModelPublication(
         rollback_id, name, old.digest, binary, old.version, dict(old.metrics)
@@ -109,6 +115,7 @@ def _rollback(changes: StateChanges, rollback_id: str, name: str, old: ModelVers
             privacy=privacy_spend.rollback_spend(changes, old),
             ancestry=ancestry.ancestry_of(changes, old.topic, old.version),
             code=old.code,
+            analyst=analyst,
         ),
     )
 
@@ -177,14 +184,17 @@ def advance_rollbacks(changes: StateChanges, at: float) -> None:
             continue
         changes.emit(note("rollback.completed", rollback_id=rollback_id, model=version.topic))
         if rollback.redirects_experiment:
-            _redirect_experiment(changes, version.topic)
+            _redirect_experiment(changes, version)
 
 
-def _redirect_experiment(changes: StateChanges, topic: str) -> None:
+def _redirect_experiment(changes: StateChanges, version: ModelVersion) -> None:
     """Make the experiment that trains a version's model continue from that version (EXP-024)."""
+    index, name = changes.require(kinds.MODEL_INDEX, ""), model_name(version.topic)
     for id_, experiment in list(changes.all(kinds.EXPERIMENT).items()):
-        if not experiment.status.final and model_name(experiment.model_uri) == model_name(topic):
-            changes.put(kinds.EXPERIMENT, id_, replace(experiment, restored_uri=topic))
+        if not experiment.status.final and model_name(experiment.model_uri) == name:
+            base = index.find(experiment.model_uri)
+            if version in list_trusted_versions(index.models[name], experiment.requester, base):
+                changes.put(kinds.EXPERIMENT, id_, replace(experiment, restored_uri=version.topic))
 
 
 def _advance_publication(

@@ -54,6 +54,7 @@ class ModelPublication:
         privacy: The privacy spend to include in its label.
         ancestry: Its training history, or None if an earlier release stored it.
         code: The code that trained it, or None if no device reported any.
+        analyst: The analyst whose request produced it, or None for any other user.
     """
 
     publish_id: str
@@ -68,6 +69,7 @@ class ModelPublication:
     privacy: Spent | None = None
     ancestry: Ancestry | None = None
     code: ModelCode | None = None
+    analyst: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -126,6 +126,7 @@ def _publish_effect(
         publication.ancestry.encode() if publication.ancestry and publication.binary else None,
         publication.code.to_label() if publication.code else None,
         bool(index.accepts_scores),
+        publication.analyst,
     )
 
 

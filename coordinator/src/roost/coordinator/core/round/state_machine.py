@@ -88,6 +88,7 @@ from roost.protocol.round.refusals import CANCELLED, DUPLICATE
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.topics import SUM_DISCARD
 from roost.wire.refusal import Refusal
+from roost.wire.requester import analyst_name
 
 BASE_RETRY_S: Final = 2.0
 DROPOUT_CHECK_INTERVAL_S: Final = 2.0
@@ -327,6 +328,7 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
         privacy=round_.accounting.spent,
         ancestry=_new_ancestry(context, round_.base.version),
         code=ModelCode.combine(code_reports(context)),
+        analyst=analyst_name(round_.origin.requester),
     )
     context.update_round(publication=publication)
     warning = untrained_categories_warning(event.untrained, round_.base.version, round_.policy)

@@ -40,7 +40,8 @@ def select_base(context: SubmissionContext) -> ModelVersion:
     topic = context.experiment.model_uri
     name = model_name(topic)
     if (line := context.index.models.get(name)) and context.preparation.base in ("latest", "new"):
-        topic = select_base_topic(name, line, is_fresh=False, promote=bool(context.request.promote))
+        user, promote = context.experiment.requester, bool(context.request.promote)
+        topic = select_base_topic(name, line, user, is_fresh=False, promote=promote)
     if (version := context.index.find(topic)) is None:
         raise PreparationError(
             f"{topic} was deleted while the experiment waited; submit it again with a model from "

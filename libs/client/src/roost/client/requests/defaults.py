@@ -514,9 +514,9 @@ def _find_base_topic(wire: BrokerConnection, name: str, *, is_fresh: bool, promo
             f"there is no model {name!r}; available models: {', '.join(sorted(index.models))}"
             + (". Choose one with --model" if name == DEFAULT_MODEL_NAME else "")
         )
-    topic = select_base_topic(name, line, is_fresh=is_fresh, promote=promote)
+    topic = select_base_topic(name, line, wire.requester, is_fresh=is_fresh, promote=promote)
     if is_fresh and index.find(topic) is None:
-        newest = select_base_topic(name, line, is_fresh=False, promote=False)
+        newest = select_base_topic(name, line, wire.requester, is_fresh=False, promote=False)
         raise UsageError(
             f"cannot restart from {topic}, which is not stored: choose a version from `roost model "
             f"list`, such as {newest}, or create a model with another name"

@@ -6,12 +6,18 @@ from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
 from roost.client.requests.idempotency import require_unused_id
 from roost.client.requests.validation import TrainingRequest
-from roost.client.state.queries import experiment_states
-from roost.protocol.round.messages import CoordinatorState, ExperimentStart, ExperimentStatus
+from roost.client.state.queries import experiment_states, model_index
+from roost.protocol.round.messages import (
+    CoordinatorState,
+    ExperimentStart,
+    ExperimentStatus,
+    ModelIndex,
+)
 from roost.protocol.round.planning.request_validation import (
     find_experiment_error,
     find_policy_error,
 )
+from roost.protocol.round.protection import find_protection_error
 from roost.protocol.round.strategy_specs import BUILT_IN_STRATEGIES, built_in_strategy
 from roost.protocol.round.topics import COORDINATOR_STATE, model_name, unquantized_topic
 from roost.protocol.task.presence import Presence
@@ -41,6 +47,8 @@ def check_coordinator_accepts(wire: BrokerConnection, request: TrainingRequest) 
             request = request.model_copy(update={"participants": ()})
         problem = find_experiment_error(request, built_in_strategy)
         problem = problem or _conflicting_experiment(wire, request)
+        index, base = model_index(wire) or ModelIndex(), unquantized_topic(request.model_uri)
+        problem = problem or find_protection_error(index, request, base, wire.requester)
     else:
         require_unused_id(wire, "round", request.round_id)
         problem = find_policy_error(request, request.round_id, built_in_strategy)

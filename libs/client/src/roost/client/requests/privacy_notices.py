@@ -98,7 +98,8 @@ def preview_disclosures(
     index = model_index(wire)
     if index is not None and name in index.models:
         is_fresh, promote = bool(request.get("fresh")), bool(request.get("promote"))
-        name = select_base_topic(name, index.models[name], is_fresh=is_fresh, promote=promote)
+        line = index.models[name]
+        name = select_base_topic(name, line, wire.requester, is_fresh=is_fresh, promote=promote)
     version = index.find(name) if index else None
     stored = type_of_version(version)
     model_type = find_model_type(request.get("architecture") or stored.name)

@@ -54,11 +54,12 @@ def select_base_version(draft: Draft) -> ModelVersion | None:
     survey can show whether the version suffices (TABLE-077).
     """
     index, topic = model_index(draft.context.wire) or ModelIndex(), unquantized_topic(draft.model)
+    user = draft.context.wire.requester
     if (line := index.models.get(draft.model)) is not None:
         promote = bool(draft.options.get("promote"))
-        topic = select_base_topic(draft.model, line, is_fresh=draft.is_fresh, promote=promote)
+        topic = select_base_topic(draft.model, line, user, is_fresh=draft.is_fresh, promote=promote)
     is_pinned = (line is None or draft.is_fresh) and may_survey(draft.options)
-    extended = follow_extensions(index, topic)
+    extended = follow_extensions(index, topic, user)
     if extended != topic and not (is_pinned or "measure_on" in draft.options):
         draft.use_version(topic := extended)
     return index.find(topic)
@@ -138,7 +139,7 @@ def _extend_base(
     rules, index = type_of_version(named).extension, model_index(wire) or ModelIndex()
     if named is None or rules is None:  # A user has just deleted the version.
         return
-    base = index.find(follow_extensions(index, named.topic)) or named
+    base = index.find(follow_extensions(index, named.topic, wire.requester)) or named
 
     def plan(version: ModelVersion) -> Extension:
         metadata = draft.read_metadata(version)
@@ -210,7 +211,9 @@ def publish_extension(
     named = [find_version(wire, name, chosen or "latest")]
     if chosen is None and (production := index.models[name].production):
         named.insert(0, production)  # The latest version's extension must remain the latest.
-    sources = {follow_extensions(index, version.topic): version for version in named}
+    sources = {
+        follow_extensions(index, version.topic, wire.requester): version for version in named
+    }
     published, problem = None, ""
     for topic, version in sources.items():
         source = index.find(topic) or version

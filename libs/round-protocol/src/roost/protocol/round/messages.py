@@ -579,6 +579,11 @@ class ModelVersion(MessagePart):
         default=None, description="the code that trained it, if its devices reported any"
     )
     rank: VersionRank | None = Field(default=None, description="its experiment's verdict on it")
+    proposed_by: Id | None = Field(
+        default=None,
+        description="for a protected model, the analyst who published it or a version that it "
+        "derives from; absent once an administrator has promoted it",
+    )
 
     @property
     def mechanisms(self) -> Mechanisms | None:
@@ -596,6 +601,9 @@ class ModelLine(MessagePart):
     promotions: tuple[Promotion, ...] | None = Field(
         default=None,
         description=f"last {MAX_HISTORY} moves of the production alias; the final one is in effect",
+    )
+    protected: bool | None = Field(
+        default=None, description="true if analysts may not change what is in production"
     )
 
     @property
@@ -670,10 +678,12 @@ class ModelAction(StrEnum):
     DELETE = "delete"
     RETAIN = "retain"
     PROMOTE = "promote"
+    PROTECT = "protect"
+    UNPROTECT = "unprotect"
 
 
 class ModelRequest(Message):
-    """Request to delete, retain or promote versions (``fl/models/publish``)."""
+    """Request to delete, retain, promote or protect a model (``fl/models/publish``)."""
 
     action: ModelAction = Field(strict=False)
     request_id: Id
@@ -703,7 +713,7 @@ class ModelRequest(Message):
 
 
 class ModelRequestOutcome(MessagePart):
-    """The model server's response to a request to delete, retain or promote versions."""
+    """The model server's response to a `ModelRequest`."""
 
     request_id: Id
     action: ModelAction = Field(strict=False)
@@ -739,10 +749,16 @@ class ModelIndex(Message):
         default=None,
         description="outcomes of the latest requests to promote; omitted by earlier releases",
     )
+    protection_requests: tuple[ModelRequestOutcome, ...] | None = Field(
+        default=None,
+        description="outcomes of the latest requests to protect or unprotect a model; omitted "
+        "before 0.6.0",
+    )
 
     def find_outcome(self, request_id: str) -> ModelRequestOutcome | None:
         """Return the outcome of a recent request, or None if it has not been answered."""
-        outcomes = (*(self.requests or ()), *(self.promotion_requests or ()))
+        lists = self.requests, self.promotion_requests, self.protection_requests
+        outcomes = (outcome for outcomes in lists for outcome in outcomes or ())
         return next((outcome for outcome in outcomes if outcome.request_id == request_id), None)
 
     def find(self, model_uri: str) -> ModelVersion | None:

@@ -103,5 +103,6 @@ BAD_MODEL_REQUEST: Final = Refusal(348, "bad_model_request", "Change the request
 STALE_EVIDENCE: Final = Refusal(
     349, "stale_evidence", "Compare the version with the one that is in production now."
 )
+PROTECTED_MODEL: Final = Refusal(350, "protected_model", "The version in production is unchanged.")
 
 ROUND_REFUSALS: Final = collect_refusals(globals())

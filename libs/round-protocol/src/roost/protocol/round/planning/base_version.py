@@ -8,8 +8,10 @@ from typing import NamedTuple
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.preparation import BaseRule, changed_model_name
 from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.protection import list_trusted_versions
 from roost.protocol.round.publish_ids import is_extension_publish_id
 from roost.protocol.round.topics import MODEL, model_name, unquantized_topic
+from roost.wire.requester import Requester
 
 
 class ModelChoice(NamedTuple):
@@ -54,23 +56,27 @@ def choose_model(
     return ModelChoice(model, "fresh" if is_fresh else "latest")
 
 
-def select_base_topic(name: str, line: ModelLine, *, is_fresh: bool, promote: bool) -> str:
-    """Return the topic of version 0, of the version in production, or of the newest version.
+def select_base_topic(
+    name: str, line: ModelLine, requester: Requester | None, *, is_fresh: bool, promote: bool
+) -> str:
+    """Return the topic of version 0, of the version in production, or of the newest trusted one.
 
     An experiment that promotes continues from production, because newer versions were rejected.
     """
     if promote and not is_fresh and line.production is not None:
         return line.production.topic
-    return MODEL.format(name=name, version=0 if is_fresh else line.latest)
+    trusted = list_trusted_versions(line, requester) if line.protected else ()
+    newest = trusted[-1].version if trusted else line.latest
+    return MODEL.format(name=name, version=0 if is_fresh else newest)
 
 
-def follow_extensions(index: ModelIndex, topic: str) -> str:
-    """Return the topic of a version's newest extension, or `topic` if it has none (TABLE-073)."""
+def follow_extensions(index: ModelIndex, topic: str, requester: Requester | None) -> str:
+    """Return the topic of a version's newest trusted extension, or else `topic` (TABLE-073)."""
     line, current = index.models.get(model_name(topic)), index.find(topic)
     if line is None or current is None:
         return topic
     extended = {current.version}
-    for version in line.versions:
+    for version in list_trusted_versions(line, requester, current):
         if version.parent in extended and is_extension_publish_id(version.publish_id):
             extended.add(version.version)
             topic = version.topic

@@ -3,6 +3,7 @@
 from roost.protocol.round.formats.model_label import has_same_content
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.promotion import PromotionDecision, PromotionOutcome
+from roost.protocol.round.protection import list_trusted_versions
 from roost.protocol.round.publish_ids import (
     experiment_id_of,
     is_configure_publish_id,
@@ -10,17 +11,23 @@ from roost.protocol.round.publish_ids import (
     is_rollback_publish_id,
 )
 from roost.protocol.round.topics import model_name
+from roost.wire.requester import Requester
 
 
-def find_restored_version(index: ModelIndex, topic: str, experiment_id: str) -> str | None:
+def find_restored_version(
+    index: ModelIndex, topic: str, experiment_id: str, requester: Requester | None
+) -> str | None:
     """Return the topic with which a user has replaced an experiment's last version, or None.
 
     The user rolled the model back, configured it or extended it, and nothing has trained it since.
     """
     line, last = index.models.get(model_name(topic)), index.find(topic)
-    if not (line and last) or has_same_content(line, newest := line.versions[-1], last):
+    if not (line and last):
         return None
-    later = (version.publish_id for version in line.versions if version.version > last.version)
+    trusted = list_trusted_versions(line, requester, last)
+    if has_same_content(line, newest := trusted[-1], last):
+        return None
+    later = (version.publish_id for version in trusted if version.version > last.version)
     runs = {experiment_id_of(id_) for id_ in later if not _is_copy(id_)}
     return newest.topic if _is_copy(newest.publish_id) and runs <= {experiment_id} else None
 
