@@ -14,7 +14,6 @@ from roost.client.state.device_rows import (
 )
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.dashboard.core.response_builders import build_entity_response
-from roost.doctor import fleet
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.topics import PRESENCE, PROPLET_STATE, TELEMETRY
@@ -53,10 +52,6 @@ def test_offline_device_is_shown_with_time_and_reason_in_every_view() -> None:
     assert (row["status"], row["since"]) == ("offline", SINCE)
     text = f"since {format_local_time(SINCE)}: no power; last reported problem: the disk is full"
     assert format_offline_reason(row) == text
-    (finding,) = fleet.check_offline_devices([row], {})
-    assert (finding.what, finding.level) == ("proplet roof", "warning")
-    assert f"since {format_local_time(SINCE)}: no power; " in finding.found
-    assert ": the disk is full. " in finding.found
     assert " ".join([*render_screen(site, 99, BACK_S)][-1].split()).startswith(
         "roof offline 0 - - - since"
     )
@@ -120,7 +115,7 @@ def test_zero_length_outage_is_not_reported(left_at):
     assert format_last_outage(row, BACK_S) is None
 
 
-def test_duplicate_device_name_is_reported_in_list_and_doctor() -> None:
+def test_duplicate_device_name_is_reported_in_the_list() -> None:
     site = ReadModel()
     tell(site, PRESENCE, card())
     state = PropletState(proplet_id="roof", status=ONLINE, rivals_at=SINCE, card=card())
@@ -129,5 +124,3 @@ def test_duplicate_device_name_is_reported_in_list_and_doctor() -> None:
     text = duplicate_name_warning(row)
     assert text is not None
     assert text.startswith("two devices use the name roof (last at ")
-    (finding,) = fleet.check_duplicate_names([row])
-    assert (finding.what, finding.level, finding.found) == ("proplet roof", "problem", text)

@@ -84,7 +84,7 @@ def test_doctor_reports_a_denied_stream_until_its_task_ends():
         site = ReadModel()
         for topic, payload in world.retained.items():
             site.apply(ReceivedMessage(topic, payload, retain=True), world.at)
-        return [found.what for found in check_site(site, (), world.at) if "ACL" in found.found]
+        return [found.what for found in check_site(site) if "ACL" in found.found]
 
     world.launch("hot", proplet="attic", stream=DENIED)
     world.launch("door", proplet="attic", stream={"topics": ["doors/+"], "to": "outputs/attic/x"})

@@ -15,7 +15,6 @@ import ssl
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -31,20 +30,13 @@ from roost.chassis.storage.state_lock import lock_state
 from roost.client.formatting.timestamps import format_local_time
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.client.mqtt.connection import BrokerConnection, decode_received
-from roost.client.state.read_model import RETENTION_S
+from roost.coordinator.core.round_problems import RoundProblemCode
 from roost.doctor import enrolled_device as board_checks
 from roost.doctor import log_parser
-from roost.protocol.round.messages import (
-    ExperimentState,
-    ExperimentStatus,
-    RoundComplete,
-    RoundStatus,
-)
-from roost.protocol.round.topics import EXPERIMENT_STATE, ROUND_COMPLETE
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import MissedRule, ScheduleState
-from roost.protocol.task.state import Launch, TaskState, TaskStatus
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import (
     PRESENCE,
     PROBLEMS,
@@ -224,28 +216,6 @@ def board(name: str, status: PresenceStatus = ONLINE, **more: Any) -> Callable[[
     )
 
 
-def feels(
-    name: str, ago_s: float = 0.0, ahead_s: float = 0.0, **more: Any
-) -> Callable[[Site], None]:
-    """A board that is online, and told its time so long ago; it does so once a minute."""
-
-    def seed(site: Site) -> None:
-        board(name, **more)(site)
-        felt = Telemetry(clock=time.time() - ago_s + ahead_s, period_s=60)
-        site.tell((TELEMETRY.format(proplet_id=name), felt), expiry_s=12 * 60 - ago_s)
-
-    return seed
-
-
-def failed_just_now(site: Site) -> None:
-    """A participant's task, for want of the model."""
-    task(
-        "r-1:pond", TaskStatus.FAILED, proplet="pond", image=f"blob:operator/{'0' * 64}",
-        reason="input_unavailable", message="input 'model': nothing on fl/models/a_v1",
-        since=datetime.now(UTC).isoformat(),
-    )(site)  # fmt: skip
-
-
 def older_passwords(site: Site) -> None:
     """Somebody put back a copy from before a board joined."""
     file = site.broker.folder.paths.passwords("devices")
@@ -278,65 +248,6 @@ def problem(kind: str, subject: str, code: str, **more: str) -> Callable[[Site],
     def seed(site: Site) -> None:
         site.problems.append(make_problem(kind, subject, code, since=AT.moment, **more))
         site.tell((PROBLEMS.template, ProblemList(problems=tuple(site.problems))))
-
-    return seed
-
-
-def finished(site: Site, name: str, model: str, why: str | None = None, **verdicts: str) -> None:
-    """A round that failed for a reason, or made a model, its number in hours after the first."""
-    end = RoundComplete(
-        round_id=name,
-        outcome=RoundStatus.COMPLETED if why is None else RoundStatus.FAILED,
-        message=why,
-        base_model=f"fl/models/{model}_v0",
-        verdicts=verdicts,
-    )
-    left_s = RETENTION_S - 86_400 + 3600 * int(name[-1])
-    site.tell((ROUND_COMPLETE.format(round_id=name), end), expiry_s=left_s)
-
-
-def trained(site: Site, name: str, loss: float, worse_than: int | None = None) -> None:
-    """A round that made a version, its number in hours after the first."""
-    end = RoundComplete(
-        round_id=name,
-        outcome=RoundStatus.COMPLETED,
-        model_topic=f"fl/models/{name[:-2]}_v{name[-1]}",
-        metrics={"loss": loss},
-        worse_than=worse_than,
-        message=None if worse_than is None else f"`roost model rollback {worse_than}` goes back",
-    )
-    left_s = RETENTION_S - 86_400 + 3600 * int(name[-1])
-    site.tell((ROUND_COMPLETE.format(round_id=name), end), expiry_s=left_s)
-
-
-def experiment(name: str, why: str) -> Callable[[Site], None]:
-    """One that failed between two rounds."""
-    state = ExperimentState(
-        experiment_id=name,
-        state=ExperimentStatus.FAILED,
-        rounds=9,
-        rounds_completed=1,
-        model_topic=f"fl/models/{name}_v1",
-        message=why,
-    )
-    return told((EXPERIMENT_STATE.format(experiment_id=name), state))
-
-
-REPAIRED = BACKUP.model_copy(update={"schedule_id": "repaired", "image": "program:right"})
-
-
-def runs(
-    topic: str, image: str, *outcomes: TaskStatus, since: str | None = None
-) -> Callable[[Site], None]:
-    """How the tasks that one order, or one person, launched on a board have ended."""
-    more: dict[str, Any] = {"image": image, "proplet": "attic", "reason": "exit_code"}
-    more["since"] = since or AT.moment
-    more["launch"] = Launch(topic=topic, sha256="0" * 64, key="k")
-    tasks = {f"{image[8:]}-{n}": status for n, status in enumerate(outcomes)}
-
-    def seed(site: Site) -> None:
-        for name, status in tasks.items():
-            task(name, status, message=f"no such file: {name}", **more)(site)
 
     return seed
 
@@ -393,10 +304,31 @@ def stopped_manager(site: Site) -> None:
 
 
 def revoked_device(site: Site) -> None:
-    """A device's tasks failed a day ago, and it has since been revoked."""
+    """A device's tasks have just failed, because it was revoked."""
     for n in range(3):
         more: dict[str, Any] = {"image": "program:of-revoked", "proplet": "revoked"}
-        task(f"revoked-{n}", TaskStatus.FAILED, reason="exit_code", since=AT.earlier, **more)(site)
+        task(f"revoked-{n}", TaskStatus.FAILED, reason="exit_code", **more)(site)
+
+
+def lose_devices(site: Site) -> None:
+    """Two devices lost their connections at the same time."""
+    for name in ("roof", "gate"):
+        board(name, OFFLINE, why="it went without a goodbye")(site)
+        problem("proplet", name, "device_offline")(site)
+
+
+#: The level of each subject's only finding, by its problem code. The released doctor had the same.
+LEVELS = {
+    ("proplet attic", "device_fault"): "problem",
+    ("proplet shed", "device_fault"): "warning",  # It is offline.
+    ("proplet cellar", "device_duplicate"): "problem",
+    ("proplet emptied", "dataset_missing"): "problem",
+    ("round r-1", RoundProblemCode.PUBLISHING_STUCK): "problem",
+    ("round r-2", RoundProblemCode.AGGREGATION_SLOW): "warning",
+    ("proplet late", "clock_skew"): "warning",
+    ("experiment tune", "experiment_failed"): "warning",
+    ("service display-2", "service_crashing"): "problem",
+}
 
 
 def lossy_link(site: Site) -> None:
@@ -410,70 +342,21 @@ def site_faults() -> dict[str, Fault]:
     """Return the faults of a server, dated by `AT`."""
     return {
         "a device loses packets": Fault(lossy_link, "proplet orchard", "50%", "`ping", None),
-        "a device has lost its data": Fault(
-            board("emptied", lost={"mount train": AT.moment}),
-            "proplet emptied", "is missing its dataset train", "roost data import",
+        "a firewall locks all devices out": Fault(
+            lose_devices, "2 boards", "gate, roof", "nft list ruleset"
+        ),
+        "a device was left drained": Fault(
+            board("porch", drain=True, drained_since=AT.moment),
+            "proplet porch", "is drained", "--undo",
         ),
         "the manager is stopped": Fault(
             stopped_manager, "manager", "is suspended", "kill -CONT"
         ),
-        "a board lost power": Fault(
-            board("roof", OFFLINE, why="it went without a goodbye"),
-            "proplet roof", "is offline", "roost device remove roof",
-        ),
-        "a board's disk was full when it restarted": Fault(
-            board("shed", OFFLINE, why="it went without a goodbye", trouble=FULL),
-            "proplet shed", "last error: cannot write to", "roost doctor",
-        ),
-        "two boards have one name": Fault(
-            board("cellar", rivals_at=AT.moment),
-            "proplet cellar", "two devices use the name", "roost device invite",
-        ),
-        "a board's disk is full": Fault(
-            board("attic", trouble=FULL, trouble_since=AT.moment),
-            "proplet attic", "0 MB are free", "roost doctor",
-        ),
-        "a board is shut out without a last will": Fault(
-            lambda site: (
-                feels("mute", ago_s=200)(site),
-                feels("just-back", ago_s=200, since=datetime.now(UTC).isoformat())(site),
-            ),
-            "proplet mute", "no heartbeat since", "roost doctor", None,
-        ),
-        "a board's clock is wrong": Fault(
-            lambda site: (feels("punctual")(site), feels("late", 0, -18_000,
-                clock_since=AT.moment)(site)),
-            "proplet late", "5 hours behind this machine's", "timedatectl",
-        ),
-        "a board has lost a label": Fault(
-            lambda site: (
-                board("typo", lost={"label room=hall": AT.moment})(site),
-                board("tidied", lost={"label room=hall": AT.earlier,
-                    "program old": AT.earlier})(site),
-            ),
-            "proplet typo", "is missing its label room=hall", "ROOST_LABELS",
-        ),
-        "a board has long lost the label that a schedule wants": Fault(
-            board("moved", lost={"label room=attik": AT.earlier}),
-            "proplet moved", "is missing its label", "ROOST_LABELS", format_local_time(AT.earlier),
-        ),
         "the broker's passwords are an older copy": Fault(
             older_passwords, "broker", "and locks out newest", "roost broker setup"
         ),
-        "one participant failed, and the round continued": Fault(
-            failed_just_now,
-            "task r-1:pond", "fails on pond since", "mtu 1280", None,
-        ),
         "a board's Roost is too new": Fault(
             board("future", speaks=9), "proplet future", "uses version 9", "roost up"
-        ),
-        "a board's owner refuses data": Fault(
-            task(
-                "t-data", TaskStatus.FAILED, proplet="attic", reason="data_refused",
-                message="data_refused (209): 'fruit' is not for it. "
-                "Ask the owner: `roost data allow`.",
-            ),
-            "proplet attic", "'fruit' is not for it", "roost data allow",
         ),
         "a new version of a service failed": Fault(
             problem(
@@ -486,45 +369,12 @@ def site_faults() -> dict[str, Fault]:
             lambda site: freeze(site.state.proplet("loft") / "state", site.kept),
             "proplet loft", "is suspended", "kill -CONT", None,
         ),
-        "somebody forgot a drained board": Fault(
-            lambda site: (
-                board("porch", drain=True, drained_since=AT.moment)(site),
-                task("t-porch", TaskStatus.QUEUED, proplet="porch",
-                    message="is being drained")(site),
-            ),
-            "proplet porch", "it keeps 1 task waiting: t-porch", "--undo",
-        ),
-        "a task waits for a board that is away": Fault(
-            lambda site: (
-                board("gate", OFFLINE, why="it went without a goodbye")(site),
-                task("t-gate", TaskStatus.QUEUED, proplet="gate", message="is not online")(site),
-                task("u-gate", TaskStatus.DISPATCHED, proplet="gate",
-                    message="is not online")(site),
-            ),
-            "proplet gate", "it keeps 2 tasks waiting: t-gate, u-gate", "roost device remove gate",
-        ),
-        "a firewall shuts all boards out": Fault(
-            lambda _site: None, "3 boards", "gate, roof, shed", "nft list ruleset"
-        ),
         "a task is for a board that nobody has": Fault(
             problem(
                 "task", "t-ghost", "task_waiting", cause="proplet 'ghost' was never seen",
                 fix="To cancel it, run `roost task stop t-ghost`",
             ),
             "task t-ghost", "was never seen", "roost task stop t-ghost",
-        ),
-        "a schedule is for a board that nobody has": Fault(
-            schedule("report", proplet="proplet2"),
-            "schedule report", "proplet2 was never seen; known: attic, ",
-            "roost schedule add report",
-            None,
-        ),
-        "a schedule is for a label that no board has": Fault(
-            lambda site: (
-                schedule("lights", selector={"room": "attik"})(site),
-                runs("tasks/schedules/lights/set", "program:lights", TaskStatus.QUEUED)(site),
-            ),
-            "schedule lights", "it needs room=attik", "roost schedule add lights", None,
         ),
         "somebody forgot a paused schedule": Fault(
             schedule("rest", paused=True, paused_since=AT.moment), "schedule rest", "is paused",
@@ -537,83 +387,12 @@ def site_faults() -> dict[str, Fault]:
             ),
             "schedule never", "there is no 30 February", "roost schedule add never", None,
         ),
-        "the last round of a model failed": Fault(
-            lambda site: (
-                finished(site, "fruit:0001", "fruit"),
-                finished(site, "fruit:0002", "fruit", "gate: exit_code: cannot open /data/fruit/a"),
-                finished(site, "well:0001", "well", "gate: exit_code: no room"),
-                finished(site, "well:0002", "well"),
-                finished(site, "stale:0000", "stale", "gate: exit_code: a day ago"),
-            ),
-            "model fruit", "round fruit:0002 failed", "roost data import", None
-        ),
-        "a model became much worse": Fault(
-            lambda site: [
-                trained(site, f"{name}:{n}", loss, n - 1 if loss > 50 else None)
-                for name, losses in (("grams", (0.2, 300, 9000, 40)), ("healed", (0.2, 300, 0.3)))
-                for n, loss in enumerate(losses, 1)
-            ],
-            "model grams", "round grams:2", "roost model rollback 1", None,
-        ),
-        "tasks that hang take all slots of a board": Fault(
-            lambda site: (
-                board("barrow", slots=1)(site),
-                task("wedged", TaskStatus.RUNNING, proplet="barrow")(site),
-                task("r-1:barrow", TaskStatus.EXPIRED, proplet="barrow", since=AT.later)(site),
-                board("working", slots=1)(site),
-                task("goes-on", TaskStatus.RUNNING, proplet="working", since=AT.later)(site),
-                task("r-1:working", TaskStatus.EXPIRED, proplet="working")(site),
-            ),
-            "proplet barrow", "r-1:barrow never started", "roost task stop wedged",
-        ),
-        "a scheduled round failed": Fault(
-            lambda site: (
-                finished(site, "nightly:0002", "retrained", "gate: exit_code"),
-                problem("experiment", "nightly", "rounds_failing", cause="gate: exit_code",
-                    fix="`roost round show nightly:0002` has the details")(site),
-            ),
-            "experiment nightly", "gate: exit_code", "roost round show nightly:0002",
-        ),
-        "an experiment could not continue": Fault(
-            experiment("tune", "round tune:0002: the model is gone"),
-            "model tune", "the model is gone", "roost experiment watch tune", None
-        ),
-        "a schedule's task failed": Fault(
-            lambda site: (
-                site.tell((SCHEDULE_STATE.format(schedule_id="backup"), BACKUP)),
-                runs("tasks/schedules/backup/set", "program:backup", TaskStatus.FAILED)(site),
-                problem(
-                    "schedule", "backup", "schedule_failing", cause="exit_code: no such file",
-                    fix="`roost task show backup-0` has the details",
-                )(site),
-                runs("tasks/schedules/removed/set", "program:removed", TaskStatus.FAILED)(site),
-                site.tell((SCHEDULE_STATE.format(schedule_id="repaired"), REPAIRED)),
-                runs("tasks/schedules/repaired/set", "program:typo", TaskStatus.EXPIRED)(site),
-                runs(
-                    "tasks/schedules/repaired/run", "program:right", TaskStatus.SUCCEEDED,
-                    since=AT.later
-                )(site),
-            ),
-            "schedule backup", "exit_code: no such file", "roost task show backup-0",
-        ),
-        "a program fails again and again": Fault(
-            runs("tasks/launch", "program:lint", *[TaskStatus.FAILED] * 3),
-            "program:lint", "fails on attic, 3 times in a row", "roost task show lint-",
-        ),
         "a service ends again and again": Fault(
             problem(
                 "service", "camera", "service_crashing", text="exited 7 times on attic",
                 fix="`roost task logs camera` shows what it printed",
             ),
             "service camera", "exited 7 times on attic", "roost task logs camera",
-        ),
-        "a task that hangs keeps others waiting": Fault(
-            lambda site: (
-                task("stuck", TaskStatus.RUNNING, proplet="attic")(site),
-                task("next", TaskStatus.QUEUED,
-                    message="all proplets that can run it are busy")(site),
-            ),
-            "task next", "are busy", "roost task stop stuck",
         ),
         "the broker's disk is full": Fault(
             full_store, "broker's store", "cannot be saved", "df -h"
@@ -641,6 +420,10 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[dict[str, st
     with running_broker(root, make_site(root)) as broker, ExitStack() as kept:
         found = Site(broker, StateDir.at(root), kept)
         revoked_device(found)
+        board("attic")(found)
+        board("shed", OFFLINE)(found)
+        for title, code in LEVELS:
+            problem(*title.split(), code)(found)
         for fault in site_faults().values():
             fault.seed(found)
         url = f"mqtt://127.0.0.1:{broker.site.loopback_port}"
@@ -674,34 +457,17 @@ def test_stopped_site_is_reported_as_a_problem_with_the_start_command(
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(
-    "name",
-    [
-        "removed",
-        "repaired",
-        "well",
-        "stale",
-        "retrained",
-        "punctual",
-        "healed",
-        "working",
-        "tidied",
-        "just-back",
-        "revoked",
-        "wired",
-    ],
-)
+@pytest.mark.parametrize("name", ["revoked", "wired"])
 def test_resolved_faults_are_not_reported(name: str, site: list[dict[str, str]]) -> None:
-    """Regression: a failed run was reported for a week."""
+    """Regression: the failed tasks of a removed device were reported."""
     assert not [each for each in site if name in each["what"]]
 
 
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("what", "level"),
-    [("service camera", "problem"), ("proplet emptied", "problem"),
-     ("proplet orchard", "warning"), ("proplet typo", "warning")],
-)  # fmt: skip
+    [*((title, level) for (title, _), level in LEVELS.items()), ("proplet orchard", "warning")],
+)
 def test_crash_loops_and_lost_data_are_problems(what, level, site):
     """Only a problem sets the exit code."""
     assert [finding["level"] for finding in site if finding["what"] == what] == [level]

@@ -10,11 +10,13 @@ import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.state import task_blockers
 from roost.client.state.read_model import ReadModel
-from roost.doctor import queued_tasks, site_checks
+from roost.doctor.open_problems import show_problems
 from roost.protocol.task.presence import Presence, Telemetry
 from roost.protocol.task.state import TaskState
+from roost.wire.problems import ProblemList
 
 from tests.manager.world import World, make_world
+from tests.support.problems import make_problem
 
 ROOT = Path(__file__).parents[2]
 REWORDED = "Some other text; see `roost device list`"
@@ -51,16 +53,6 @@ def world() -> World:
 
 
 @both_versions
-def test_doctor_names_the_task_that_holds_the_slot(world: World, rewrite: Rewrite) -> None:
-    """The finding appears after another task has waited for five minutes."""
-    world.launch("t")
-    queued = rewrite(world.state("t"), "message", "all proplets that can run it are busy")
-    states = [task_state(world.state("first")), task_state(queued)]
-    (finding,) = queued_tasks.check_longest_blocked_task(states, world.at + 400)
-    assert "`roost task stop first`" in finding.found
-
-
-@both_versions
 @pytest.mark.parametrize(
     ("stopped", "sentence", "outages"),
     [
@@ -81,7 +73,8 @@ def test_doctor_detects_a_correlated_outage(
             site.apply(
                 ReceivedMessage(f"proplets/{name}/{topic}", json.dumps(body).encode()), world.at
             )
-    findings = site_checks.check_site(site, (), world.at)
+    offline = [make_problem("proplet", name, "device_offline") for name in ("attic", "roof")]
+    findings = show_problems(ProblemList(problems=tuple(offline)), site)
     assert [finding.what for finding in findings].count("2 boards") == outages
 
 

@@ -19,7 +19,13 @@ from roost.site.local_broker_url import ForeignBrokerError, find_local_broker_ur
 from roost.site.ports import PortOwner
 from roost.site.settings import SiteSettings
 from roost.site.state_dir import StateDir
-from roost.site.supervision import RoostUp, Systemd, find_supervisor, find_systemd_site
+from roost.site.supervision import (
+    RoostUp,
+    Systemd,
+    find_supervisor,
+    find_systemd_site,
+    restart_site_advice,
+)
 
 from tests.deploy import units
 from tests.support.cli import Roost
@@ -184,6 +190,34 @@ def test_commands_give_composes_commands_for_a_stopped_broker(
     result = roost("proplet", "list", "--state", state.root)
     assert (result.code, "`docker compose restart broker`" in result.err) == (3, True)
     assert "`docker compose restart broker`" in diagnose(state)["broker"]
+
+
+def test_a_compose_container_without_a_login_does_not_call_the_broker_down(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: `join-server` looked for the broker on its own loopback address."""
+    monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
+    declare_broker(state, free_port())
+    assert diagnose(state)["broker"] == (
+        "not checked: this container has no login; run "
+        "`docker compose run --rm set-up roost doctor`"
+    )
+
+
+def test_the_doctor_gives_kubectls_commands_in_a_pod(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: it advised `roost up`, which Kubernetes runs."""
+    chart = (units.FOLDER.parent / "helm/templates/statefulset.yaml").read_text()
+    assert "{name: ROOST_SUPERVISOR, value: kubernetes}" in chart
+    monkeypatch.setenv("ROOST_SUPERVISOR", "kubernetes")
+    command = f"`kubectl delete pod {socket.gethostname()}`"
+    silent = service_health._service_status(
+        find_supervisor(state), "manager", set(), has_published=True
+    )
+    assert command in silent.found
+    assert command in restart_site_advice()
+    assert [*host_checks.check_mqtt_tools()] == []
 
 
 def test_a_compose_container_needs_neither_mosquitto_nor_a_writable_root(

@@ -4,8 +4,6 @@ from datetime import UTC, datetime
 
 import pytest
 from roost.doctor.log_parser import LogEntry, task_failures_by_program
-from roost.doctor.task_failures import check_tasks
-from roost.protocol.task.state import TaskState, TaskStatus
 
 QUERY = "table-0106-020000-3fa9-1"
 NOW = datetime(2026, 1, 6, tzinfo=UTC)
@@ -16,9 +14,5 @@ NOW = datetime(2026, 1, 6, tzinfo=UTC)
     [(QUERY, "data_refused", 0), (QUERY, "trap", 1), ("table-export", "data_refused", 1)],
 )
 def test_only_refused_queries_are_ignored(task_id: str, reason: str, warnings: int) -> None:
-    state = TaskState(
-        task_id=task_id, state=TaskStatus.FAILED, proplet="p", reason=reason, since=NOW.isoformat()
-    )
-    assert len([*check_tasks([state], NOW.timestamp())]) == warnings
     entry = LogEntry(NOW, "task.finished", "", "warning", {"task": task_id, "reason": reason})
     assert len(task_failures_by_program([entry])) == warnings

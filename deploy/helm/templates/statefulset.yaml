@@ -92,6 +92,7 @@ spec:
             {{- end }}
             - {name: HOME, value: /tmp}
             - {name: ROOST_STATE, value: /state/roost}
+            - {name: ROOST_SUPERVISOR, value: kubernetes}
             - {name: ROOST_WORKLOADS, value: /workloads}
             - {name: ROOST_BLOB_URL, value: {{ .Values.s3.url | quote }}}
             - {name: ROOST_NO_SITE_FILE, value: "1"}

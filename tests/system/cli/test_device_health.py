@@ -15,9 +15,7 @@ pytestmark = pytest.mark.system
 FULL = "/var/lib/roost: No space left on device; it is tried again"
 
 
-def test_list_and_doctor_show_faults_of_online_devices_only(
-    roost: Roost, broker: BrokerLaunchPlan
-) -> None:
+def test_list_shows_faults_of_online_devices_only(roost: Roost, broker: BrokerLaunchPlan) -> None:
     with BrokerConnection.connect(broker.url) as wire:
         for name, status in (("full", "online"), ("gone", "offline")):
             card = Presence(proplet_id=name, status=PresenceStatus(status), boot_id="b")
@@ -26,8 +24,3 @@ def test_list_and_doctor_show_faults_of_online_devices_only(
             wire.publish(TELEMETRY.format(proplet_id=name), told, retain=True, expiry_s=None)
     listed = roost("proplet", "list", "--broker", broker.url)
     assert listed.err == f"full: {FULL}\n"
-    doctor = roost("doctor", "--json", "--broker", broker.url).json
-    found = {each["what"]: each for each in doctor}
-    assert found["proplet full"]["level"] == "problem"
-    assert FULL in found["proplet full"]["found"]
-    assert FULL not in found["proplet gone"]["found"]

@@ -259,7 +259,6 @@ def test_epsilon_is_calibrated_to_the_people_of_a_table_with_an_id(fleet, roost)
     again = train(fleet, roost, "visits", "--fresh", *options)
     assert again.code == 1
     assert "budget" in again.err
-    assert "refused the task table-" not in roost("doctor", *fleet.at).out
 
 
 def test_training_on_a_table_without_a_label_names_the_fix(fleet, roost):

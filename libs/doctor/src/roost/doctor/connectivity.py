@@ -22,9 +22,9 @@ from roost.chassis.network.route import TunnelRoute, proxy_variables
 from roost.chassis.settings import BrokerSettings, format_url_host
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.doctor import packet_loss, success_messages
-from roost.doctor.device_health import SET_CLOCK_REMEDY
 from roost.doctor.enrolled_device import EnrolledDevice
 from roost.doctor.finding import (
+    SET_CLOCK_REMEDY,
     WARNING,
     ConnectivityFinding,
     Finding,

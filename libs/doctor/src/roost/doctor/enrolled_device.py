@@ -19,9 +19,9 @@ from urllib.parse import urlsplit
 from roost.chassis.logs import LAST_LOG_FILE
 from roost.client.formatting.quantities import format_count
 from roost.doctor import disk_space, log_parser, service_logs, success_messages
-from roost.doctor.device_health import SET_CLOCK_REMEDY
 from roost.doctor.finding import (
     PROBLEM,
+    SET_CLOCK_REMEDY,
     WARNING,
     Finding,
     fault_finding,

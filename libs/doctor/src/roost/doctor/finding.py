@@ -14,6 +14,9 @@ from roost.site.reporting import SuccessMessage
 
 WARNING = "warning"
 PROBLEM = "problem"
+SET_CLOCK_REMEDY = (
+    "Set the clock with `sudo timedatectl set-ntp true`, or manually with `sudo date -s`"
+)
 
 
 @dataclass(frozen=True)

@@ -18,6 +18,7 @@ from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passe
 from roost.proplet.machine_probe import SELINUX_ADVICE, probe_machine
 from roost.site.broker_config.mosquitto import find_mosquitto, mosquitto_version
 from roost.site.context import SiteContext
+from roost.site.supervision import is_in_kubernetes_pod
 
 MIN_PYTHON = (3, 11)
 WHEELS = ("paho-mqtt", "numpy", "safetensors", "pydantic", "wasmtime")
@@ -76,7 +77,7 @@ def check_machine(state: Path) -> Iterator[Finding]:
 
 def check_mqtt_tools() -> Iterator[Finding]:
     """Report which MQTT brokers and clients are installed."""
-    if is_in_compose_container():
+    if is_in_compose_container() or is_in_kubernetes_pod():
         return
     program = find_mosquitto()
     if program is not None:

@@ -8,19 +8,12 @@ from typing import Final
 
 from roost.chassis.log_causes import LogCause
 from roost.protocol.task.proplet_state import PropletState
-from roost.protocol.task.reason_codes import MessageCode, OfflineCode
-from roost.protocol.task.state import TaskState
+from roost.protocol.task.reason_codes import OfflineCode
 
-_TASK_PHRASES: Final = {"are busy": MessageCode.PROPLETS_BUSY}
 _LOG_PHRASES: Final = {
     "another process connected with this client id": LogCause.CLIENT_ID_TAKEN,
     "cannot write to ": LogCause.UNWRITABLE,
 }
-
-
-def queued_task_reason_code(task: TaskState) -> str | None:
-    """Return the reason code for why a task is still queued, or None if it has none."""
-    return task.message_code or _infer(_TASK_PHRASES, task.message)
 
 
 def offline_reason_code(state: PropletState) -> str | None:

@@ -12,8 +12,9 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from roost.chassis.log_causes import LogCause
+from roost.client.state.table_queries import is_table_query
 from roost.doctor.legacy_messages import infer_log_event_cause
-from roost.doctor.task_failures import is_refused_probe
+from roost.protocol.task.report import FailureReason
 from roost.supervisor.processes.log_sink import PROCESS_ENDED_EVENT
 
 _LINE = re.compile(r"(?P<at>\S+Z) \[(?P<level>\w+) *\] (?P<event>\S+)(?P<fields>.*)")
@@ -205,6 +206,15 @@ def frequent_disconnects(entries: Sequence[LogEntry], now: datetime) -> list[Log
     return recent if len(recent) > 1 else []
 
 
+def _is_refused_probe(entry: LogEntry) -> bool:
+    """Return whether an owner's policy refused one of Roost's own table queries.
+
+    That is no fault: the command continues without the reply, or reports the refusal itself.
+    """
+    is_refused = entry.fields.get("reason") == FailureReason.DATA_REFUSED
+    return is_refused and is_table_query(entry.fields.get("task", ""))
+
+
 def task_failures_by_program(entries: Iterable[LogEntry]) -> list[list[LogEntry]]:
     """Return each program's task failures since its last successful task."""
     programs: dict[str | None, str | None] = {}
@@ -213,7 +223,7 @@ def task_failures_by_program(entries: Iterable[LogEntry]) -> list[list[LogEntry]
         if entry.event == "task.accepted":
             programs[entry.fields.get("task")] = entry.fields.get("image")
         elif entry.event == "task.finished":
-            if is_refused_probe(entry.fields.get("task", ""), entry.fields.get("reason")):
+            if _is_refused_probe(entry):
                 continue
             program = programs.get(entry.fields.get("task"))
             before = failed.pop(program, [])

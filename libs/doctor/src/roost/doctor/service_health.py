@@ -1,13 +1,12 @@
 """Checks for the Roost that commands connect to: its broker and services."""
 
-import time
+import os
 from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 
 from roost.client.errors import NoBroker, RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection, broker_settings, decode_received
 from roost.client.state.queries import fetch_problems, load_snapshot, model_index
-from roost.client.state.read_model import EntityKind
 from roost.doctor import (
     disk_space,
     log_parser,
@@ -30,7 +29,6 @@ from roost.doctor.finding import (
 )
 from roost.doctor.models_and_backups import check_broker_retention
 from roost.doctor.open_problems import show_problems
-from roost.doctor.stuck_rounds import check_stuck_rounds
 from roost.doctor.suspended_processes import check_process_suspended
 from roost.protocol.round.messages import CoordinatorState
 from roost.protocol.round.topics import COORDINATOR_STATE
@@ -52,6 +50,7 @@ from roost.site.supervision import (
     Systemd,
     find_overlooked_site,
     find_supervisor,
+    restart_site_advice,
 )
 from roost.site.workload_folders import missing_round_binding_warning
 from roost.wire.service_messages import LogLevelNow
@@ -77,6 +76,12 @@ def check_services(call: SiteContext) -> Iterator[Finding]:
     if pid is not None and call.broker is None and call.state.read_instance() is None:
         yield _missing_instance_file(call.state, pid)
         return  # The default port may belong to another broker.
+    if isinstance(supervisor, Compose) and not (call.broker or os.environ.get("ROOST_BROKER")):
+        command = "docker compose run --rm set-up roost doctor"
+        yield Finding(
+            "broker", WARNING, f"not checked: this container has no login; run `{command}`"
+        )
+        return  # The site's loopback port is in the broker's container.
     stopped = call.state.stopped_services() if pid is not None else []
     elsewhere = standby.services_active_elsewhere(call.state) if stopped else set()
     not_running = [name for name in stopped if name not in elsewhere]
@@ -101,9 +106,7 @@ def _check_through_broker(
             manager = connection.retained(WORKLOADS_STATE.template)
             coordinator = connection.retained(COORDINATOR_STATE.template)
             index = model_index(connection)
-            snapshot = load_snapshot(
-                connection, *(kind for kind in EntityKind if kind is not EntityKind.MODEL)
-            )
+            snapshot = load_snapshot(connection, *site_checks.KINDS)
             problems = fetch_problems(connection)
             published = {"manager": manager, "coordinator": coordinator, "model-server": index}
             replies = _ping(
@@ -113,7 +116,6 @@ def _check_through_broker(
             has_own_acl = call.broker is None and BrokerFolder(call.state.broker).exists
             is_probed = broker_settings(broker=url).username is not None and not has_own_acl
             exposure = probe_device_permissions(connection, snapshot) if is_probed else []
-            stuck_rounds = check_stuck_rounds(connection, snapshot, index, time.time())
     except RoostError as error:
         if "broker" not in not_running or isinstance(error, ForeignBrokerError):
             yield explain_unreachable_broker(call.state, url, error)
@@ -141,17 +143,11 @@ def _check_through_broker(
             "model server": index.refusals[-1].reason if index and index.refusals else None,
         }
     )
-    suspended = {
-        name: finding
-        for name in call.state.proplet_names()
-        if (finding := _suspended_proplet(call.state, name))
-    }
-    yield from suspended.values()
-    yield from stuck_rounds
-    yield from show_problems(problems)
-    yield from check_allowed_guests(snapshot, call.state.proplet_names())
-    troubled = {problem.subject for problem in problems.problems if problem.kind == "experiment"}
-    yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time(), troubled)
+    local = call.state.proplet_names()
+    yield from filter(None, (_suspended_proplet(call.state, name) for name in local))
+    yield from show_problems(problems, snapshot)
+    yield from check_allowed_guests(snapshot, local)
+    yield from site_checks.check_site(snapshot)
 
 
 def _find_intended_site(call: SiteContext) -> Finding | None:
@@ -219,8 +215,12 @@ def explain_unreachable_broker(state: StateDir, url: str, error: RoostError) -> 
     is_foreign = isinstance(error, ForeignBrokerError)
     if is_foreign or pid is not None or not isinstance(error, NoBroker) or is_reachable(url):
         config = state.broker / "mosquitto.conf"
-        hint = f". Was {config} edited? Restart `roost up` to rewrite it"
-        return Finding("broker", PROBLEM, str(error) + (hint if is_local else ""))
+        hint = f". Was {config} edited? {restart_site_advice()} to rewrite it"
+        return Finding(
+            "broker",
+            PROBLEM,
+            str(error) + (hint if is_local and instance and instance.kind != "external" else ""),
+        )
     if instance is None or instance.broker != url:
         return Finding("broker", WARNING, str(error))
     lockout = find_lockout(state)
@@ -386,7 +386,7 @@ def check_unresponsive_service(
     return fault_finding(
         what,
         "is not responding",
-        f"Stop it with `kill {pid}`, and `roost up` restarts it",
+        f"Stop it with `kill {pid}`, and it restarts automatically",
         why=f"process {pid} exists; its log is {log}",
     )
 
@@ -406,5 +406,6 @@ def _service_status(
     if service not in running and advice:
         return fault_finding(name, "is not responding", advice)
     if service not in running:
-        return Finding(name, PROBLEM, "is not responding; start it (`roost up`), or read its log")
+        command = supervisor.restart_command(service)
+        return Finding(name, PROBLEM, f"is not responding; start it (`{command}`), or read its log")
     return passed_finding(name, success_messages.SERVICE)

@@ -28,6 +28,7 @@ from roost.doctor.success_messages import OK
 from roost.doctor.suspended_processes import check_process_tree
 from roost.site.ports import find_port_owner
 from roost.site.state_dir import StateDir
+from roost.site.supervision import restart_site_advice
 from roost.supervisor.processes.log_sink import PROCESS_ENDED_EVENT
 
 _LOOKBACK: Final = timedelta(hours=1)
@@ -60,10 +61,10 @@ _OWN_REFUSALS: Final = ("broker", "subscription")
 # Reconnecting normally takes a few seconds.
 _RECONNECT_GRACE: Final = timedelta(seconds=30)
 _REMEDY_BY_EVENT: Final = {
-    "alert.": "Test the value of `roost up --alert-command` or `--alert-url` manually, then "
-    "restart `roost up` with a working one",
-    "broker.refused": "Restart `roost up` to rewrite its users and passwords",
-    "backup.": "Choose a writable folder with `roost up --backups DIR`",
+    "alert.": "Test the channels with `roost site test-alert`, then restart the site with a "
+    "working `--alert-command` or `--alert-url`",
+    "broker.refused": "Restart the site to rewrite its users and passwords",
+    "backup.": "Choose a writable folder with the option `--backups DIR`",
 }
 _REINSTALL: Final = "Reinstall Roost: its Python environment is damaged"
 _REMEDY_BY_PHRASE: Final = {
@@ -111,7 +112,7 @@ def _check_running_version(name: str, log: Path, started_at: datetime) -> Iterat
         return
     running, installed = start.fields.get("version"), roost_version()
     if running is not None and running != installed:
-        remedy = "Restart `roost up`"
+        remedy = restart_site_advice()
         why = f"it runs Roost {running}, but {installed} is installed"
         yield fault_finding(
             name, "runs an outdated version", remedy, since=start.at, why=why, level=WARNING

@@ -11,6 +11,7 @@ from roost.site.shared.database import Machine, SiteDatabase
 from roost.site.shared.membership import SERVER, Membership
 from roost.site.shared.status import wait_for_machines
 from roost.site.state_dir import StateDir
+from roost.site.supervision import is_in_kubernetes_pod
 
 
 def check_machines(state: StateDir) -> Iterator[Finding]:
@@ -59,6 +60,8 @@ def _describe(machine: Machine, leaders: Mapping[str, str] | None) -> Finding:
     if not machine.is_online:
         since = datetime.now(UTC) - timedelta(seconds=machine.silent_s)
         remedy = f"Run `{command}` there, and check that it reaches the database"
+        if machine.role == SERVER and is_in_kubernetes_pod():
+            remedy = "Check `kubectl get pods`, and that the pod reaches the database"
         return fault_finding(subject, "has not reported", remedy, since=since, level=WARNING)
     if not machine.is_writable:
         remedy = "Free up disk space there, or check that its disk is not read-only"
@@ -76,6 +79,9 @@ def _describe(machine: Machine, leaders: Mapping[str, str] | None) -> Finding:
 def _check_redundancy(machines: Sequence[Machine], member: Membership) -> Iterator[Finding]:
     online = [machine.role for machine in machines if machine.is_online]
     if online.count(SERVER) == 1:
-        yield Finding("standby", WARNING, "none is running: run `roost up` on a second server")
+        remedy = "run `roost up` on a second server"
+        if is_in_kubernetes_pod():
+            remedy = "check `kubectl get pods`, or set the chart's `standbys` to 1"
+        yield Finding("standby", WARNING, f"none is running: {remedy}")
     if member.listen is not None and online.count(SERVER) == len(online):
         yield Finding("brokers", PROBLEM, "none is running: run `roost broker serve` on one")

@@ -1,12 +1,14 @@
 """The program that supervises a site's processes, and its commands for restarts and logs.
 
 A deployment declares its supervisor: systemd through installed units that name the state folder,
-and Docker Compose through `ROOST_SUPERVISOR=compose`. Any other site runs under `roost up`.
+and Docker Compose through `ROOST_SUPERVISOR=compose`. Any other site runs under `roost up`,
+which the Helm chart starts with `ROOST_SUPERVISOR=kubernetes`.
 """
 
 import os
 import re
 import shlex
+import socket
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,7 +30,7 @@ class RoostUp:
 
     def restart_command(self, _service: str) -> str:
         """Return the command that starts the whole site, since it cannot start one service."""
-        return f"roost up{self.state.option}"
+        return _pod_restart_command() if is_in_kubernetes_pod() else f"roost up{self.state.option}"
 
     def log_command(self, service: str) -> str:
         """Return the command that shows a service's log."""
@@ -92,6 +94,22 @@ class Systemd:
 
 
 Supervisor = RoostUp | Compose | Systemd
+
+
+def is_in_kubernetes_pod() -> bool:
+    """Return whether Kubernetes starts this machine's `roost up`, so that users cannot."""
+    return os.environ.get("ROOST_SUPERVISOR") == "kubernetes"
+
+
+def restart_site_advice() -> str:
+    """Return the instruction for restarting a running `roost up`."""
+    if is_in_kubernetes_pod():
+        return f"Restart the pod with `{_pod_restart_command()}`"
+    return "Restart `roost up`"
+
+
+def _pod_restart_command() -> str:
+    return f"kubectl delete pod {socket.gethostname()}"
 
 
 def find_supervisor(state: StateDir) -> Supervisor:

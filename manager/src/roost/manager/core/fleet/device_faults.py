@@ -16,7 +16,8 @@ _TEXTS: Final = {
 }
 _FIXES: Final = {
     ProblemCode.DEVICE_OFFLINE: (
-        "Run `roost device list` for details. If it will not return, run `roost device remove {id}`"
+        "Run `roost doctor` on that device for details. If it will not return, run "
+        "`roost device remove {id}`"
     ),
     ProblemCode.DEVICE_FAULT: "Run `roost doctor` on that device for details",
     ProblemCode.DEVICE_DUPLICATE: (
