@@ -14,6 +14,7 @@ from roost.dashboard.adapters.app import create_app
 from roost.dashboard.adapters.credentials import AccessTokens
 from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.dashboard.adapters.local_storage import LocalStorage
+from roost.dashboard.adapters.logins import LoginRegistry
 
 from tests.support.memory_broker import MemoryBroker
 
@@ -30,14 +31,22 @@ class DashboardHarness:
     machine: LocalStorage | None = None
     time: float = 1000.0
     users_file: Path | None = None
+    logins_folder: Path = Path("/nonexistent/logins")
 
     def __post_init__(self) -> None:
         """Connect it."""
         self.session = self.broker.session()
         self.watch = LiveReadModel(self.session, lambda: self.time, ReadModel())
         names = None if self.tokens else {NAME}
+        self.logins = LoginRegistry(self.logins_folder, lambda: self.time)
         self.app = create_app(
-            self.watch, names, self.tokens, self.site, self.machine, users_file=self.users_file
+            self.watch,
+            names,
+            self.tokens,
+            self.site,
+            self.machine,
+            logins=self.logins,
+            users_file=self.users_file,
         )
         self.session.start()
 

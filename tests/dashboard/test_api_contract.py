@@ -101,7 +101,7 @@ def test_wrong_method_content_type_or_size_gets_the_right_status(harness: Dashbo
     assert broken == "request body: not JSON: Expecting value at line 1, column 6"
 
 
-def test_viewer_cannot_write_except_to_predict_or_log_in() -> None:
+def test_viewer_cannot_write_except_to_predict_log_in_or_log_out() -> None:
     """API-022."""
     harness = DashboardHarness(tokens=TOKENS)
     viewer, operator = bearer(TOKENS.viewer), bearer(TOKENS.operator)
@@ -113,7 +113,7 @@ def test_viewer_cannot_write_except_to_predict_or_log_in() -> None:
         for method, path in asked
         if harness.call(method, path, headers=viewer).status_code != 403
     ]
-    assert allowed == ["models/{name}/versions/{version}/predict", "session"]
+    assert allowed == ["models/{name}/versions/{version}/predict", "session", "session"]
     roles = [
         harness.call("GET", "/api/v1/session", headers=each) for each in (viewer, operator, {})
     ]

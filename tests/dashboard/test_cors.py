@@ -22,6 +22,7 @@ def api(request) -> DashboardHarness:
         harness.watch,
         {NAME} if is_open else None,
         TOKENS,
+        logins=harness.logins,
         cors_origins=[ALLOWED, f"http://{NAME}"],
         is_open=is_open,
     )

@@ -59,14 +59,13 @@ def test_viewers_get_only_means_and_redacted_text():
             ("experiments/e/results", "0.75", ["clinic", "0.625"]),
             ("experiments/e/report", "0.75", ["clinic", "0.625", "patient"]),
             ("experiments/e", "a failed", ["patient"]),
-            ("now", "a failed", ["patient"]),
         ):
             text = harness.call("GET", f"/api/v1/{path}", headers=headers).text
             assert public in text
             assert {secret in text for secret in secrets} == {token == TOKENS.operator}
 
 
-def test_failure_names_the_recorded_devices_and_outlasts_later_rounds(harness):
+def test_failure_names_the_recorded_devices(harness):
     failures = (*map(failure, "abcd"), failure("z", kind="missing", cause="missing", text=None))
     earlier = failure("old", "e:0000")
     harness.publish(
@@ -76,15 +75,6 @@ def test_failure_names_the_recorded_devices_and_outlasts_later_rounds(harness):
     harness.publish(round_task("e:0001", "b", "failed"))
     why = "a, b, c and 1 more failed: KeyError. z did not respond in time: no update arrived."
     assert harness.get("experiments/e")["verdict"]["detail"] == why
-    assert [alert["why"] for alert in harness.get("now")["failures"]] == [why]
-    harness.time += 1
-    harness.publish(round_outcome("later"), round_outcome("other:0001.last", "failed"))
-    (alert,) = harness.get("now")["failures"]
-    assert (alert["what"], alert["why"], alert["task_id"]) == (
-        "Experiment e failed",
-        why,
-        "e:0001:b",
-    )
 
 
 def test_device_is_not_blamed_for_a_round_that_failed_on_the_server(harness):
@@ -92,14 +82,6 @@ def test_device_is_not_blamed_for_a_round_that_failed_on_the_server(harness):
     harness.publish(experiment("e", "failed", **fields))
     harness.publish(round_outcome("e:0001", "failed", reason="strategy_failed", **fields))
     assert harness.get("experiments/e")["verdict"]["detail"] == "the strategy crashed."
-
-
-def test_alert_key_changes_only_with_a_new_failure(harness):
-    def key(*failures):
-        harness.publish(experiment("e", device_failures=failures))
-        return harness.get("now")["failures"][0]["key"]
-
-    assert key(failure("a")) == key(failure("a", "e:0002")) != key(failure("a"), failure("b"))
 
 
 def test_failed_tasks_are_not_routine(harness):

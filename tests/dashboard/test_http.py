@@ -48,9 +48,10 @@ def test_overview_lists_running_work_and_alerts(harness: DashboardHarness) -> No
     )
     now = harness.get("now")
     assert [each.get("round_id", each["state"]) for each in now["running"]] == ["running", "e:0002"]
-    first, (trouble,) = now["needs_a_hand"], now["failures"]
-    assert [each["what"] for each in first] == ["No device is online", "There is no model yet"]
-    assert (trouble["id"], trouble["why"]) == ("e:0001", "no update came")
+    assert [each["what"] for each in now["needs_a_hand"]] == [
+        "No device is online",
+        "There is no model yet",
+    ]
     assert now["broker"] == {"connected": True}
 
 

@@ -84,14 +84,6 @@ def test_task_response_includes_the_stdout_tail() -> None:
     assert shown.stdout_tail == "48% /"
 
 
-def test_a_failed_round_is_listed_only_among_the_failures() -> None:
-    site = site_with(version(0))
-    site.apply(round_outcome("r1", "failed", message="too few updates"), 2.0)
-    overview = build_overview(site, connected=True)
-    assert [(alert.id, alert.why) for alert in overview.failures] == [("r1", "too few updates")]
-    assert overview.needs_a_hand == ()
-
-
 def test_running_list_omits_round_tasks_and_finished_tasks() -> None:
     site = site_with(version(0))
     for message in (

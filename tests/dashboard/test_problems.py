@@ -11,7 +11,7 @@ from roost.wire.redaction import HIDDEN
 
 from tests.support.problems import make_problem
 
-from .messages import presence, retained_message, task
+from .messages import presence, retained_message, round_outcome, task
 
 
 def publish(site, topic, *problems, **omitted):
@@ -43,7 +43,7 @@ def test_each_owners_problems_are_shown_until_it_clears_them():
         ("Experiment e waits", "", "experiment", "e"),
     ]
     assert alerts(site.redacted())[1][1] == HIDDEN
-    assert [(f.what, f.level) for f in show_problems(read_problems(site))] == [
+    assert [(f.what, f.level) for f in show_problems(read_problems(site), site)] == [
         ("server disk", "warning"),
         ("service camera", "problem"),
         ("experiment e", "warning"),
@@ -61,4 +61,21 @@ def test_a_device_is_shown_once_and_omitted_problems_are_counted():
     site.apply(presence("q", "offline"), 3.0)
     site.apply(task("t", "queued", proplet="q"), 3.0)
     assert [what for what, *_ in alerts(site)] == expected
-    assert alerts(site)[0][1] == "Task t is waiting for it."
+
+
+def test_failures_repeat_the_open_problems_of_training_and_nothing_else():
+    """Regression: a deliberate stop, and a failure that a resume had fixed, stayed listed."""
+    site = start_site()
+    site.apply(round_outcome("stopped:0001", "failed", reason="cancelled"), 1.0)
+    site.apply(round_outcome("resumed:0001", "failed", message="too few updates"), 1.0)
+    assert (build_overview(site, connected=True).failures, alerts(site)) == ((), [])
+    failed = make_problem("experiment", "e", "experiment_failed", text="has failed", cause="NaN")
+    publish(site, COORDINATOR_PROBLEMS, failed, make_problem("round", "r", "publishing_stuck"))
+    overview = build_overview(site, connected=True)
+    assert [(f.kind, f.id, f.what, f.why) for f in overview.failures] == [
+        ("experiment", "e", "Experiment e has failed", "NaN")
+    ]
+    assert [(a.code, a.kind) for a in overview.needs_a_hand] == [
+        ("experiment_failed", "experiment"),
+        ("publishing_stuck", "round"),
+    ]

@@ -16,7 +16,6 @@ from roost.protocol.task import protocol_versions
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
 from roost.protocol.task.privacy_budgets import Budget, Cost, Gaussian
 from roost.protocol.task.proplet_state import PropletState
-from roost.protocol.task.services.health import ServiceStatus
 from roost.protocol.task.state import Durations
 from roost.protocol.task.topics import PROPLET_STATE
 
@@ -96,25 +95,7 @@ def test_wait_reason_is_consistent_across_views(
             (text, waits),
             ("is training", None),
         ]
-    (hand,) = now["needs_a_hand"]
-    assert (hand["what"], hand["id"], hand["since"]) == (f"p {text}", "p", since)
-
-
-def test_unavailable_device_raises_an_alert_only_when_blocking_work(
-    harness: DashboardHarness,
-) -> None:
-    harness.publish(
-        presence("p", "asleep"), presence("q"), open_round_state("r"), of_round("p", "queued")
-    )
-    harness.publish(task("up", proplet="p", service=ServiceStatus()))
-    assert harness.get("now")["needs_a_hand"] == []
-    harness.publish(of_round("q", "failed", reason="trap"))
-    (hand,) = harness.get("now")["needs_a_hand"]
-    assert hand["why"] == "Round r cannot reach its quorum with the other devices alone."
-    assert harness.get("tasks/r:q")["waits"] is None
-    harness.publish(of_round("q", "running"), task("t", "queued", proplet="p"))
-    (hand,) = harness.get("now")["needs_a_hand"]
-    assert hand["why"] == "Task t is waiting for it."
+    assert now["needs_a_hand"] == []
 
 
 def test_long_list_of_awaited_devices_is_truncated(harness: DashboardHarness) -> None:
@@ -124,8 +105,6 @@ def test_long_list_of_awaited_devices_is_truncated(harness: DashboardHarness) ->
     for name in names:
         harness.publish(presence(name, "offline"), of_round(name, "queued"))
     now = harness.get("now")
-    assert [each["id"] for each in now["needs_a_hand"]] == [*names[:MAX_SHOWN], None]
-    assert now["needs_a_hand"][-1]["what"] == "Work is waiting for 3 more devices"
     bars = now["at_work"]["r"]
     assert [each["proplet"] for each in bars["devices"]] == names[:BARS]
     assert bars["more"] == len(names) + 1 - BARS
@@ -157,15 +136,11 @@ def test_dispatched_task_shows_busy_only_if_all_slots_are_taken(harness: Dashboa
         assert (now["at_work"]["r"]["devices"][0]["text"], now["needs_a_hand"]) == (text, [])
 
 
-def test_data_refusal_alert_uses_the_device_message_as_the_fix(harness: DashboardHarness) -> None:
+def test_data_refusal_uses_the_device_message_as_the_fix(harness: DashboardHarness) -> None:
     harness.publish(presence("p"), open_round_state("r", k_of_n=3))
     harness.publish(of_round("p", "failed", reason="data_refused", message="ask its owner"))
-    (hand,) = harness.get("now")["needs_a_hand"]
-    assert (hand["what"], hand["cure"]) == (
-        "p denies this task access to its data",
-        "ask its owner",
-    )
-    assert harness.get("tasks/r:p")["waits"]["reason"] == "data_refused"
+    waits = harness.get("tasks/r:p")["waits"]
+    assert (waits["reason"], waits["cure"]) == ("data_refused", "ask its owner")
 
 
 def test_exhausted_privacy_budget_is_recognized_from_the_proplet_error(

@@ -16,6 +16,7 @@ import pytest
 from roost.chassis.storage.postgres import parse_store_url
 from roost.client.errors import RoostError, UsageError
 from roost.dashboard.adapters.credentials import AccessTokens, Credentials
+from roost.dashboard.adapters.logins import LoginRegistry
 from roost.doctor.standby import check_machines
 from roost.ios_bridge.invitation import local_invite_marker
 from roost.site import device_admin
@@ -325,7 +326,7 @@ def test_revocation_is_pending_until_all_brokers_have_synced(
 
 
 def test_both_dashboards_accept_the_same_tokens_and_users(first: Host, second: Host) -> None:
-    """BROKER-105."""
+    """A logout also reaches both (BROKER-105, API-028)."""
     password = new_password()
     first.folder.add_user("ada", Role.ANALYST, password)
     second.sync()
@@ -333,11 +334,20 @@ def test_both_dashboards_accept_the_same_tokens_and_users(first: Host, second: H
         Credentials(AccessTokens.load_or_create(h.state.service("dashboard")), h.folder.paths.users)
         for h in (first, second)
     )
+    our_logins, their_logins = (
+        LoginRegistry(h.state.service("dashboard") / "logins", lambda: 1000.0)
+        for h in (first, second)
+    )
     shared = (first.state.service("dashboard") / "operator-token").read_text().strip()
     for token in (password, shared):
         caller = ours.by_token(token)
         assert caller is not None
-        assert theirs.by_cookie(caller.cookie) == caller
+        login = our_logins.start(caller)
+        assert their_logins.find(login.cookie, theirs.callers()) == login
+        our_logins.end(login)
+        first.sync()
+        second.sync()
+        assert their_logins.find(login.cookie, theirs.callers()) is None
 
 
 @pytest.mark.parametrize("size", [0, 1 << 20, (1 << 20) + 1])

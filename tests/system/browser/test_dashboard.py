@@ -72,6 +72,42 @@ def test_experiment_form_validates_the_strategy_and_stops_at_the_target(page: Br
     page.when(SAID, "[data-testid=far]", "reached the target of 0.05")
 
 
+def press(page: Browser, selector: str) -> None:
+    """Click the element that a CSS selector finds, as soon as it is enabled."""
+    page.when("document.querySelector(args[0])?.disabled === false", selector)
+    page.run("document.querySelector(arguments[0]).click()", selector)
+
+
+def test_an_experiment_that_is_stopped_now_is_no_failure_and_resumes(
+    page: Browser, site: Deployment
+) -> None:
+    """Regression: a deliberate stop was listed as a failure, even after a resume."""
+    drain = "proplets/proplet-2/drain"
+    page.click("start")
+    fill(page, name="halted", rounds="500")
+    page.click("start-go")
+    visit(page, "experiments/halted")
+    page.when("document.querySelector('[aria-label=\"Stop halted\"]')")
+    site.operator.publish(drain, b'{"drain": true}')
+    page.when(SAID, "main", "drained")
+    press(page, "[aria-label='Stop halted']")
+    press(page, "[aria-label='Stop halted now']")
+    press(page, "dialog .destructive")
+    state = site.operator.wait(
+        "fl/experiments/halted/state", lambda said: said["state"] == "stopped"
+    )
+    site.operator.publish(drain, b'{"drain": false}')
+    site.operator.wait("proplets/proplet-2/presence", lambda said: not said.get("draining"))
+    press(page, "[aria-label='Resume halted']")
+    fill(page, rounds=str(state["rounds_completed"] + 1))
+    press(page, "dialog form button")
+    site.operator.wait("fl/experiments/halted/state", lambda said: said["state"] == "completed")
+    page.when("document.querySelector('dialog') === null")
+    visit(page, "")
+    page.when(SAID, "[data-testid=devices]", "proplet-2")
+    assert page.run("return document.querySelector('#hands')?.innerText") is None
+
+
 def test_task_on_all_devices_shows_each_devices_output(page: Browser, site: Deployment) -> None:
     with BrokerConnection.connect(site.broker.url) as wire:
         image = f"blob:operator/{wire.upload_blob(COUNTER).sha256}"
@@ -127,7 +163,6 @@ def test_device_killed_mid_round_shows_offline_and_finishes_after_restart(
         page.when(SAID, "#now", "2 of 3 updates received")
         attic.kill()
         page.when(SAID, "#now", "has been offline since")
-        page.when(SAID, "#hands", "attic has been offline since")
         page.when(SAID, "#devices", "Offline since")
     visit(page, "rounds/with-attic")
     shutil.rmtree(data)

@@ -17,6 +17,8 @@ from roost.protocol.round.messages import (
     ReserveCall,
 )
 from roost.protocol.round.notices import Notice
+from roost.protocol.task.topics import PROBLEMS
+from roost.wire.problems import ProblemList
 
 from tests.conftest import Mosquitto, mosquitto_path
 from tests.dashboard.messages import (
@@ -32,6 +34,7 @@ from tests.dashboard.messages import (
     telemetry,
 )
 from tests.ios_bridge.conftest import Operator
+from tests.support.problems import make_problem
 
 from .dashboards import FITS, SAID, fill, open_dashboard, visit
 from .webdriver import Browser
@@ -127,6 +130,9 @@ def publish_markup(operator: Operator) -> None:
         round_outcome(LONG, "failed", message=EVIL, reason=EVIL, verdicts={EVIL: EVIL, LONG: EVIL}),
         task(BUILT_IN, "failed", message=EVIL, stderr_tail=EVIL, reason=EVIL),
         index(),
+        retained_message(
+            PROBLEMS, ProblemList(problems=(make_problem(subject=LONG, cause=EVIL, fix=EVIL),))
+        ),
     )
 
 
@@ -167,9 +173,7 @@ def test_page_load_requests_each_resource_once(both: tuple[Browser, Operator]) -
 
 
 @pytest.mark.thorough
-def test_wait_reason_is_shown_on_round_device_and_attention_panels(
-    both: tuple[Browser, Operator],
-) -> None:
+def test_wait_reason_is_shown_on_round_and_device_panels(both: tuple[Browser, Operator]) -> None:
     page, operator = both
     tell(
         operator,
@@ -177,12 +181,7 @@ def test_wait_reason_is_shown_on_round_device_and_attention_panels(
         open_round_state("alone", 1, missing=("bert",)),
         task("alone:bert", "dispatched", proplet="bert"),
     )
-    for address, place in (
-        ("", "#now"),
-        ("", "#hands"),
-        ("", "#devices"),
-        ("rounds/alone", "#round"),
-    ):
+    for address, place in (("", "#now"), ("", "#devices"), ("rounds/alone", "#round")):
         visit(page, address)
         page.when(SAID, place, "sleep")
     tell(operator, presence("bert"))
@@ -209,9 +208,7 @@ def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> 
 
 
 @pytest.mark.thorough
-def test_record_is_shown_and_its_failure_stays_until_dismissed(
-    both: tuple[Browser, Operator],
-) -> None:
+def test_record_is_shown_with_its_failures(both: tuple[Browser, Operator]) -> None:
     page, operator = both
     failures, notices = (failure("lab", text=EVIL),), (Notice.of("script", "constant seed"),)
     tell(
@@ -234,12 +231,6 @@ def test_record_is_shown_and_its_failure_stays_until_dismissed(
     page.when("document.querySelectorAll('.chart circle').length === 2")
     visit(page, "experiments?sort=Best")
     page.when(SAID, "#experiments", "Ranked separately")
-    visit(page, "")
-    page.when(SAID, "#hands", f"lab failed: {EVIL}")
-    page.click("dismiss-e")
-    page.call("POST", "/refresh")
-    page.when(SAID, "#devices", "online")
-    assert not page.run("return document.querySelector('[data-testid=dismiss-e]')")
 
 
 @pytest.mark.thorough

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import httpx
 import pytest
 from roost.dashboard.adapters.credentials import AccessTokens
 
@@ -13,7 +14,7 @@ from tests.conftest import Mosquitto
 from tests.support.ports import free_port
 from tests.support.processes import Process
 
-from .dashboards import SAID, chromium, fill, serving, visit
+from .dashboards import FITS, SAID, chromium, fill, serving, visit
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
 _AS_IF_REACHED_BY_OTHERS = """
@@ -41,9 +42,7 @@ def guarded(folder: Path, broker: str, port: int) -> Iterator[AccessTokens]:
             process.kill()
 
 
-def test_open_dashboard_prompts_for_a_token_and_hides_actions_from_viewers(
-    tmp_path: Path, broker: Mosquitto
-) -> None:
+def test_a_viewer_logs_in_sees_no_actions_and_logs_out(tmp_path: Path, broker: Mosquitto) -> None:
     port = free_port()
     with chromium(tmp_path) as page:
         with serving(tmp_path, broker.url, port) as address:
@@ -61,4 +60,10 @@ def test_open_dashboard_prompts_for_a_token_and_hides_actions_from_viewers(
             ):
                 visit(page, view)
                 page.when(SAID, "main", said)
-                assert set(page.run(_BUTTONS)) <= {"Copy"}
+                assert set(page.run(_BUTTONS)) <= {"Copy", "Log out"}
+            cookie = {"Cookie": f"roost={page.call('GET', '/cookie/roost')['value']}"}
+            assert httpx.get(f"{address}api/v1/now", headers=cookie).status_code == 200
+            assert page.run(FITS)
+            page.click("log-out")
+            page.when(SAID, "main", "Log in with a token")
+            assert httpx.get(f"{address}api/v1/now", headers=cookie).status_code == 401

@@ -88,21 +88,19 @@ class Fleet:
             self._news.wait(1.0)
 
     def says(self, round_id: str, name: str, text: str) -> Any:
-        """Wait until the bar of a device in a round says this; return what needs a hand for it."""
+        """Wait until the bar of a device in a round says this; return its wait reason."""
 
         def find(known: Known) -> Any:
             now = build_overview(known, connected=True)
             bars = now.at_work[round_id].devices if round_id in now.at_work else ()
-            return (name, text) in [(each.proplet, each.text) for each in bars] and now
+            return next((bar for bar in bars if (bar.proplet, bar.text) == (name, text)), None)
 
-        return next((each for each in self.until(find).needs_a_hand if each.id == name), None)
+        return self.until(find).waits
 
     def waits_for(self, name: str, text: str) -> Any:
         """Start a round that needs a device, and see that a person is told why it waits."""
         self.site.start_round(f"with-{name}", [name])
-        hand = self.says(f"with-{name}", name, text)
-        assert hand.what == f"{name} {text}"
-        return hand
+        return self.says(f"with-{name}", name, text)
 
 
 @contextmanager
@@ -181,14 +179,14 @@ def test_egress_summary_distinguishes_secure_aggregation_from_plain_rounds(fleet
     assert "new parameters (in 1 round, recently " in leaves_after("plain")
 
 
-def test_busy_device_is_reported_without_an_alert(fleet: Fleet) -> None:
+def test_busy_device_is_reported(fleet: Fleet) -> None:
     fleet.start("one-slot", ROOST_SLOTS="1")
     image = fleet.site.publish_image(guests.SLEEPS)
     launch = {"task_id": "long", "image": image, "proplet": "one-slot"}
     fleet.site.operator.publish("tasks/launch", json.dumps(launch).encode())
     fleet.site.operator.wait("tasks/long/state", lambda said: said["state"] == "running")
     fleet.site.start_round("behind", ["one-slot"])
-    assert fleet.says("behind", "one-slot", "is busy with 1 other task") is None
+    assert fleet.says("behind", "one-slot", "is busy with 1 other task").reason == "busy"
 
 
 def test_drained_device_is_reported_with_the_undo_command(fleet: Fleet) -> None:

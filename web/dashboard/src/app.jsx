@@ -2,7 +2,7 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import { useAlerts } from "./alerts.jsx";
+import { alertsOf } from "./alerts.jsx";
 import { useLive, useOverview, useResource } from "./api/hooks.js";
 import { EmptyState, ErrorMessage, View } from "./components.jsx";
 import { DevicesView } from "./fleet/devices.jsx";
@@ -13,7 +13,7 @@ import { ModelView, ModelsView } from "./learning/models.jsx";
 import { RoundView, RoundsView } from "./learning/rounds.jsx";
 import { StartButton } from "./learning/start.jsx";
 import { VersionView } from "./learning/version.jsx";
-import { Login } from "./login.jsx";
+import { Login, LogoutButton } from "./login.jsx";
 import { Overview, topLevelWork } from "./overview.jsx";
 import { parseRoute } from "./route.js";
 import { SearchField, SearchView } from "./search.jsx";
@@ -106,7 +106,7 @@ const Logo = () => (
 /** @param {{ now: OverviewData | null, route: Route }} props */
 function Header({ now, route }) {
   const running = topLevelWork(now?.running ?? []).length;
-  const alerts = useAlerts(now);
+  const alerts = alertsOf(now);
   const isViewer = useResource("session").data?.may_order === false;
   return (
     <header class="top">
@@ -115,13 +115,14 @@ function Header({ now, route }) {
         {TABS.map(([name, sections]) => (
           <a key={name} href={`#/${sections[0]}`} aria-current={sections.includes(route.place) ? "page" : undefined} data-testid={`to-${name.toLowerCase()}`}>
             {name}
-            {sections[0] === "" && alerts.count > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
+            {sections[0] === "" && alerts.length > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
           </a>
         ))}
       </nav>
       <SearchField text={route.place === "search" ? searchText(route.query) : null} />
       <p class="unseen" role="status">{now && (running > 0 ? `${running} running` : "Nothing is running")}</p>
       {isViewer ? <p class="quiet">Read-only</p> : <StartButton class="go" id="start">Start<span> an experiment</span></StartButton>}
+      <LogoutButton />
     </header>
   );
 }

@@ -1,9 +1,9 @@
-// The login form, shown when the dashboard is reachable from other machines.
+// The login form, shown when the dashboard is reachable from other machines, and the logout.
 
 import { useState } from "preact/hooks";
 
 import { submit } from "./api/client.js";
-import { changeFeed, useAction } from "./api/hooks.js";
+import { changeFeed, useAction, useResource } from "./api/hooks.js";
 import { ErrorMessage } from "./components.jsx";
 
 export function Login() {
@@ -24,5 +24,21 @@ export function Login() {
       <ErrorMessage text={problem} />
       <button class="main" type="submit" disabled={isBusy}>{isBusy ? "Please wait…" : "Log in"}</button>
     </form>
+  );
+}
+
+export function LogoutButton() {
+  const { isBusy, problem, run } = useAction();
+  const logOut = async () => {
+    if (!(await run(() => submit("session", {}, "DELETE")))) return;
+    changeFeed.open(true); // the other tabs lose the shared stream, and then show the login form
+    location.reload(); // drop the data that this tab has loaded
+  };
+  if (!useResource("session").data?.login_expires_at) return null;
+  return (
+    <>
+      <button type="button" class="small" data-testid="log-out" disabled={isBusy} onClick={logOut}>Log out</button>
+      <ErrorMessage text={problem} />
+    </>
   );
 }

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 
-import { Alerts, useAlerts } from "./alerts.jsx";
+import { Alerts, alertsOf } from "./alerts.jsx";
 import { encodeId, submit } from "./api/client.js";
 import { ofKind, useOverview, useResource } from "./api/hooks.js";
 import { ActionButton, Link, LoadingState, ProgressBar, Section, ShowMore, View } from "./components.jsx";
@@ -77,12 +77,12 @@ export function Overview() {
   /** @type {Resource<Page<Experiment>>} */
   const { data: experiments } = useResource("experiments?limit=5", ofKind("experiment", "model"));
   const { data: now } = resource;
-  const alerts = useAlerts(now);
+  const alerts = alertsOf(now);
   if (now === null || experiments === null) return <View title="Overview"><LoadingState resource={resource} /></View>;
   const { proplets_online: online, proplets } = now.counts;
   return (
-    <View title="Overview" aside={alerts.count === 0 && <p class="quiet well" data-well={online === proplets}>{fleetSummaryText(now.counts)}</p>}>
-      {alerts.count > 0 && <Alerts {...alerts} />}
+    <View title="Overview" aside={alerts.length === 0 && <p class="quiet well" data-well={online === proplets}>{fleetSummaryText(now.counts)}</p>}>
+      {alerts.length > 0 && <Alerts alerts={alerts} />}
       <Training now={now} experiments={experiments} />
       <Section id="devices" title={`${online.toLocaleString("en")} of ${pluralize(proplets, "device")} online`} aside={<InviteButton />}>
         <DeviceList filters={{}} size={8} />

@@ -91,15 +91,6 @@ export interface Failure {
   detail: string;
 }
 
-export interface FailureAlert {
-  key: string;
-  kind: string;
-  id: string;
-  what: string;
-  why: string;
-  task_id: string | null;
-}
-
 export type Split = "held_out" | "test" | "training";
 
 export interface ResultRow {
@@ -229,6 +220,7 @@ export interface ServingDevice {
 }
 
 export interface Alert {
+  code: string | null;
   since: number | null;
   what: string;
   why: string;
@@ -240,7 +232,6 @@ export interface Alert {
 export interface OverviewData {
   at_work: Record<string, RoundProgress>;
   running: (Experiment | Round | Task)[];
-  failures: FailureAlert[];
   needs_a_hand: Alert[];
   counts: { proplets_online: number; proplets: number; tasks_running: number; rounds: number };
   broker: { connected: boolean };

@@ -30,6 +30,7 @@ with server_imports():
     )
     from roost.dashboard.adapters.live_read_model import LiveReadModel
     from roost.dashboard.adapters.local_storage import LocalStorage
+    from roost.dashboard.adapters.logins import LoginRegistry
     from roost.dashboard.core.noop_core import NoOpCore
     from roost.dashboard.settings import DashboardSettings
 
@@ -54,6 +55,10 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
     public = open_public_socket(settings)
     has_tokens = AccessTokens.exist_in(settings.state_dir)  # Clients may still be sending them.
     needs_tokens = not is_open or settings.cors_origins or public or has_tokens
+    users_file = (settings.dashboard_site or settings.state_dir) / "users.json"
+    logins = LoginRegistry(settings.state_dir / "logins", time.time)
+    if has_tokens or users_file.exists():
+        logins.date_released_cookies()
     build_app = partial(
         create_app,
         watch,
@@ -62,7 +67,8 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
         machine=LocalStorage(
             settings.dashboard_devices, settings.dashboard_images or settings.state_dir / "images"
         ),
-        users_file=(settings.dashboard_site or settings.state_dir) / "users.json",
+        logins=logins,
+        users_file=users_file,
         cors_origins=settings.cors_origins,
     )
     web = build_app(allowed_hosts(listening) if is_open else None, is_open=is_open)

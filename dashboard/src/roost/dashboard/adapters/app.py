@@ -28,6 +28,7 @@ from roost.dashboard.adapters.cors import AllowedOriginsMiddleware
 from roost.dashboard.adapters.credentials import AccessTokens, Credentials
 from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.dashboard.adapters.local_storage import LocalStorage
+from roost.dashboard.adapters.logins import LoginRegistry
 from roost.dashboard.adapters.problem_details import Problem, install_error_handlers
 from roost.dashboard.adapters.request_validation import (
     API_PREFIX,
@@ -117,8 +118,8 @@ def create_app(
     access_tokens: AccessTokens | None = None,
     site: Path | None = None,
     machine: LocalStorage | None = None,
-    page: Path = PAGE_DIR,
     *,
+    logins: LoginRegistry,
     users_file: Path | None = None,
     cors_origins: Collection[str] = (),
     is_open: bool = False,
@@ -131,7 +132,7 @@ def create_app(
         access_tokens: The shared tokens, or None to require no token.
         site: The broker directory for inviting devices, or None to disable that.
         machine: The storage for uploaded data and programs, or None if there is none.
-        page: The directory of the built page.
+        logins: The issuer and checker of browsers' logins.
         users_file: The `users.json` with the people who may log in, or None for nobody.
         cors_origins: The other origins whose pages may call the API with a bearer token.
         is_open: Whether only those pages need a token, even if there are `access_tokens`.
@@ -140,7 +141,7 @@ def create_app(
     credentials = Credentials(access_tokens, users_file)
     requires_token = access_tokens is not None and not is_open
     app.state.watch, app.state.site = watch, site
-    app.state.credentials = credentials
+    app.state.credentials, app.state.logins = credentials, logins
     app.state.machine = machine or LocalStorage()
     install_error_handlers(app)
 
@@ -152,13 +153,13 @@ def create_app(
     def _for_people() -> HTMLResponse:
         return HTMLResponse(render_api_reference(_document()))
 
-    if (page / "index.html").exists():
-        app.mount("/", _Page(directory=page, html=True))
+    if (PAGE_DIR / "index.html").exists():
+        app.mount("/", _Page(directory=PAGE_DIR, html=True))
     else:
         app.get("/", include_in_schema=False)(lambda: HTMLResponse(_NO_PAGE))
     validated = RequestValidationMiddleware(app, _paths)
     protected = SameOriginMiddleware(
-        TokenAuthMiddleware(validated, credentials, is_required=requires_token), hosts
+        TokenAuthMiddleware(validated, credentials, logins, is_required=requires_token), hosts
     )
     if not cors_origins:
         return protected

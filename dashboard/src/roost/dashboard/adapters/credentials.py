@@ -3,7 +3,7 @@
 import hashlib
 import hmac
 import secrets
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -57,12 +57,15 @@ class Caller:
     Attributes:
         role: `viewer`, or a `RequesterRole`.
         user: The person's name, or None for a shared token.
-        cookie: The session cookie, from which the token cannot be recovered.
+        fingerprint: A digest of the credential. Releases up to 0.5.0 used it as the cookie.
+        signing_key: The key that signs the caller's cookies. It cannot be derived from the
+            fingerprint, and changes with the credential.
     """
 
     role: str
     user: str | None
-    cookie: str
+    fingerprint: str = field(repr=False)
+    signing_key: bytes = field(repr=False)
 
     @property
     def requester(self) -> Requester | None:
@@ -73,7 +76,7 @@ class Caller:
 
 
 class Credentials:
-    """A checker of tokens and cookies. It rereads the list of users whenever that changes."""
+    """A checker of tokens. It rereads the list of users whenever that changes."""
 
     def __init__(self, tokens: AccessTokens | None, users_file: Path | None) -> None:
         """Accept the shared tokens and the people in a `users.json`, unless either is None."""
@@ -81,25 +84,26 @@ class Credentials:
         self._shared: list[Caller] = []
         if tokens is not None:
             roles = ((RequesterRole.OPERATOR.value, tokens.operator), (VIEWER, tokens.viewer))
-            self._shared = [Caller(role, None, _shared_cookie(token)) for role, token in roles]
+            self._shared = [
+                Caller(role, None, _token_fingerprint(token), _signing_key(token.encode(), ""))
+                for role, token in roles
+            ]
         self._people: list[tuple[Caller, str]] = []
         self._version: tuple[int, ...] | None = None
 
     def by_token(self, token: str) -> Caller | None:
         """Return the owner of a token, or None if it is invalid."""
-        caller = self.by_cookie(_shared_cookie(token))
+        given = _token_fingerprint(token)
+        caller = next((c for c in self._shared if hmac.compare_digest(given, c.fingerprint)), None)
         if caller is not None or not (people := self._current_people()):
             return caller
         from roost.site.accounts.users import password_matches_hash  # noqa: PLC0415 - its imports are large
 
         return next((who for who, hashed in people if password_matches_hash(token, hashed)), None)
 
-    def by_cookie(self, cookie: str) -> Caller | None:
-        """Return the owner of a session cookie, or None if it is invalid or was revoked."""
-        for caller in (*self._shared, *(person for person, _ in self._current_people())):
-            if hmac.compare_digest(cookie.encode(), caller.cookie.encode()):
-                return caller
-        return None
+    def callers(self) -> list[Caller]:
+        """Return the owners of all credentials that have not been revoked."""
+        return [*self._shared, *(person for person, _ in self._current_people())]
 
     def _current_people(self) -> list[tuple[Caller, str]]:
         """Return each person and their password hash; nobody if the list cannot be read."""
@@ -126,9 +130,14 @@ class Credentials:
         return [(self._caller(user), user.password_hash) for user in people]
 
     def _caller(self, user: "User") -> Caller:
-        cookie = hmac.new(self._key, user.password_hash.encode(), "sha256").hexdigest()
-        return Caller(user.role.value, user.name, cookie)
+        fingerprint = hmac.new(self._key, user.password_hash.encode(), "sha256").hexdigest()
+        key = _signing_key(self._key, user.password_hash)
+        return Caller(user.role.value, user.name, fingerprint, key)
 
 
-def _shared_cookie(token: str) -> str:
+def _token_fingerprint(token: str) -> str:
     return hashlib.sha256(f"roost cookie {token}".encode(errors="replace")).hexdigest()
+
+
+def _signing_key(token: bytes, password_hash: str) -> bytes:
+    return hmac.digest(token, f"roost login {password_hash}".encode(), "sha256")

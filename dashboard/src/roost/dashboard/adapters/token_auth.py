@@ -6,6 +6,8 @@ address a token is optional, but an invalid one is rejected.
 """
 
 import re
+from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
 from http.cookies import CookieError, SimpleCookie
 from typing import Annotated, Final, Literal
@@ -14,6 +16,7 @@ from fastapi import APIRouter, Body, HTTPException, Request, Response
 from pydantic import BaseModel, Field
 from roost.client.shared_connection import acting_for
 from roost.dashboard.adapters.credentials import VIEWER, Caller, Credentials
+from roost.dashboard.adapters.logins import LIFETIME_S, Login, LoginRegistry
 from roost.dashboard.adapters.problem_details import problem_response
 from roost.wire.requester import RequesterRole
 from starlette.datastructures import Headers
@@ -21,10 +24,10 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 COOKIE: Final = "roost"
 SESSION: Final = "/api/v1/session"
-_COOKIE_MAX_AGE_S: Final = 30 * 86_400
 _SAFE_METHODS: Final = ("GET", "HEAD")
 _BEARER: Final = "bearer "
 _CALLER: Final = "roost.caller"
+_LOGIN: Final = "roost.login"
 _PREDICT_PATH: Final = re.compile(r"/api/v1/models/[^/]+/versions/[^/]+/predict")
 _TASK_OUTPUT_PATH: Final = re.compile(r"/api/v1/tasks/[^/]+/(output|logs)")
 _ADMINISTRATOR_PATH: Final = re.compile(
@@ -36,34 +39,43 @@ _ADMINISTRATOR_PATH: Final = re.compile(
 class TokenAuthMiddleware:
     """Middleware that authenticates API requests and checks their role. The page is public."""
 
-    def __init__(self, app: ASGIApp, credentials: Credentials, *, is_required: bool) -> None:
+    def __init__(
+        self, app: ASGIApp, credentials: Credentials, logins: LoginRegistry, *, is_required: bool
+    ) -> None:
         """Wrap an application. Unless `is_required`, callers without any token may do all."""
         self._app, self._credentials, self._is_required = app, credentials, is_required
+        self._logins = logins
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Forward an authorized request, or respond with 401 or 403."""
         path = scope.get("path", "")
         is_api = scope["type"] == "http" and path.startswith("/api/")
-        if not is_api or (scope["method"], path) == ("POST", SESSION):
+        if not is_api or (path == SESSION and scope["method"] in ("POST", "DELETE")):
             await self._app(scope, receive, send)
             return
         headers = Headers(scope=scope)
-        caller = scope[_CALLER] = self._authenticate(headers)
+        if headers.get("authorization"):
+            login, caller = None, authenticate_bearer(self._credentials, headers)
+        else:
+            login = _find_login(self._credentials, self._logins, headers)
+            caller = None if login is None else login.caller
+        scope[_CALLER], scope[_LOGIN] = caller, login
         if caller is None:
             with acting_for(None):  # The context may derive from an earlier request's.
                 await self._route_unknown_caller(headers)(scope, receive, send)
         elif (reason := _find_denial(caller, scope["method"], path)) is not None:
             await problem_response(HTTPStatus.FORBIDDEN, reason)(scope, receive, send)
         else:
-            exchange = _RevocableExchange(self._credentials, caller, scope, receive, send)
+            exchange = _RevocableExchange(
+                partial(self._is_revoked, caller, login), scope, receive, send
+            )
             with acting_for(caller.requester):
                 await self._app(scope, exchange.receive, exchange.send)
 
-    def _authenticate(self, headers: Headers) -> Caller | None:
-        if headers.get("authorization"):
-            return authenticate_bearer(self._credentials, headers)
-        cookie = _session_cookie(headers)
-        return None if cookie is None else self._credentials.by_cookie(cookie)
+    def _is_revoked(self, caller: Caller, login: Login | None) -> bool:
+        if login is not None and not self._logins.is_active(login):
+            return True
+        return caller.user is not None and caller not in self._credentials.callers()
 
     def _route_unknown_caller(self, headers: Headers) -> ASGIApp:
         """Return a 401 response, or the application if no token was required or sent."""
@@ -80,6 +92,11 @@ class TokenAuthMiddleware:
         return response
 
 
+def _find_login(credentials: Credentials, logins: LoginRegistry, headers: Headers) -> Login | None:
+    cookie = _session_cookie(headers)
+    return None if cookie is None else logins.find(cookie, credentials.callers())
+
+
 def _session_cookie(headers: Headers) -> str | None:
     try:
         cookies = SimpleCookie(headers.get("cookie", ""))
@@ -89,18 +106,14 @@ def _session_cookie(headers: Headers) -> str | None:
 
 
 class _RevocableExchange:
-    """A request and its response, which end as soon as the caller's credential is revoked."""
+    """A request and its response, which end as soon as the caller's credential or login does."""
 
     def __init__(
-        self, credentials: Credentials, caller: Caller, scope: Scope, receive: Receive, send: Send
+        self, is_revoked: Callable[[], bool], scope: Scope, receive: Receive, send: Send
     ) -> None:
-        self._credentials, self._caller = credentials, caller
+        self._is_revoked = is_revoked
         self._scope, self._receive, self._send = scope, receive, send
         self._has_started = self._has_ended = self._is_stream = False
-
-    def _is_revoked(self) -> bool:
-        caller = self._caller
-        return caller.user is not None and self._credentials.by_cookie(caller.cookie) is None
 
     async def receive(self) -> Message:
         if not (self._has_ended or self._is_revoked()):
@@ -189,6 +202,9 @@ class Permissions(BaseModel):
     role: Literal["viewer", "analyst", "administrator", "operator"]
     may_order: bool
     user: str | None = Field(default=None, description="absent for a shared token or none")
+    login_expires_at: int | None = Field(
+        default=None, description="Unix seconds; present only if the request has a login's cookie"
+    )
 
     @classmethod
     def of(cls, caller: Caller | None) -> "Permissions":
@@ -207,21 +223,40 @@ router = APIRouter(tags=["Authentication"])
 )
 def _session(request: Request) -> Permissions:
     """On a loopback address, every caller without a token is an operator."""
-    return Permissions.of(request.scope.get(_CALLER))
+    login: Login | None = request.scope.get(_LOGIN)
+    permissions = Permissions.of(request.scope.get(_CALLER))
+    return permissions.model_copy(update={"login_expires_at": login and login.expires_at})
 
 
 @router.post("/session", summary="Exchange a token for a cookie", response_model_exclude_none=True)
 def _log_in(
     request: Request, response: Response, session: Annotated[LoginRequest, Body()]
 ) -> Permissions:
-    """Log in from a browser. This is not needed on a loopback address."""
+    """Log in from a browser, for 30 days. This is not needed on a loopback address."""
     credentials: Credentials = request.app.state.credentials
     caller = credentials.by_token(session.token.strip())
     if caller is None:
         raise HTTPException(HTTPStatus.UNAUTHORIZED, "invalid dashboard access token")
     origin = request.headers.get("origin", "")  # Behind a TLS proxy, the scheme here is http.
     is_secure = request.url.scheme == "https" or origin.startswith("https://")
+    cookie = request.app.state.logins.start(caller).cookie
     response.set_cookie(
-        COOKIE, caller.cookie, _COOKIE_MAX_AGE_S, httponly=True, samesite="strict", secure=is_secure
+        COOKIE, cookie, LIFETIME_S, httponly=True, samesite="strict", secure=is_secure
     )
     return Permissions.of(caller)
+
+
+@router.delete("/session", summary="Log out", status_code=HTTPStatus.NO_CONTENT)
+def _log_out(request: Request, response: Response) -> None:
+    """End the login of the request's cookie, if any. Other logins and the token remain valid."""
+    logins: LoginRegistry = request.app.state.logins
+    if (login := _find_login(request.app.state.credentials, logins, request.headers)) is not None:
+        try:
+            logins.end(login)
+        except OSError as error:
+            raise HTTPException(
+                HTTPStatus.INSUFFICIENT_STORAGE,
+                f"the dashboard cannot store the logout ({error.strerror}); check the disk of its "
+                "state directory, then log out again",
+            ) from error
+    response.delete_cookie(COOKIE, httponly=True, samesite="strict")

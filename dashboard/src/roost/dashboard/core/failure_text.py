@@ -46,17 +46,6 @@ def explain_failures(failures: Iterable[DeviceFailure]) -> str:
     return " ".join(f"{_headline(kind, names)}: {detail}." for (kind, detail), names in commonest)
 
 
-def explain_round_failure(site: ReadModel, round_id: str) -> str:
-    """Explain what went wrong in a listed round."""
-    fields = site.round(round_id).fields
-    return (
-        explain_failures(round_failures(site, round_id))
-        or fields["message"]
-        or fields.get("reason")
-        or "The coordinator gave no reason."
-    )
-
-
 def round_failures(site: ReadModel, round_id: str) -> list[DeviceFailure]:
     """Return a listed round's failures, unless it failed for another reason, such as a strategy."""
     fields = site.round(round_id).fields

@@ -1,8 +1,8 @@
 """The overview: work in progress, and problems that need attention."""
 
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from itertools import chain, islice, takewhile
-from math import inf
+import hashlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Final
 
 from pydantic import Field
@@ -10,12 +10,9 @@ from roost.client.formatting.timestamps import unix_seconds
 from roost.client.state.entity_summaries import EntitySummary, natural_sort_key
 from roost.client.state.problems import read_problems
 from roost.client.state.read_model import PROBLEM_SUBJECTS, EntityKind, ReadModel, format_topic
-from roost.client.state.task_blockers import Blocker, BlockerCause
 from roost.client.state.time_left import estimate_round_time_left
-from roost.dashboard.core.failure_alerts import FailureAlert, build_failure_alerts
 from roost.dashboard.core.response_builders import build_entity_response, is_subtask
 from roost.dashboard.core.response_models import (
-    DeviceProgress,
     ExperimentItem,
     ResponseModel,
     RoundDetail,
@@ -30,11 +27,14 @@ from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.problems import Problem, ProblemList
 from roost.wire.topic import Topic
 
 MAX_SHOWN: Final = 50
-_NEVER_REPORTED: Final = (BlockerCause.BUSY, BlockerCause.FAILED)
-"""Causes that are not reported, because nobody can fix them during a round."""
+_FAILURE_CODES: Final = frozenset(
+    {"experiment_failed", "rounds_failing", "participants_failing", "training_failing"}
+)
+"""The codes of the problems that `Overview.failures` repeats."""
 
 
 class Alert(ResponseModel):
@@ -48,6 +48,18 @@ class Alert(ResponseModel):
     )
     id: str | None = None
     since: float | None = Field(default=None, description="Unix seconds, if known")
+    code: str | None = Field(default=None, description="the code of an open problem, if it is one")
+
+
+class FailureAlert(ResponseModel):
+    """An open problem that is a failure of training."""
+
+    key: str = Field(description="identity of the problem, which lasts until it ends")
+    kind: str = Field(description="experiment, or model for rounds outside an experiment")
+    id: str
+    what: str = Field(description="short summary")
+    why: str = Field(description="the cause, if known")
+    task_id: str | None = Field(description="always null; an experiment lists its failed tasks")
 
 
 class Counts(ResponseModel):
@@ -77,14 +89,10 @@ class Overview(ResponseModel):
     )
     needs_a_hand: tuple[Alert, ...]
     failures: tuple[FailureAlert, ...] = Field(
-        description="up to 50 experiments and 50 rounds with failures, newest first"
+        description="the failures of training among `needs_a_hand`, newest first"
     )
     counts: Counts
     broker: BrokerStatus
-
-
-_Rounds = Sequence[tuple[RoundDetail, Sequence[DeviceProgress]]]
-"""The running rounds, each with the progress of its devices."""
 
 
 def build_overview(site: ReadModel, *, connected: bool) -> Overview:
@@ -96,7 +104,7 @@ def build_overview(site: ReadModel, *, connected: bool) -> Overview:
     """
     proplets = site.summaries(EntityKind.PROPLET)
     online = sum(line.status == PresenceStatus.ONLINE for line in proplets.ascending())
-    running = tuple(_running(site))
+    running, published = tuple(_running(site)), read_problems(site)
     rounds = [
         (
             entry,
@@ -116,8 +124,12 @@ def build_overview(site: ReadModel, *, connected: bool) -> Overview:
             )
             for round_, devices in rounds
         },
-        needs_a_hand=tuple(_alerts(site, rounds, connected=connected)),
-        failures=tuple(build_failure_alerts(site)),
+        needs_a_hand=tuple(_alerts(site, published, connected=connected)),
+        failures=tuple(
+            _as_failure(problem)
+            for problem in reversed(published.problems)
+            if problem.code in _FAILURE_CODES
+        ),
         counts=Counts(
             proplets_online=online,
             proplets=len(proplets),
@@ -139,7 +151,7 @@ def _running(site: ReadModel) -> Iterator[ExperimentItem | RoundDetail | TaskIte
         yield from (e for e in items if isinstance(e, ExperimentItem | RoundDetail | TaskItem))
 
 
-def _alerts(site: ReadModel, rounds: _Rounds, *, connected: bool) -> Iterator[Alert]:
+def _alerts(site: ReadModel, published: ProblemList, *, connected: bool) -> Iterator[Alert]:
     if not connected:
         yield Alert(
             what="No connection to the broker",
@@ -148,35 +160,44 @@ def _alerts(site: ReadModel, rounds: _Rounds, *, connected: bool) -> Iterator[Al
         )
         return
     yield from _setup_alerts(site)
-    blocking = list(_blocking_device_alerts(site, rounds))
-    yield from blocking
-    yield from _published_problems(site, {alert.id for alert in blocking})
-    yield from islice(_project_alerts(site), MAX_SHOWN)
-
-
-def _published_problems(site: ReadModel, blocking: Container[str | None]) -> Iterator[Alert]:
-    """Yield the services' open problems, except of the devices that are shown as `blocking`."""
-    published = read_problems(site)
-    for problem in published.problems:
-        kind = PROBLEM_SUBJECTS.get(problem.kind)
-        is_device = kind is EntityKind.PROPLET
-        if is_device and problem.subject in blocking:
-            continue
-        subject = problem.subject if is_device else f"{problem.kind.capitalize()} {problem.subject}"
-        yield Alert(
-            what=f"{subject} {problem.text}",
-            why=problem.cause or "",
-            cure=problem.fix,
-            kind=kind,
-            id=kind and problem.subject,
-            since=unix_seconds(problem.since),
-        )
+    yield from map(_as_alert, published.problems)
     for code, count in published.omitted.items():
         yield Alert(
             what=f"{count:,} more problems of the type {code}",
             why="Only the oldest are listed.",
             cure="Fix those, and the others will be listed.",
         )
+    yield from islice(_project_alerts(site), MAX_SHOWN)
+
+
+def _as_alert(problem: Problem) -> Alert:
+    kind = PROBLEM_SUBJECTS.get(problem.kind)
+    return Alert(
+        what=_summarize(problem),
+        why=problem.cause or "",
+        cure=problem.fix,
+        kind=kind,
+        id=kind and problem.subject,
+        since=unix_seconds(problem.since),
+        code=problem.code,
+    )
+
+
+def _as_failure(problem: Problem) -> FailureAlert:
+    identity = f"{problem.code} {problem.subject} {problem.since}"
+    return FailureAlert(
+        key=hashlib.sha256(identity.encode()).hexdigest()[:16],
+        kind=problem.kind,
+        id=problem.subject,
+        what=_summarize(problem),
+        why=problem.cause or "",
+        task_id=None,
+    )
+
+
+def _summarize(problem: Problem) -> str:
+    kind = "" if problem.kind == EntityKind.PROPLET else f"{problem.kind.capitalize()} "
+    return f"{kind}{problem.subject} {problem.text}"
 
 
 def _setup_alerts(site: ReadModel) -> Iterator[Alert]:
@@ -220,58 +241,6 @@ def _ids_with_payload(
     return [
         name for name, message in retained if message is not None and predicate(message.payload)
     ]
-
-
-def _blocking_device_alerts(site: ReadModel, rounds: _Rounds) -> Iterator[Alert]:
-    """Yield one problem for each device that blocks a round or a task."""
-    blocking: dict[str, tuple[Blocker, str]] = {}
-    for name, waits, why in chain(_devices_blocking_rounds(rounds), _devices_blocking_tasks(site)):
-        if waits.reason not in _NEVER_REPORTED:
-            blocking.setdefault(name, (waits, why))
-    for name in sorted(blocking, key=natural_sort_key)[:MAX_SHOWN]:
-        waits, why = blocking[name]
-        yield Alert(
-            what=f"{name} {waits.text}",
-            why=why,
-            cure=waits.cure,
-            kind=EntityKind.PROPLET,
-            id=name,
-            since=waits.since,
-        )
-    if len(blocking) > MAX_SHOWN:
-        yield Alert(
-            what=f"Work is waiting for {len(blocking) - MAX_SHOWN:,} more devices",
-            why="See the device list for details.",
-            cure="Work will resume automatically when they are ready.",
-        )
-
-
-def _devices_blocking_rounds(rounds: _Rounds) -> Iterator[tuple[str, Blocker, str]]:
-    """Yield the stalled devices of rounds that cannot reach their quorum without them."""
-    for round_, devices in rounds:
-        stalled = [
-            (e.proplet, e.waits) for e in devices if e.waits and e.waits.reason != BlockerCause.BUSY
-        ]
-        needed = round_.k_of_n if round_.needed is None else round_.needed
-        if len(stalled) > (round_.participants or 0) - (needed or 0):
-            why = f"Round {round_.round_id} cannot reach its quorum with the other devices alone."
-            yield from ((name, waits, why) for name, waits in stalled)
-
-
-def _devices_blocking_tasks(site: ReadModel) -> Iterator[tuple[str, Blocker, str]]:
-    """Yield the devices that block a task. Long-running tasks are reported separately."""
-    for device in site.summaries(EntityKind.PROPLET).ascending():
-        if device.waits is None:
-            continue
-        unfinished = takewhile(
-            lambda line: line.ended_at == inf, site.tasks_on(device.id).descending()
-        )
-        for task in (
-            site.task(row.id) for row in islice(unfinished, MAX_SHOWN) if not row.is_of_round
-        ):
-            if task.service is None and (waits := site.task_blocker(task)) is not None:
-                yield device.id, waits, f"Task {task.task_id} is waiting for it."
-                break
 
 
 def _project_alerts(site: ReadModel) -> Iterator[Alert]:

@@ -1,4 +1,4 @@
-"""Two-way synchronization of a server's images, releases and dashboard tokens.
+"""Two-way synchronization of a server's images, releases, dashboard tokens and logouts.
 
 Commands write these files without a lock, and each is independent of the others. A file that
 changed only here since the last run is uploaded. Every other difference is downloaded.
@@ -22,6 +22,7 @@ _PATTERNS: Final = (
     "images/*.signatures",
     f"{RELEASES}/{'[0-9a-f]' * 64}",
     "dashboard/*-token",
+    "dashboard/logins/*.time",
 )
 _OWNER_ONLY: Final = 0o600
 
@@ -72,7 +73,7 @@ def _download(root: Path, path: str, stamp: str | None, database: SiteDatabase) 
     if stamp is None:
         file.unlink(missing_ok=True)
         return
-    file.parent.mkdir(exist_ok=True)
+    file.parent.mkdir(parents=True, exist_ok=True)
     # An image's name resolves to its newest file, so the time is part of the asset.
     with open_atomic(file, mode=_OWNER_ONLY, at=int(stamp.partition(" ")[0]) / 1000) as out:
         out.writelines(database.read(ASSETS, path))
