@@ -30,7 +30,7 @@ ALLOWED = {
     "doctor/cluster.py": {"ssl.get_server_certificate"},
     # Registries and webhooks are not part of a site, and httpx honours HTTPS_PROXY itself.
     "images/registry_client.py": {"httpx.Client"},
-    "chassis/alerts.py": {"httpx.post"},
+    "chassis/alerts/senders.py": {"httpx.post"},
     # It imitates a phone's browser.
     "ios_bridge/simulator/client.py": {"httpx.request", "paho.mqtt.client.Client"},
 }

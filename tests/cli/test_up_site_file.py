@@ -10,6 +10,8 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from roost.chassis.alerts import apprise_sender
+from roost.chassis.alerts.urls import decode_urls
 from roost.client.errors import NoBroker
 from roost.doctor import broker as broker_checks
 from roost.ios_bridge.core.state_changes import PHONE
@@ -22,6 +24,7 @@ from roost.site.state_dir import StateDir
 from roost.supervisor import background, local_roost
 from roost.supervisor.stored_options import merge_options
 
+from tests.support.chat_services import SECRET, SLACK_URL
 from tests.support.cli import CommandResult
 from tests.support.ports import free_port
 
@@ -228,3 +231,54 @@ def test_temporary_sites_and_helm_do_not_use_the_file(state: StateDir, monkeypat
     assert "--no-site-file" in popen.call_args.args[0]
     chart = Path(__file__).parents[2] / "deploy" / "helm" / "templates" / "statefulset.yaml"
     assert '{name: ROOST_NO_SITE_FILE, value: "1"}' in chart.read_text()
+
+
+def test_several_alert_urls_reach_each_service_that_alerts(site: Site) -> None:
+    urls = ["http://127.0.0.1/a,b", "slack://T0/B0/token"]
+    site.up("--alert-url", urls[0], "--alert-url", urls[1])
+    site.up()
+    for name in ("manager", "coordinator", "model-server"):
+        env = site.programs[name].env
+        assert (decode_urls(env["ROOST_ALERT_URL"]), bool(env["ROOST_ALERT_SITE"])) == (urls, True)
+
+
+def test_a_chat_url_without_apprise_warns_and_starts(site: Site, monkeypatch) -> None:
+    monkeypatch.setattr(apprise_sender, "is_installed", lambda: False)
+    result = site.up("--alert-url", SLACK_URL)
+    assert all(text in result.err for text in ("cannot reach slack", "pip install apprise"))
+    assert SECRET not in result.out + result.err
+
+
+@needs_mosquitto
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_listen_off_suspends_phones_and_warns(site: Site, is_edited: bool) -> None:
+    """UPKEEP-023. The bridge must not fall back to plain HTTP unless that is requested."""
+    site.up("--listen", site.listen, "--phones")
+    site.state.service("ios-bridge").mkdir(exist_ok=True)
+    with closing(sqlite3.connect(site.state.service("ios-bridge") / "state.sqlite")) as database:
+        database.executescript(f"CREATE TABLE entities AS SELECT '{PHONE}' AS kind")
+    if is_edited:
+        site.state.site_file.write_text('listen = "off"\nphones = true\n')
+    out = site.up(*() if is_edited else ("--listen", "off")).out
+    assert "ios-bridge" not in site.programs
+    assert "1 paired phone cannot connect" in out
+    assert out.endswith(f"`roost up --listen {site.listen} --phones`\n")
+
+    site.up("--phones")
+    site.up()
+    assert "ios-bridge" in site.programs
+    site.up("--listen", site.listen)
+    site.up("--listen", "off")
+    assert "ios-bridge" not in site.programs
+
+
+def test_the_dashboard_port_is_stored(site: Site, monkeypatch) -> None:
+    opened = Mock(return_value=None)
+    monkeypatch.setattr(local_roost, "open_dashboard_port", opened)
+    site.up("--dashboard-port", 9080)
+    assert "ROOST_DASHBOARD_PORT is set" in site.up().err
+    monkeypatch.delenv("ROOST_DASHBOARD_PORT")
+    for options in ((), ("--dashboard-port", "off"), (), ("--dashboard-port", "auto"), ()):
+        site.up(*options)
+    ports = [call.args[0] for call in opened.call_args_list]
+    assert ports == ["9080", None, "9080", "off", "off", "auto", "auto"]

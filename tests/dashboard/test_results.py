@@ -265,11 +265,12 @@ def test_the_program_of_an_experiment_is_named_without_its_fallbacks(
     ]
 
 
-def test_every_release_of_the_guest_is_the_same_program(harness: DashboardHarness) -> None:
+def test_every_release_of_the_guest_is_named_as_built_in(harness: DashboardHarness) -> None:
     """After rebuilding the guest, add its digest to `experiment_settings`."""
     for number, image in enumerate([table_query_images(), *earlier_guest_images()]):
         harness.publish(experiment(f"e{number}", order={"task_wasm_image": image}))
-    assert not any(item["differs"] for item in harness.get("experiments")["items"])
+    programs = [item["settings"]["Program"] for item in harness.get("experiments")["items"]]
+    assert all(program.startswith("the built-in trainer") for program in programs)
 
 
 def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) -> None:
@@ -286,3 +287,16 @@ def test_model_curve_breaks_where_training_restarted(harness: DashboardHarness) 
     assert harness.get("models/m/curve", points=3)["breaks"] == [2]
     harness.publish(open_round_state("r7", model_uri=model(6)))
     assert harness.get("models/m/curve")["verdict"]["headline"] == "Too early to tell"
+
+
+def test_an_earlier_release_of_the_built_in_guest_is_a_difference(
+    harness: DashboardHarness,
+) -> None:
+    old = f"blob:operator/{'53a08cc825d6':0<64}"
+    for name, image in {"a": table_query_images(), "b": table_query_images(), "c": old}.items():
+        harness.publish(experiment(name, order={"task_wasm_image": image}))
+    items = harness.get("experiments")["items"]
+    for field in ("settings", "differs"):
+        assert [item[field]["Program"] for item in items if "Program" in item[field]] == [
+            "the built-in trainer of an earlier release (53a08cc8)"
+        ]

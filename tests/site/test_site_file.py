@@ -49,6 +49,7 @@ def test_an_update_keeps_comments_and_other_lines(file: Path, start: str, newlin
         (b"listen = 'hub'", "not an IP address"),
         (b"hosts = [1]", "host names"),
         (b"hosts = ['https://a']", "omit the scheme"),
+        (b"dashboard_port = 70000", "must be a port number, auto or off"),
         (b"phones = 'no'", "true or false"),
         (b"alert_after = nan", "at least 1"),
         (b"alert_after = true", "at least 1"),
@@ -87,3 +88,14 @@ def test_a_readable_file_is_made_private(file: Path) -> None:
 def test_a_folder_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="not a regular file"):
         load_trusted_options(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [" = " + "[" * 100_000, " = " + "{a=" * 100_000, ".a" * 300 + " = 1", " = " + "9" * 5000],
+    ids=["arrays", "tables", "keys", "digits"],
+)
+def test_an_extreme_value_is_a_mistake_like_any_other(file: Path, value: str) -> None:
+    file.write_text(f"hosts{value}")
+    with pytest.raises(UsageError, match=r"invalid TOML: (nested too deeply|a number is too long)"):
+        load_trusted_options(file)

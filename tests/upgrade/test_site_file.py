@@ -23,3 +23,13 @@ def test_the_recorded_options_are_read() -> None:
         "alert_after": 30.0,
         "alert_info": False,
     }
+
+
+def test_the_values_that_were_added_in_0_6_are_read() -> None:
+    assert read_options(RECORDED.parents[1] / "2" / "roost.toml") == {
+        "listen": None,
+        "phones": "http",
+        "dashboard_port": 9080,
+        "alert_url": ["https://hook.example/a,b", "slack://T0/B0/token"],
+        "alert_site": "north",
+    }

@@ -1,11 +1,10 @@
 """The problems of experiments that the coordinator publishes, and its informational alert."""
 
 from datetime import UTC, datetime, timedelta
-from unittest.mock import Mock
 
 import pytest
 from roost.chassis.problems.reporting_core import ProblemReportingCore
-from roost.coordinator.adapters.problems import experiment_problems, send_alert
+from roost.coordinator.adapters.problems import experiment_problems
 from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.events import ExperimentStopRequested
 from roost.coordinator.settings import CoordinatorSettings
@@ -164,12 +163,11 @@ def test_thirty_healthy_nights_have_no_problem_and_only_informational_alerts():
             assert listed(site) == []
     published = site.published_on(COORDINATOR_PROBLEMS.template)
     assert (site.experiment("e").state, published) == ("completed", [ProblemList().encode()])
-    alerts, channels = site.effects_of(SendAlert), Mock()
+    alerts = site.effects_of(SendAlert)
     for alert in alerts:
         assert alert.text.endswith("(information: the difference is within noise)")
-        send_alert(SETTINGS, channels, alert)
-        send_alert(SETTINGS.model_copy(update={"alert_info": False}), channels, alert)
-    assert channels.deliver.call_count == len(alerts) > 10
+        assert alert.is_information
+    assert len(alerts) > 10
 
 
 @pytest.mark.parametrize(("loss", "is_noise"), [(1.01, True), (1.5, False)])

@@ -2,13 +2,12 @@
 
 import itertools
 import sys
-from functools import partial
 from typing import Final
 
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
-    from roost.chassis.alerts import AlertChannels
+    from roost.chassis.alerts.dispatcher import AlertDispatcher
     from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
     from roost.chassis.machine_limits import known_proplet_limit
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
@@ -18,7 +17,7 @@ with server_imports():
     from roost.coordinator.adapters.learning_metrics import GAUGES, LABEL, read_model_gauges
     from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.coordinator.adapters.model_cache import ModelCache
-    from roost.coordinator.adapters.problems import experiment_problems, monitor_host, send_alert
+    from roost.coordinator.adapters.problems import experiment_problems, monitor_host
     from roost.coordinator.adapters.update_spool import UpdateSpool
     from roost.coordinator.core.aggregation.strategy_loader import add_strategy_directory
     from roost.coordinator.core.effects import SendAlert
@@ -59,7 +58,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         context.blob_server,
         separate_scores=settings.generated_acl,
     )
-    alerts = AlertChannels(settings.alert_command, settings.alert_url, clock, context.stopping.wait)
+    alerts = AlertDispatcher(settings, clock)
     servers = HeartbeatWatcher(context, COORDINATOR)
     return ServiceComponents(
         core=CoordinatorCore(keep, settings.retry_pause_s),
@@ -70,10 +69,14 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         user_requests=[row.filter for row in SUBSCRIPTIONS if OPERATOR in row.writers],
         auditor=audit,
-        performers={**performers.table(), SendAlert: partial(send_alert, settings, alerts)},
+        performers={
+            **performers.table(),
+            SendAlert: lambda alert: alerts.send(alert.text, is_information=alert.is_information),
+        },
         workers=_WORKERS,
         background=(
-            HeartbeatSender(context, COORDINATOR, folder),
+            alerts,
+            HeartbeatSender(context, COORDINATOR, folder, failing_channels=alerts.failing_channels),
             monitor_host(context, settings, alerts, servers),
         ),
         before_commit=spool.unsynced.sync_all,

@@ -3,11 +3,11 @@
 from pathlib import Path
 
 from pydantic import Field
-from roost.chassis.settings import StatefulServiceSettings
+from roost.chassis.alerts.settings import AlertSettings
 from roost.coordinator.core.round.retry_limits import DEFAULT_RETRY_PAUSE_S
 
 
-class CoordinatorSettings(StatefulServiceSettings):
+class CoordinatorSettings(AlertSettings):
     """The coordinator's settings."""
 
     durable_files = ("spool/[!.]*/*", "models/*", "models/states/*")
@@ -45,24 +45,6 @@ class CoordinatorSettings(StatefulServiceSettings):
         min_length=1,
         description="makes custom strategies' random numbers repeatable, and so unfit for privacy; "
         "`simulation` gives those of a simulation. Default: a new secret per round",
-    )
-    alert_command: str | None = Field(
-        default=None,
-        description="shell command that sends the alerts about problems, and about candidates "
-        "that are not promoted; it receives the text on stdin and in ROOST_ALERT",
-    )
-    alert_url: str | None = Field(
-        default=None,
-        pattern="^https?://",
-        description="webhook URL that receives each alert by POST",
-    )
-    alert_after_min: float = Field(
-        default=10.0, ge=1, description="minutes that a problem must last before its alert is sent"
-    )
-    alert_info: bool = Field(
-        default=True,
-        description="also send the alerts that need no action: a candidate that is rejected "
-        "within noise of the incumbent",
     )
     outcome_expiry_s: float = Field(
         default=604_800.0,

@@ -3,13 +3,13 @@
 from pathlib import Path
 
 from pydantic import Field, SecretStr
-from roost.chassis.settings import StatefulServiceSettings
+from roost.chassis.alerts.settings import AlertSettings
 from roost.images.settings import RegistrySettings
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.core.changes import MAX_TASKS
 
 
-class ManagerSettings(RegistrySettings, StatefulServiceSettings):
+class ManagerSettings(RegistrySettings, AlertSettings):
     """Configuration of the manager."""
 
     durable_files = ("images/*", "inputs/*", "task-blobs/*")
@@ -36,19 +36,6 @@ class ManagerSettings(RegistrySettings, StatefulServiceSettings):
         description="maximum number of unanswered start requests, so that the replies fit a "
         "broker's queue of 1,000 messages; 0, which `roost up` sets for its own broker, is "
         "unlimited and faster",
-    )
-    alert_command: str | None = Field(
-        default=None,
-        description="shell command that sends the alerts about problems; it "
-        "receives the text on stdin and in ROOST_ALERT",
-    )
-    alert_url: str | None = Field(
-        default=None,
-        pattern="^https?://",
-        description="webhook URL that receives each alert by POST, such as an ntfy topic",
-    )
-    alert_after_min: float = Field(
-        default=10.0, ge=1, description="minutes that a problem must last before its alert is sent"
     )
     watched_certificates: str = Field(
         default="",

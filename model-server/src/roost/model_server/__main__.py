@@ -6,6 +6,7 @@ import sys
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.alerts.dispatcher import AlertDispatcher
     from roost.chassis.heartbeats import HeartbeatSender
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.model_server.adapters.audit import audit
@@ -34,6 +35,7 @@ def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComp
         context.blob_server,
         has_catalog=settings.username is not None,
     )
+    alerts = AlertDispatcher(settings, context.clock)
     return ServiceComponents(
         core=ModelServerCore(settings.limits),
         decode=MessageDecoder(files, lambda: context.session.max_packet_bytes),
@@ -43,7 +45,12 @@ def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComp
         auditor=audit,
         performers=performers.table(),
         workers=_LANES,
-        background=(HeartbeatSender(context, OWNER, settings.state_dir),),
+        background=(
+            alerts,
+            HeartbeatSender(
+                context, OWNER, settings.state_dir, failing_channels=alerts.failing_channels
+            ),
+        ),
     )
 
 

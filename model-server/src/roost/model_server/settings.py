@@ -3,11 +3,11 @@
 from pathlib import Path
 
 from pydantic import Field
-from roost.chassis.settings import StatefulServiceSettings
+from roost.chassis.alerts.settings import AlertSettings
 from roost.model_server.core.limits import RetentionLimits
 
 
-class ModelServerSettings(StatefulServiceSettings):
+class ModelServerSettings(AlertSettings):
     """The model server's settings."""
 
     durable_files = ("models/*", "incoming/*")

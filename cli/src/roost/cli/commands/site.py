@@ -12,7 +12,8 @@ from roost.cli.lazy_group import LazyGroup
         "restore": ("backup", "restore"),
         "move": ("store", "move"),
         "log-level": ("log", "level"),
+        "test-alert": ("alert_test", "test_alert"),
     },
 )
 def group() -> None:
-    """Back up, restore and move the site, and set log levels."""
+    """Back up, restore and move the site, set log levels and test alerts."""

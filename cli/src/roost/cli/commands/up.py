@@ -14,6 +14,8 @@ from roost.client.errors import RoostError, UsageError
 from roost.proplet.file_modes import is_always_shared
 from roost.site import site_file
 from roost.site.broker_folder import BrokerFolder
+from roost.site.lockout import has_served_phones_over_https
+from roost.supervisor.alert_options import describe_missing_extra
 from roost.supervisor.detach import READY_OPTION, DetachedConsole, start_detached
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
@@ -112,9 +114,10 @@ from roost.supervisor.stored_options import MergedOptions, merge_options
 )
 @click.option(
     "--dashboard-port",
-    metavar="PORT|off",
-    show_default="8080, or the next free one",
-    help="Loopback port of the dashboard, or off to disable it.",
+    metavar="PORT|auto|off",
+    show_default="auto",
+    help="Loopback port of the dashboard, or off to disable it. With auto, use 8080 or the next "
+    "free port.",
 )
 @click.option(
     "--upstream",
@@ -141,7 +144,14 @@ from roost.supervisor.stored_options import MergedOptions, merge_options
     "ends, and when a model is not promoted. It receives the message "
     "on standard input and in $ROOST_ALERT.",
 )
-@click.option("--alert-url", metavar="URL", help="Webhook that receives the same message by POST.")
+@click.option(
+    "--alert-url",
+    metavar="URL",
+    multiple=True,
+    help="Webhook that receives the same message by POST. With the `alerts` extra, also a Slack, "
+    "Teams or Discord webhook, or any Apprise URL. Repeat it for several channels, and test them "
+    "with `roost site test-alert`.",
+)
 @click.option(
     "--alert-after",
     type=click.FloatRange(min=1),
@@ -160,8 +170,9 @@ def up(
     Each runs as a separate process until Ctrl-C or `roost down`. They store their files in the
     state folder, and the next `roost up` resumes from there.
 
-    The listener, hosts, public URL, phones, backups and alerts are stored in that folder's
-    roost.toml, and apply until you change them. The value `off` turns one off, as does --no-phones.
+    The listener, hosts, public URL, phones, dashboard port, backups and alerts are stored in that
+    folder's roost.toml, and apply until you change them. The value `off` turns one off, as does
+    --no-phones.
 
     By default, the broker accepts only local connections, without passwords. With --listen, other
     devices can enroll: invite one with `roost device invite`. With --phones, phones can enroll:
@@ -179,16 +190,19 @@ def up(
         )
     given = {key: options.pop(key, None) for key in site_file.KEYS if key != "broker"}
     merged = merge_options(
-        {**given, "hosts": list(given["hosts"]) or None},
+        {**given, **{key: list(given[key]) or None for key in ("hosts", "alert_url")}},
         {} if no_site_file else site_file.load_trusted_options(state.site_file),
         options["broker"],
         has_cluster=state.site is None and BrokerFolder(state.broker).has_cluster,
+        has_served_https=has_served_phones_over_https(state),
     )
     if keys := [key for key, value in merged.stored.items() if value]:
         text = f"options from {state.site_file}: {', '.join(keys)}"
         call.out.result({"event": "options", "file": str(state.site_file), "stored": keys}, text)
     for note in merged.notes:
         call.out.note(f"{state.site_file}: {note}")
+    if warning := describe_missing_extra(merged.alert_settings):
+        call.out.note(f"warning: {warning}")
     console = None if ready_fd is None else DetachedConsole(ready_fd, state.logs)
     startup = Startup(call.out, state, None if no_site_file else merged.changes, console)
     try:
@@ -218,7 +232,8 @@ def _plan(
         "listen": values.get("listen"),
         "hosts": tuple(values.get("hosts", ())),
         "resets_hosts": values.get("hosts") == [],
-        "phones": values.get("phones", False),
+        "phones": bool(values.get("phones")),
+        "dashboard_port": merged.dashboard_port,
         "backups": backups,
     }
     if call.state.site is not None:

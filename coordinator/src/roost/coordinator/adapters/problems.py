@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from roost.chassis.alerts import AlertChannels
+from roost.chassis.alerts.dispatcher import AlertDispatcher
 from roost.chassis.heartbeats import HeartbeatWatcher
 from roost.chassis.host_problems import FILE_NAME, HostProblemMonitor
 from roost.chassis.pending_changes import TypedChanges
@@ -37,14 +37,14 @@ def experiment_problems(
         find_faults,
         problems.SCANNED_KINDS,
         lambda line: SendAlert(" ".join(line)),
-        _alert_after_s(settings),
+        settings.alert_after_s,
     )
 
 
 def monitor_host(
     context: ServiceContext,
     settings: CoordinatorSettings,
-    alerts: AlertChannels,
+    alerts: AlertDispatcher,
     servers: HeartbeatWatcher,
 ) -> HostProblemMonitor:
     """Create the monitor of the manager, which cannot report itself, and register the gauge."""
@@ -58,20 +58,9 @@ def monitor_host(
         SERVICE_PROBLEMS.format(service=COORDINATOR),
         settings.state_dir / FILE_NAME,
         find_faults,
-        deliver=alerts.deliver,
-        alert_after_s=_alert_after_s(settings),
+        deliver=alerts.send,
+        alert_after_s=settings.alert_after_s,
     )
     codes = (*problems.ExperimentProblemCode, *RoundProblemCode, ProblemCode.SERVER_DOWN)
     register_problem_gauge(context.metrics, map(str, codes), context.state, monitor.problems)
     return monitor
-
-
-def _alert_after_s(settings: CoordinatorSettings) -> float | None:
-    has_channel = settings.alert_command is not None or settings.alert_url is not None
-    return 60 * settings.alert_after_min if has_channel else None
-
-
-def send_alert(settings: CoordinatorSettings, channels: AlertChannels, alert: SendAlert) -> None:
-    """Deliver an alert, unless it is information that the operator has silenced."""
-    if settings.alert_info or not alert.is_information:
-        channels.deliver(alert.text)

@@ -232,7 +232,7 @@ class Tidy:
 
 @dataclass(frozen=True, slots=True)
 class SendAlert:
-    """Send a line of text to the alert command and webhook, if any are configured.
+    """Send a line of text to the alert channels, if any are configured.
 
     Attributes:
         text: The alert.

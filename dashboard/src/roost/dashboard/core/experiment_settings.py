@@ -65,8 +65,8 @@ _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
 _PROGRAM: Final = _LABELS["task_wasm_image"]
 _BUILT_IN, _UPLOADED = "the built-in trainer", "uploaded program"
 _DIGEST_DIGITS: Final = 8
-_TRAINING_GUESTS: Final = ("9d3722d72800", *GUESTS_WITHOUT_SURVEY)
-"""The first digits of the digests of the built-in guest's releases. A test keeps them complete."""
+_CURRENT_GUEST: Final = "9d3722d72800"
+"""The first digits of the built-in guest's digest. A test keeps them up to date."""
 _DEFAULT_DATASET: Final = ("hyperparams.dataset", "train")
 _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096
 
@@ -171,7 +171,9 @@ def _describe_program(images: str) -> str:
     preferred = images.partition(" ")[0]
     if preferred.startswith("blob:"):
         blob = preferred.rpartition("/")[2]
-        is_built_in = blob.startswith(_TRAINING_GUESTS)
+        if blob.startswith(GUESTS_WITHOUT_SURVEY):  # Releases can train differently.
+            return f"{_BUILT_IN} of an earlier release ({blob[:_DIGEST_DIGITS]})"
+        is_built_in = blob.startswith(_CURRENT_GUEST)
         return _BUILT_IN if is_built_in else f"{_UPLOADED} {blob[:_DIGEST_DIGITS]}"
     if digest := project_digest(preferred):
         return format_project("project", digest)

@@ -2,7 +2,7 @@
 
 import threading
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -16,7 +16,13 @@ from roost.chassis.service import PeriodicTask, ServiceContext, publish_final_me
 from roost.chassis.storage.disk_status import read_disk_status
 from roost.wire.problems import DISK_FULL, SERVER_DOWN
 from roost.wire.refusal import RejectedError
-from roost.wire.service_messages import HEARTBEAT, HEARTBEAT_INTERVAL_S, DiskStatus, Heartbeat
+from roost.wire.service_messages import (
+    HEARTBEAT,
+    HEARTBEAT_INTERVAL_S,
+    DiskStatus,
+    FailingChannel,
+    Heartbeat,
+)
 
 MAX_SILENCE_S: Final = RECONNECT_S
 """Longer than a restart, an upgrade or a standby's takeover."""
@@ -34,6 +40,7 @@ class HeartbeatSender(PeriodicTask):
         *,
         is_optional: bool = False,
         site_services: tuple[str, ...] | None = None,
+        failing_channels: Callable[[], tuple[FailingChannel, ...]] = tuple,
     ) -> None:
         """Configure the heartbeat.
 
@@ -43,11 +50,12 @@ class HeartbeatSender(PeriodicTask):
             state_dir: The folder whose disk the manager should watch, or None.
             is_optional: Whether a stop on request removes the server from the site.
             site_services: The site's other servers, if this is the manager and it has a list.
+            failing_channels: Returns the server's alert channels that fail.
         """
         super().__init__(HEARTBEAT_INTERVAL_S, "heartbeat", self.send)
         self._context, self._topic = context, HEARTBEAT.format(service=name)
         self._state_dir, self._is_optional = state_dir, is_optional
-        self._site_services = site_services
+        self._site_services, self._failing_channels = site_services, failing_channels
         self._lock = threading.Lock()
 
     def start(self) -> None:
@@ -70,7 +78,11 @@ class HeartbeatSender(PeriodicTask):
     def _publish(self) -> None:
         folder = self._state_dir
         disk = None if folder is None else read_disk_status(folder, self._context.trouble())
-        heartbeat = Heartbeat(disk=disk, site_services=self._site_services)
+        heartbeat = Heartbeat(
+            disk=disk,
+            site_services=self._site_services,
+            failing_channels=self._failing_channels() or None,
+        )
         with self._lock:  # No heartbeat may follow the removal.
             if not self._ended.is_set():
                 # The callback keeps a denial by an older ACL out of the log. The doctor reports it.
@@ -166,6 +178,21 @@ class HeartbeatWatcher:
                     since=at - silence_s,
                     is_unproven=silence_s < MAX_SILENCE_S,
                 )
+
+    def failing_channels(self) -> dict[str, tuple[FailingChannel, ...]]:
+        """Return the failing alert channels in each server's last heartbeat."""
+        with self._lock:
+            heartbeats = {name: self._heartbeats.get(name) for name in self._silences_s()}
+        return {name: last.failing_channels or () for name, last in heartbeats.items() if last}
+
+    def unconfirmed_servers(self) -> set[str]:
+        """Return the servers without a recent live heartbeat, whose last one may be outdated."""
+        with self._lock:
+            return {
+                name
+                for name, silence_s in self._silences_s().items()
+                if name not in self._last_seen_s or silence_s >= MAX_SILENCE_S
+            }
 
     def find_disk_faults(self, own: DiskStatus) -> Iterator[Fault]:
         """Yield one fault for each full or unwritable disk, however many servers share it."""

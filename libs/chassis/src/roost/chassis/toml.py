@@ -14,6 +14,8 @@ from typing import Any, Final
 
 Path = tuple[str | int, ...]
 
+_MAX_DEPTH: Final = 200
+_TOO_DEEP: Final = "nested too deeply"
 _STRING: Final = (
     r'"""(?:[^\\]|\\.)*?"{3,5}'
     r"|'''.*?'{3,5}"
@@ -49,24 +51,45 @@ def read_toml(content: bytes) -> tuple[dict[str, Any], dict[Path, int]]:
     """
     try:
         text = content.decode("utf-8-sig")
-        return tomllib.loads(text), index_lines(text)
+        return parse_toml(text), index_lines(text)
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         raise InvalidTomlError(line, "not UTF-8: save the file with that encoding") from None
+
+
+def parse_toml(text: str) -> dict[str, Any]:
+    """Parse a TOML document. Use this instead of ``tomllib``, which has more ways to fail.
+
+    Raises:
+        InvalidTomlError: If the text is not valid TOML, or is nested too deeply.
+    """
+    try:
+        document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise _syntax_problem(content, str(error)) from None
+        raise _syntax_problem(text, str(error)) from None
     except RecursionError:
-        raise InvalidTomlError(1, "nested too deeply") from None
+        raise InvalidTomlError(1, _TOO_DEEP) from None
+    except ValueError:  # Python limits the digits of an integer.
+        raise InvalidTomlError(1, "not TOML: a number is too long") from None
+    level: list[Any] = [document]  # Dotted keys nest without recursion, but readers recurse.
+    for _ in range(_MAX_DEPTH):
+        containers = (item for item in level if isinstance(item, dict | list))
+        level = [
+            v for item in containers for v in (item.values() if isinstance(item, dict) else item)
+        ]
+    if level:
+        raise InvalidTomlError(1, _TOO_DEEP)
+    return document
 
 
-def _syntax_problem(content: bytes, message: str) -> InvalidTomlError:
+def _syntax_problem(text: str, message: str) -> InvalidTomlError:
     """Extract the line from tomllib's message: ``… (at line 3, column 7)`` or ``(at end of …)``.
 
     For a missing quote, tomllib points at what follows, which may be the end of the file.
     """
     description, _, location = message.rpartition(" (at ")
     number = location.removeprefix("line ").split(",")[0]
-    lines = content.decode().split("\n")
+    lines = text.split("\n")
     quotes = [lineno for lineno, line in enumerate(lines, 1) if _has_open_quote(line)]
     lineno = int(number) if number.isdigit() else next(iter(quotes), len(lines))
     hint = " (a quote is probably missing on that line)" if lineno in quotes else ""

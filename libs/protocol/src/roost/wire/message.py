@@ -162,8 +162,10 @@ def hide_credentials(url: str) -> str:
 
 
 def format_rejected_value(problem: Any) -> str:
-    """Return the rejected value of one of pydantic's errors, without a broker's password."""
+    """Return the rejected value of one of pydantic's errors, without the secrets in URLs."""
     value = problem.get("input")
+    if "alert_url" in problem["loc"]:
+        return "a value that is not shown, because it may be a secret"
     is_broker = problem["loc"][-1:] == ("broker",) and isinstance(value, str)
     return repr(hide_credentials(value) if is_broker else value)
 

@@ -21,6 +21,7 @@ MAX_LOG_LEVEL_DURATION_S: Final = 604_800.0
 MAX_LOCATION_CHARS: Final = 1024
 MAX_FAULT_CHARS: Final = 4096
 MAX_DENIED_TOPICS: Final = 64
+MAX_FAILING_CHANNELS: Final = 64
 HEARTBEAT_INTERVAL_S: Final = 3.0
 _PLAIN_TOPIC: Final = r"^[a-z]{1,32}(/[a-z]{1,32}){0,3}$"
 
@@ -101,6 +102,18 @@ class DiskStatus(MessagePart):
     )
 
 
+class FailingChannel(MessagePart):
+    """An alert channel that did not accept a server's last attempt. No field has a secret."""
+
+    name: Annotated[str, Field(max_length=MAX_LOCATION_CHARS)] = Field(
+        description="type of the channel, numbered from the second of a type, such as `slack-2`"
+    )
+    for_s: Annotated[float, Field(ge=0)] = Field(description="seconds since the first failure")
+    reason: Annotated[str, Field(max_length=MAX_FAULT_CHARS)] = Field(
+        description="the last error, such as an HTTP status"
+    )
+
+
 class Heartbeat(Message):
     """Evidence that a server is running, unless it is the broker's retained copy."""
 
@@ -110,6 +123,11 @@ class Heartbeat(Message):
     site_services: tuple[Id, ...] | None = Field(
         default=None,
         description="from the manager: the site's other servers; if absent, those with a heartbeat",
+    )
+    failing_channels: tuple[FailingChannel, ...] | None = Field(
+        default=None,
+        max_length=MAX_FAILING_CHANNELS,
+        description="alert channels that fail; the manager reports them as problems",
     )
     removed: bool | None = Field(
         default=None, description="true in the last message of an optional server that was stopped"

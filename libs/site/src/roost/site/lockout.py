@@ -64,14 +64,17 @@ def _find_lockout(state: StateDir) -> Lockout | None:
     else:
         listens = bool(stored.get("listen"))
     devices = 0 if listens or not folder.exists else _count_remote_devices(folder)
-    has_bridge = "phones" in stored or lock_holder_pid(state.service(BRIDGE)) is not None
-    phones = 0 if has_bridge else _count_paired_phones(state)
+    used_https = has_served_phones_over_https(state)
+    is_suspended = site_file.suspends_phones(stored, has_served_https=used_https)
+    is_chosen = "phones" in stored and not is_suspended
+    has_bridge = lock_holder_pid(state.service(BRIDGE)) is not None
+    phones = 0 if is_chosen or has_bridge else _count_paired_phones(state)
     if not devices and not phones:
         return None
     words, caveat = [], ""
     if (devices or not listens) and folder.exists and not stored.get("listen"):
         restored = _read_restored_options(state)
-        if devices or ("listen" not in stored and (folder.paths.root / "phones.pem").exists()):
+        if devices or is_suspended or ("listen" not in stored and used_https):
             words = _listener_options(folder.site(), stored, restored)  # Phones paired over HTTPS.
         if "--public-url" in words and not restored:
             caveat = " (add --public-listen, or --public-cert and --public-key, if you used them)"
@@ -86,6 +89,11 @@ def _find_lockout(state: StateDir) -> Lockout | None:
         f"To accept them from now on{caveat}, {stop}run `{command}`",
         command,
     )
+
+
+def has_served_phones_over_https(state: StateDir) -> bool:
+    """Return whether the site has ever issued a certificate for its phone bridge."""
+    return (BrokerFolder(state.broker).paths.root / "phones.pem").exists()
 
 
 def describe_restored_options(state: StateDir) -> str | None:

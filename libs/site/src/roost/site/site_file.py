@@ -6,13 +6,14 @@ import re
 import shlex
 import stat
 import sys
-import tomllib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from roost.chassis.alerts.urls import check_urls
 from roost.chassis.network.route import normalize_public_url
+from roost.chassis.toml import InvalidTomlError, parse_toml
 from roost.client.errors import UsageError
 from roost.proplet.file_modes import STATE_FIX, is_always_shared
 from roost.site.device.toml_editing import edit_toml_text
@@ -23,6 +24,10 @@ from roost.site.state_dir import SITE_FILE
 RESTORED_NAME: Final = f"{SITE_FILE}.restored"
 """The name of the file after a restore, under which it has no effect."""
 OFF: Final = "off"
+AUTO: Final = "auto"
+PLAIN_HTTP: Final = "http"
+"""The value of `phones` that accepts them without TLS, although `listen` was turned off."""
+_MAX_PORT: Final = 65_535
 Options = dict[str, Any]
 """Values by key. An absent key was never set; None, False or no hosts means turned off."""
 
@@ -54,6 +59,13 @@ def _url(*schemes: str) -> Callable[[object], str | None]:
     return _text(check)
 
 
+def _alert_urls(value: object) -> str | list[str] | None:
+    if value is False or value in (OFF, "", [OFF], []):
+        return None
+    urls = check_urls(value if isinstance(value, list) else [value])
+    return urls[0] if len(urls) == 1 else urls
+
+
 def _hosts(value: object) -> list[str]:
     if value is False or value in (OFF, "", [OFF]):
         return []
@@ -67,6 +79,20 @@ def _switch(value: object) -> bool:
     if not isinstance(value, bool) and value != OFF:
         raise ValueError("must be true or false, without quotes")
     return value is True
+
+
+def _phones(value: object) -> bool | str:
+    return PLAIN_HTTP if value == PLAIN_HTTP else _switch(value)
+
+
+def _dashboard_port(value: object) -> int | str | None:
+    if value is False or value == OFF:
+        return None
+    if value in (AUTO, ""):
+        return AUTO
+    if not re.fullmatch("[0-9]{1,5}", digits := str(value)) or int(digits) > _MAX_PORT:
+        raise ValueError(f"must be a port number, {AUTO} or {OFF}")
+    return int(digits)
 
 
 def _minutes(value: object) -> float:
@@ -110,8 +136,9 @@ _KEYS: Final = {
     "public_cert": _Key(_text(), '"fullchain.pem"', "The certificate chain of the public URL."),
     "public_key": _Key(_text(), '"privkey.pem"', "The private key of that certificate."),
     "phones": _Key(
-        _switch, "true", "Accept phones: over HTTPS with `listen`, else over HTTP from any address."
+        _phones, "true", "Accept phones: over HTTPS with `listen`, else over HTTP from any address."
     ),
+    "dashboard_port": _Key(_dashboard_port, "8080", 'The port of the dashboard, or "auto".'),
     "backups": _Key(_text(), '"/backup"', "The folder for daily backups. The last 14 are kept."),
     "alert_command": _Key(
         _text(),
@@ -119,10 +146,11 @@ _KEYS: Final = {
         "A shell command that receives each alert.",
     ),
     "alert_url": _Key(
-        _url("http://", "https://"),
+        _alert_urls,
         '"https://ntfy.sh/my-secret-topic"',
-        "A webhook that receives each alert by POST.",
+        "A webhook or an Apprise URL that receives each alert, or a list of them.",
     ),
+    "alert_site": _Key(_text(), '"plant-north"', "The name of this site in alerts."),
     "alert_after": _Key(_minutes, "10", "The minutes that a problem must last to cause an alert."),
     "alert_info": _Key(_switch, "true", "Also send the alerts that need no action."),
 }
@@ -133,6 +161,16 @@ _PATHS: Final = ("public_cert", "public_key", "backups")
 def option_flag(key: str) -> str:
     """Return the option of `roost up` that sets a key."""
     return "--host" if key == "hosts" else f"--{key.replace('_', '-')}"
+
+
+def suspends_phones(options: Options, *, has_served_https: bool) -> bool:
+    """Return whether phones are off with the listener, so that they never fall back to HTTP.
+
+    Args:
+        options: The options in effect.
+        has_served_https: Whether the site has ever accepted phones over HTTPS.
+    """
+    return has_served_https and options.get("phones") is True and options.get("listen", "") is None
 
 
 def parse_option(key: str, value: object) -> Any:
@@ -239,13 +277,11 @@ def _require_private(file: Path, status: os.stat_result) -> None:
 
 def _parse_file(file: Path, text: str) -> Options:
     try:
-        values: Mapping[str, object] = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        position = re.search(r"at line (\d+)", str(error))
-        line = position[1] if position else len(text.splitlines())
+        values = parse_toml(text)
+    except InvalidTomlError as error:
         raise UsageError(
-            f"{file}, line {line}: invalid TOML: {str(error).partition(' (at ')[0]}. Write each "
-            'option once, with text in quotes, as in listen = "0.0.0.0"'
+            f"{file}, line {error.line}: invalid TOML: {error.text.removeprefix('not TOML: ')}. "
+            'Write each option once, with text in quotes, as in listen = "0.0.0.0"'
         ) from None
     options = {}
     for key, value in values.items():

@@ -16,6 +16,7 @@ from roost.chassis.settings import format_url_host
 from roost.client.errors import NoBroker, UsageError
 from roost.site.ports import find_port_owner
 from roost.site.settings import local_addresses, local_connect_address
+from roost.site.site_file import AUTO
 from roost.site.state_dir import StateDir
 
 DASHBOARD: Final = "dashboard"
@@ -100,8 +101,8 @@ def open_dashboard_port(
     """Open the dashboard's port, or return None if the dashboard is disabled.
 
     Args:
-        port_option: A port number or `off`. Defaults to ROOST_DASHBOARD_PORT, then to the first
-            free port from 8080.
+        port_option: A port number, `off`, or `auto` for the first free port from 8080. Defaults to
+            ROOST_DASHBOARD_PORT, then to `auto`.
         is_public: Whether to open a second socket for the gateway.
         find_purpose: Returns the purpose for which this Roost needs a host's port, or None.
 
@@ -113,7 +114,7 @@ def open_dashboard_port(
     if wanted == OFF:
         return None
     host = os.environ.get(_HOST_VARIABLE, "127.0.0.1")
-    if wanted is None:
+    if wanted is None or wanted == AUTO:
         candidates = range(_FIRST_PORT, _FIRST_PORT + _PORTS_TO_TRY)
         ports = (port for port in candidates if find_purpose(host, port) is None)
         listener = next(filter(None, (_open(host, port) for port in ports)), None) or _open(host, 0)
@@ -123,15 +124,15 @@ def open_dashboard_port(
         if purpose := find_purpose(host, int(wanted)):
             raise UsageError(
                 f"dashboard port {wanted} is also the port for {purpose}; choose another with "
-                f"--dashboard-port, or omit it and {_PORT_VARIABLE} to use a free port"
+                f"--dashboard-port, or a free one with --dashboard-port auto"
             )
         listener = _open(host, int(wanted))
     if listener is None:
-        holder = find_port_owner(int(wanted or 0))
+        holder = find_port_owner(int(wanted) if wanted and wanted != AUTO else 0)
         taken = f"in use by {holder}" if holder else f"not available on {host}"
         raise NoBroker(
-            f"dashboard port {wanted} is {taken}; omit --dashboard-port and {_PORT_VARIABLE} to "
-            f"use a free port, or set it to {OFF}"
+            f"dashboard port {wanted} is {taken}; use --dashboard-port auto for a free port, or "
+            f"--dashboard-port {OFF}"
         )
     local_host = format_url_host(local_connect_address(host))
     public = socket.create_server(("127.0.0.1", 0)) if is_public else None

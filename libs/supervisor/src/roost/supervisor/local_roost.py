@@ -45,6 +45,7 @@ from roost.site.workload_folders import (
     startup_warnings,
 )
 from roost.supervisor import success_messages
+from roost.supervisor.alert_options import ALERTING_SERVICES, with_site_name
 from roost.supervisor.dashboard_port import (
     DASHBOARD,
     DashboardListener,
@@ -113,7 +114,7 @@ class LocalRoost:
         site: This site's name at the upstream Roost.
         backups: The folder for daily backups, or None for no backups.
         slow: The simulated slowdown factor of the last proplet, or None.
-        alerts: The alert settings of the manager and the coordinator; empty to unset one.
+        alerts: The alert settings of the services that send alerts; empty to unset one.
         public: The options of the public URL, or None if the site has none.
         resets_hosts: Whether to replace hosts that were chosen earlier with this machine's.
         startup: The steps that follow a successful start, or None for none.
@@ -367,8 +368,10 @@ class LocalRoost:
         )
         turned_off = tuple(name for name, value in self.alerts.items() if not value)
         services = [replace(spec, withheld=(*spec.withheld, *turned_off)) for spec in services]
-        extra_env = {MANAGER: self.alerts, **(shared.settings if shared else {})}
-        extra_env["coordinator"] = {**extra_env.get("coordinator", {}), **self.alerts}
+        extra_env: dict[str, Mapping[str, str]] = dict(shared.settings if shared else {})
+        alerts = with_site_name(self.state, self.alerts)
+        for name in ALERTING_SERVICES:
+            extra_env[name] = {**extra_env.get(name, {}), **alerts}
         files = certificate_files(BrokerFolder(self.state.broker).paths)
         watched = {"ROOST_WATCHED_CERTIFICATES": os.pathsep.join(map(str, files))} if hosted else {}
         if self.backups is not None:

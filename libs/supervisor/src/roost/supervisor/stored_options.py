@@ -5,14 +5,17 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from roost.site.site_file import KEYS, Options, parse_option
+from roost.chassis.alerts.urls import encode_urls
+from roost.site.site_file import KEYS, OFF, PLAIN_HTTP, Options, parse_option, suspends_phones
 
 ALERT_VARIABLES: Final = {
     "alert_command": "ROOST_ALERT_COMMAND",
     "alert_url": "ROOST_ALERT_URL",
     "alert_after": "ROOST_ALERT_AFTER_MIN",
     "alert_info": "ROOST_ALERT_INFO",
+    "alert_site": "ROOST_ALERT_SITE",
 }
+_VARIABLES: Final = {**ALERT_VARIABLES, "dashboard_port": "ROOST_DASHBOARD_PORT"}
 _PUBLIC_DETAILS: Final = ("public_listen", "public_cert", "public_key")
 _SET_BY_CLUSTER: Final = ("listen", "hosts", "broker", "phones")
 
@@ -37,17 +40,34 @@ class MergedOptions:
         return {**self.stored, **self.changes}
 
     @property
+    def dashboard_port(self) -> str | None:
+        """The dashboard's port, `auto` or `off`, or None if no option sets it."""
+        port = self.values.get("dashboard_port", "")
+        return OFF if port is None else str(port) or None
+
+    @property
     def alert_settings(self) -> dict[str, str]:
         """The alert options as environment variables; empty for those that are turned off."""
         return {
-            ALERT_VARIABLES[key]: "" if value is None else str(value)
+            ALERT_VARIABLES[key]: _format_variable(value)
             for key, value in self.values.items()
             if key in ALERT_VARIABLES
         }
 
 
+def _format_variable(value: object) -> str:
+    if isinstance(value, list):
+        return encode_urls(value)
+    return "" if value is None else str(value)
+
+
 def merge_options(
-    given: Mapping[str, object], file: Options, broker: str | None, *, has_cluster: bool = False
+    given: Mapping[str, object],
+    file: Options,
+    broker: str | None,
+    *,
+    has_cluster: bool = False,
+    has_served_https: bool = False,
 ) -> MergedOptions:
     """Combine the command line with the file.
 
@@ -56,6 +76,7 @@ def merge_options(
         file: The options in the file.
         broker: The value of `--broker`, or None.
         has_cluster: Whether the site uses a cluster, whose declaration holds its addresses.
+        has_served_https: Whether the site has ever accepted phones over HTTPS.
 
     Raises:
         UsageError: If a command-line option is invalid.
@@ -63,15 +84,20 @@ def merge_options(
     changes = {key: parse_option(key, given[key]) for key in KEYS if given.get(key) is not None}
     changes = _implied_changes(changes, file, broker) | changes
     values = {**file, **changes}
+    is_suspended = suspends_phones(values, has_served_https=has_served_https)
+    if is_suspended and changes.get("phones"):
+        changes["phones"] = PLAIN_HTTP
     ignored = {
         key: f"{variable} is set"
-        for key, variable in ALERT_VARIABLES.items()
+        for key, variable in _VARIABLES.items()
         if os.environ.get(variable)
     }
     if has_cluster:
         ignored |= dict.fromkeys(_SET_BY_CLUSTER, "this site uses a cluster")
     elif not values.get("listen"):
         ignored |= dict.fromkeys(("public_url", "broker"), "listen is off")
+        if is_suspended:
+            ignored["phones"] = "listen is off; `roost up --phones` accepts them over plain HTTP"
     if not os.environ.get("ROOST_STORE_URL"):
         ignored["broker"] = "ROOST_STORE_URL is not set"
     stored = {key: value for key, value in file.items() if key not in changes}
@@ -93,8 +119,8 @@ def _implied_changes(changes: Options, file: Options, broker: str | None) -> Opt
             implied["broker"] = broker
         else:
             dropped.append("broker")
-    if file.get("listen") and file.get("phones") and changes.get("listen", True) is None:
-        implied["phones"] = False  # The bridge would fall back to plain HTTP on every address.
+    if file.get("phones") == PLAIN_HTTP and changes.get("listen"):
+        implied["phones"] = True  # So that the next `--listen off` suspends them again.
     if str(changes.get("public_listen")).startswith("http://") or any(
         changes.get(key, True) is None for key in ("public_cert", "public_key")
     ):

@@ -2,16 +2,7 @@
 
 from datetime import datetime
 
-from roost.chassis.alerts import AlertChannels
 from roost.manager.core.effects import Alert
-
-
-class AlertSender(AlertChannels):
-    """A sender of alerts about devices."""
-
-    def send(self, alert: Alert) -> None:
-        """Format an alert and deliver it."""
-        self.deliver(format_alert(alert))
 
 
 def format_alert(alert: Alert) -> str:

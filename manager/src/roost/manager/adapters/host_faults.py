@@ -47,17 +47,6 @@ def find_certificate_faults(files: Iterable[Path], wall: float) -> Iterator[Faul
             )
 
 
-def find_alert_faults(failure: tuple[float, str] | None) -> Iterator[Fault]:
-    """Yield a fault if alerts have failed since a time, for a reason. It causes no alert."""
-    if failure is not None:
-        since, cause = failure
-        code, text = ProblemCode.ALERTS_UNDELIVERED, "cannot be delivered"
-        fix = "Check the alert command or webhook. Each alert is retried for a day"
-        yield Fault(
-            code, "server", "alerts", text, fix, cause, since, RECONNECT_S, has_own_alert=True
-        )
-
-
 class BackupWatcher:
     """A check that a folder gets a backup every day, whatever may keep that from happening."""
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.alerts import AlertChannels
+from roost.chassis.alerts.dispatcher import AlertDispatcher
 from roost.chassis.heartbeats import HeartbeatWatcher
 from roost.chassis.host_problems import FILE_NAME, HostProblemMonitor
 from roost.chassis.problems.gauge import register_problem_gauge
@@ -15,6 +15,7 @@ from roost.chassis.problems.reporting_core import ProblemSource
 from roost.chassis.service import ServiceContext
 from roost.chassis.storage.disk_status import read_disk_status
 from roost.manager.adapters import host_faults
+from roost.manager.adapters.channel_faults import find_channel_faults
 from roost.manager.core.effects import Alert
 from roost.manager.core.problems import detection
 from roost.manager.settings import ManagerSettings
@@ -39,10 +40,7 @@ def work_problems(alert_after_s: float | None) -> ProblemSource:
 
 
 def monitor_host(
-    context: ServiceContext,
-    settings: ManagerSettings,
-    alerts: AlertChannels,
-    alert_after_s: float | None,
+    context: ServiceContext, settings: ManagerSettings, alerts: AlertDispatcher
 ) -> HostProblemMonitor:
     """Create the monitor of the server's own problems, and register the gauge of both lists."""
     servers = HeartbeatWatcher(context, MANAGER, settings.site_services)
@@ -56,7 +54,8 @@ def monitor_host(
         yield from host_faults.find_certificate_faults(watched, time.time())
         if settings.watched_backups:
             yield from backups.find_faults(at, time.time())
-        yield from host_faults.find_alert_faults(alerts.failure)
+        failing = {**servers.failing_channels(), MANAGER: alerts.failing_channels()}
+        yield from find_channel_faults(failing, servers.unconfirmed_servers(), at)
         yield from bridge.find_faults(at)
 
     monitor = HostProblemMonitor(
@@ -64,8 +63,8 @@ def monitor_host(
         HOST_PROBLEMS.template,
         settings.state_dir / FILE_NAME,
         find_faults,
-        deliver=alerts.deliver,
-        alert_after_s=alert_after_s,
+        deliver=alerts.send,
+        alert_after_s=settings.alert_after_s,
     )
     register_problem_gauge(context.metrics, map(str, ProblemCode), context.state, monitor.problems)
     return monitor

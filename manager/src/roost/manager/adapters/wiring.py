@@ -3,6 +3,7 @@
 import random
 from typing import Final
 
+from roost.chassis.alerts.dispatcher import AlertDispatcher
 from roost.chassis.heartbeats import HeartbeatSender
 from roost.chassis.logs import get_logger
 from roost.chassis.machine_limits import known_proplet_limit
@@ -10,7 +11,7 @@ from roost.chassis.mqtt.session import Session
 from roost.chassis.service import BackgroundComponent, ServiceComponents, ServiceContext
 from roost.chassis.settings import BrokerSettings
 from roost.images.registry import Registry
-from roost.manager.adapters.alerts import AlertSender
+from roost.manager.adapters.alerts import format_alert
 from roost.manager.adapters.audit import audit
 from roost.manager.adapters.fleet_directory import DirectoryService
 from roost.manager.adapters.forwarder import CLIENT_ID, Forwarder
@@ -98,13 +99,6 @@ def _attempt_base(context: ServiceContext) -> int:
     return 0 if context.is_first_start else int(context.clock() * 1000)
 
 
-def _alert_after_s(settings: ManagerSettings) -> float | None:
-    """Return the seconds after which a problem is alerted, or None without an alert channel."""
-    if settings.alert_command is None and settings.alert_url is None:
-        return None
-    return 60 * settings.alert_after_min
-
-
 def build(
     context: ServiceContext, settings: ManagerSettings, bindings: Bindings
 ) -> ServiceComponents:
@@ -139,9 +133,7 @@ def build(
     inspector = ImageInspector(images.registry, context.session, context.fetcher, context.clock)
     inputs = InputCopies(context, settings.state_dir / "inputs")
     blobs = TaskBlobs(context, settings.state_dir / "task-blobs")
-    alerts = AlertSender(
-        settings.alert_command, settings.alert_url, context.clock, context.stopping.wait
-    )
+    alerts = AlertDispatcher(settings, context.clock)
     context.metrics.register_gauges(
         GAUGES, LABEL, lambda: read_proplet_gauges(context.state, context.clock)
     )
@@ -157,7 +149,7 @@ def build(
         core=ManagerCore(
             settings.max_tasks,
             _attempt_base(context),
-            _alert_after_s(settings),
+            settings.alert_after_s,
             max_proplets=known_proplet_limit(MAX_KNOWN_PROPLETS),
             generated_acl=settings.generated_acl,
             start_window=settings.start_window,
@@ -180,15 +172,16 @@ def build(
             WithdrawInputs: inputs.withdraw,
             SyncBlobs: blobs.sync,
             DeleteBlobs: blobs.delete,
-            Alert: alerts.send,
+            Alert: lambda alert: alerts.send(format_alert(alert)),
             IndexLabels: directory.index_labels,
         },
         background=(
             _ForwarderComponent(context, bindings, settings.binding_layers.paths, forwarder),
             directory,
+            alerts,
             HeartbeatSender(context, MANAGER, site_services=settings.site_services),
-            monitor_host(context, settings, alerts, _alert_after_s(settings)),
+            monitor_host(context, settings, alerts),
         ),
         topics=TOPICS,
-        problems=work_problems(_alert_after_s(settings)),
+        problems=work_problems(settings.alert_after_s),
     )

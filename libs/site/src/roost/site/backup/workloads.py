@@ -7,12 +7,12 @@ import json
 import os
 import shutil
 import sqlite3
-import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.toml import parse_toml
 from roost.manager.binding_history import read_binding_history
 from roost.manager.bindings import binding_files
 from roost.manager.core.states import WORKLOADS
@@ -100,7 +100,7 @@ def _read(folder: Path) -> dict[str, bytes]:
 
 def _is_builtin(name: str, content: bytes) -> bool:
     with suppress(ValueError):
-        return tomllib.loads(content.decode()) in read_binding_history().get(name, ())
+        return parse_toml(content.decode()) in read_binding_history().get(name, ())
     return False
 
 

@@ -1,11 +1,11 @@
 """Editing a TOML file that its owner also edits, preserving its comments and layout."""
 
-import tomllib
 from collections.abc import Callable, Mapping, MutableMapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from roost.chassis.toml import InvalidTomlError, parse_toml
 from roost.client.errors import UsageError
 
 _MAX_INLINE_ITEMS: Final = 8
@@ -28,15 +28,15 @@ def edit_toml_text(file: Path, old: bytes, change: Callable[[Table], None]) -> b
     import tomlkit  # noqa: PLC0415 - only commands that edit a file need it
 
     text = old.decode("utf-8-sig").replace("\r\n", "\n")
-    expected = tomllib.loads(text)
+    expected = parse_toml(text)
     change(expected)
-    if expected == tomllib.loads(text):
+    if expected == parse_toml(text):
         return old
-    with suppress(tomlkit.exceptions.TOMLKitError, tomllib.TOMLDecodeError):
+    with suppress(tomlkit.exceptions.TOMLKitError, InvalidTomlError, RecursionError):
         document = tomlkit.parse(text and text.removesuffix("\n") + "\n")
         change(document)
         text = tomlkit.dumps(document)
-        if _without_empty(tomllib.loads(text)) == _without_empty(expected):
+        if _without_empty(parse_toml(text)) == _without_empty(expected):
             return _encode(text.replace("\n", "\r\n") if b"\r\n" in old else text)
     raise UsageError(f"cannot edit the TOML layout of {file} automatically: edit it by hand")
 

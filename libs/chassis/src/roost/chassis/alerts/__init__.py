@@ -1,0 +1,1 @@
+"""Alert delivery: the channels, a queue for each, and their settings."""
