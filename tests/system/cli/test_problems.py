@@ -3,7 +3,6 @@
 import subprocess
 import threading
 from contextlib import ExitStack, contextmanager, suppress
-from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -15,8 +14,8 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
 from roost.protocol.phone.topics import CARD, PHONES
 from roost.site.state_dir import StateDir
-from roost.site.tls import certificates
 
+from tests.support.certificates import write_certificate
 from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.waiting import DEADLINE_S, wait_until
@@ -129,13 +128,6 @@ class _Site:
             for sample in family.samples
             if family.name == "roost_problems" and sample.value
         } == set(expected.values())
-
-
-def write_certificate(file, days_left):
-    now = datetime.now(UTC)
-    lifetime = certificates.valid_until(certificates.create_ca("site", now).certificate) - now
-    issued = now - lifetime + timedelta(days=days_left)
-    file.write_bytes(certificates.create_ca("site", issued).certificate)
 
 
 def cause_faults(site):

@@ -4,15 +4,14 @@ import hashlib
 import shlex
 import shutil
 import socket
-from functools import cache
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.clock import boot_id
 from roost.chassis.storage.disk_faults import is_low_on_space
 from roost.wire.service_messages import MAX_FAULT_CHARS, DiskStatus
 
 _MB: Final = 1024 * 1024
-_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def read_disk_status(folder: Path, write_error: str | None) -> DiskStatus:
@@ -31,18 +30,10 @@ def read_disk_status(folder: Path, write_error: str | None) -> DiskStatus:
         if cause is None and is_low_on_space(disk.free, disk.total):
             symptom, path = "is nearly full", shlex.quote(str(folder.absolute()))
             cause = f"{disk.free // _MB} of {disk.total // _MB} MB are free in {path}"
-    id_ = hashlib.sha256(f"{_machine_id()} {device}".encode()).hexdigest()[:16]
+    machine = boot_id() or socket.gethostname()  # Containers share only the former.
+    id_ = hashlib.sha256(f"{machine} {device}".encode()).hexdigest()[:16]
     if cause is None:
         return DiskStatus(id=id_)
     # A folder name may not be valid Unicode.
     cause = cause.encode(errors="replace").decode()[:MAX_FAULT_CHARS]
     return DiskStatus(id=id_, symptom=symptom, cause=cause)
-
-
-@cache
-def _machine_id() -> str:
-    """Return an id that the containers of one machine share, unlike their host names."""
-    try:
-        return _BOOT_ID.read_text(encoding="ascii")
-    except OSError:
-        return socket.gethostname()
