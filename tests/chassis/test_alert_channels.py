@@ -1,8 +1,10 @@
-"""What each type of alert channel receives, and that no secret of its URL leaks."""
+"""Each type of alert channel receives its own format, and leaks no secret of its URL."""
 
 import json
 import logging
 import sys
+from email import message_from_string
+from unittest.mock import patch
 
 import pytest
 from roost.chassis.alerts.channels import create_channels
@@ -85,6 +87,16 @@ def test_markup_is_inert_in_each_chat(chats):
     title, code, rest = discord.split("```")
     assert (title.strip(), "*bold*" in code, rest) == ("Roost north", True, "")
     assert not [markup for markup in ("*bold*", "](", "<b>", "https://") if markup in teams]
+
+
+def test_an_email_names_the_site_and_is_plain_text():
+    with patch("smtplib.SMTP") as smtp:
+        smtp.return_value.sendmail.return_value = {}
+        deliver("mailto://127.0.0.1?from=roost@example.org&to=ops@example.org", HOSTILE)
+    message = message_from_string(smtp.return_value.sendmail.call_args.args[2])
+    (body,) = (part for part in message.walk() if not part.is_multipart())
+    assert (message["Subject"], body.get_content_type()) == ("Roost north", "text/plain")
+    assert body.get_payload(decode=True).decode() == HOSTILE
 
 
 def test_a_long_alert_fits_discord_and_keeps_its_fix(chats):

@@ -240,6 +240,8 @@ def test_several_alert_urls_reach_each_service_that_alerts(site: Site) -> None:
     for name in ("manager", "coordinator", "model-server"):
         env = site.programs[name].env
         assert (decode_urls(env["ROOST_ALERT_URL"]), bool(env["ROOST_ALERT_SITE"])) == (urls, True)
+    site.up("--alert-url", "")
+    assert "ROOST_ALERT_URL" in site.programs["model-server"].withheld
 
 
 def test_a_chat_url_without_apprise_warns_and_starts(site: Site, monkeypatch) -> None:

@@ -60,7 +60,7 @@ def _url(*schemes: str) -> Callable[[object], str | None]:
 
 
 def _alert_urls(value: object) -> str | list[str] | None:
-    if value is False or value in (OFF, "", [OFF], []):
+    if value is False or value in (OFF, "", [OFF], [""], []):
         return None
     urls = check_urls(value if isinstance(value, list) else [value])
     return urls[0] if len(urls) == 1 else urls
