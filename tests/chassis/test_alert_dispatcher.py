@@ -11,6 +11,7 @@ from roost.chassis.alerts import dispatcher, queues
 from roost.chassis.alerts.channels import Channel
 from roost.chassis.alerts.dispatcher import REPLAY_WINDOW_S, AlertDispatcher
 from roost.chassis.alerts.settings import AlertSettings
+from roost.wire.service_messages import MAX_FAILING_S
 
 from tests.support.alerts import AlertService
 from tests.support.waiting import DEADLINE_S, wait_until
@@ -72,11 +73,11 @@ def test_a_full_queue_keeps_the_newest_and_reports_the_rest(service, monkeypatch
 def test_a_quiet_site_detects_a_repair_after_its_alerts_have_expired(service):
     service.broken = {"a"}
     service.send("one")
-    for _ in range(3):
+    for _ in range(8):
         service.at += queues.RETRY_PERIOD_S
         service.send()
     (failing,) = service.alerts.failing_channels()
-    assert failing.for_s == 3 * queues.RETRY_PERIOD_S
+    assert failing.for_s == MAX_FAILING_S
     service.broken = set()
     service.send()
     assert ["missed 1 " in text for text in service.received["a"]] == [True]

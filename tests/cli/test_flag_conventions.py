@@ -23,6 +23,8 @@ VISIBLE = {key: option for key, option in OPTIONS.items() if not option.hidden}
 # The meaning of each flag that several nouns describe differently, as a pattern for its help.
 MEANINGS = {
     "--after": "earlier task",
+    "--alert-command": "command",
+    "--alert-url": "URL",
     "--all": r"^(List|Include) ",
     "--analysis-only": "statistics",
     "--arch": "model",

@@ -138,7 +138,7 @@ def test_build_wires_every_effect_and_posts_bindings_first(tmp_path: Path) -> No
     ]
     assert "jobs/start" in wiring.request_filters
     assert set(wiring.request_filters) <= set(wiring.subscriptions)
-    beside, _directory, _host_monitor = wiring.background
+    beside, *_others = wiring.background
     beside.start()
     assert posted == [BindingsRead(AT, bindings, None, (str(tmp_path),))]
     forwarder: Any = beside

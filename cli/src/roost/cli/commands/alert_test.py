@@ -15,7 +15,7 @@ from roost.supervisor.stored_options import merge_options
 )
 @with_local_options
 def test_alert(call: CommandContext, alert_command: str | None, alert_url: tuple[str, ...]) -> int:
-    """Send a test alert on each channel, and report the channel's answer.
+    """Send a test alert, and report each channel's answer.
 
     The channels are those that `roost up` would use in this shell, so the site need not be running.
     The exit code is 1 if a channel fails.

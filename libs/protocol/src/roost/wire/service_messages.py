@@ -22,6 +22,7 @@ MAX_LOCATION_CHARS: Final = 1024
 MAX_FAULT_CHARS: Final = 4096
 MAX_DENIED_TOPICS: Final = 64
 MAX_FAILING_CHANNELS: Final = 64
+MAX_FAILING_S: Final = 604_800.0
 HEARTBEAT_INTERVAL_S: Final = 3.0
 _PLAIN_TOPIC: Final = r"^[a-z]{1,32}(/[a-z]{1,32}){0,3}$"
 
@@ -108,7 +109,9 @@ class FailingChannel(MessagePart):
     name: Annotated[str, Field(max_length=MAX_LOCATION_CHARS)] = Field(
         description="type of the channel, numbered from the second of a type, such as `slack-2`"
     )
-    for_s: Annotated[float, Field(ge=0)] = Field(description="seconds since the first failure")
+    for_s: Annotated[float, Field(ge=0, le=MAX_FAILING_S)] = Field(
+        description="seconds since the first failure, or a week if that is less"
+    )
     reason: Annotated[str, Field(max_length=MAX_FAULT_CHARS)] = Field(
         description="the last error, such as an HTTP status"
     )

@@ -15,7 +15,7 @@ from roost.chassis.alerts.settings import AlertSettings
 from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
 from roost.chassis.service import BackgroundComponent, PeriodicTask
-from roost.wire.service_messages import MAX_FAILING_CHANNELS, FailingChannel
+from roost.wire.service_messages import MAX_FAILING_CHANNELS, MAX_FAILING_S, FailingChannel
 
 FILE_NAME: Final = "alerts.json"
 REPLAY_WINDOW_S: Final = 30.0
@@ -122,7 +122,11 @@ class AlertDispatcher(BackgroundComponent):
         """Return the channels whose last attempt failed."""
         at, queues = self._clock(), self._record.queues
         return tuple(
-            FailingChannel(name=c.name, for_s=max(0.0, at - failure.since), reason=failure.reason)
+            FailingChannel(
+                name=c.name,
+                for_s=min(max(0.0, at - failure.since), MAX_FAILING_S),
+                reason=failure.reason,
+            )
             for c in self.channels
             if (failure := queues[c.key].failure)
         )[:MAX_FAILING_CHANNELS]
