@@ -108,3 +108,14 @@ def test_an_automatic_rollback_is_no_problem():
     run(fleet, "r1", GOOD)
     run(fleet, "r2", BAD, on_worse=OnWorse.ROLL_BACK)
     assert listed(fleet) == []
+
+
+def test_a_silent_model_server_is_not_also_reported_as_stuck_publishing():
+    fleet, silent = Fleet(server_away=True), {"model-server"}
+    source = experiment_problems(SETTINGS, silent.__contains__)
+    fleet.core = ProblemReportingCore(fleet.core, source)
+    run(fleet.connect_and_sync("a", "b"), "r", GOOD)
+    fleet.advance_time(300)
+    assert listed(fleet) == []
+    silent.clear()
+    assert listed(fleet) == ["publishing_stuck: has been stuck in publishing"]

@@ -4,6 +4,8 @@ import pytest
 
 from tests.manager.world import IMAGE
 
+from . import test_late_rollbacks as late_rollbacks
+from .test_followed_inputs import follow, publish
 from .test_problems import end_run, start_site
 from .test_schedules import AT
 from .test_service_membership import announce, declare, report, settle
@@ -129,3 +131,24 @@ def test_an_update_that_fails_on_a_returning_device_is_a_problem_but_its_absence
                   labels={"room": "attic"})  # fmt: skip
     settle(site, "b", 40)
     assert "update_failed s: has its new version on 1 of 2 devices" in site.listed
+
+
+@pytest.mark.parametrize("works_on", ["", "b"], ids=["all devices", "one device"])
+def test_the_rollback_of_a_followed_input_alerts_at_once_and_only_once(works_on):
+    """TASK-312, WIRE-102."""
+    site = start_site()
+    site.add("ab", runtimes=late_rollbacks.RUNTIMES)
+    site.run(10)
+    follow(site, stream=late_rollbacks.STREAM)
+    for digit in "12":
+        publish(site, digit)
+        settle(site, "ab")
+    for name in works_on:
+        late_rollbacks.handle_message(site, name)
+    late_rollbacks.crash(site)
+    for seconds in (10, 1200):
+        settle(site, "ab", seconds)
+        assert ([problem.code for problem in site.problems], len(site.alerts)) == (
+            ["update_failed"],
+            1,
+        )

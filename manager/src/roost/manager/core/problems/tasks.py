@@ -79,6 +79,12 @@ def _is_deferred(state: TypedChanges, service: Task, member: Task) -> bool:
     return has_outage or not progress.away
 
 
+def _has_given_up_on_a_device(state: TypedChanges, service: Task) -> bool:
+    """Return whether a device that lacks a service's new version will not get it later."""
+    update = state.get(ROLLING_UPDATE, service.id)
+    return update is None or any(progress.failed for progress in update.given.values())
+
+
 def find_failed_updates(state: TypedChanges, at: float) -> Iterator[Fault]:
     """Yield a fault for each service whose update was rolled back, everywhere or on some devices.
 
@@ -101,6 +107,8 @@ def find_failed_updates(state: TypedChanges, at: float) -> Iterator[Fault]:
             if update.updated + deferred >= update.devices:
                 continue
             text = f"has its new version on {update.updated} of {update.devices} devices"
+        is_urgent = bool(task.request.followed_inputs)  # Nobody watches such an update.
+        is_certain = is_rolled_back or (is_urgent and _has_given_up_on_a_device(state, task))
         fix = f"`roost task show {task.id}` has the details"
         yield Fault(
             ProblemCode.UPDATE_FAILED,
@@ -110,6 +118,6 @@ def find_failed_updates(state: TypedChanges, at: float) -> Iterator[Fault]:
             "Retry with `roost device update`" if task.id == UPDATE else fix,
             update.message,
             at - age_s,
-            0.0 if is_rolled_back else WAIT_GRACE_S,
-            is_urgent=bool(task.request.followed_inputs),  # Nobody watches such an update.
+            0.0 if is_certain else WAIT_GRACE_S,
+            is_urgent=is_urgent,
         )
