@@ -1,13 +1,20 @@
 """The dashboard and the doctor display the published problems, and detect none themselves."""
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from roost.chassis.heartbeats import HeartbeatWatcher
+from roost.chassis.received_message import ReceivedMessage
 from roost.client.state.problems import read_problems
 from roost.client.state.read_model import EntityChange, EntityKind, ReadModel
+from roost.dashboard.adapters.silent_servers import SilentServers
 from roost.dashboard.core.overview import build_overview
 from roost.doctor.open_problems import show_problems
 from roost.protocol.round.topics import COORDINATOR_PROBLEMS
 from roost.protocol.task.topics import HOST_PROBLEMS, PROBLEMS
 from roost.wire.problems import ProblemList
 from roost.wire.redaction import HIDDEN
+from roost.wire.service_messages import HEARTBEAT, Heartbeat
 
 from tests.support.problems import make_problem
 
@@ -79,3 +86,36 @@ def test_failures_repeat_the_open_problems_of_training_and_nothing_else():
         ("experiment_failed", "experiment"),
         ("publishing_stuck", "round"),
     ]
+
+
+def test_silent_servers_are_shown_when_no_service_is_left_to_report_them(harness):
+    """`roost status` reports them too. The site no longer starts the sum server."""
+    session, now = Mock(), [1000.0]
+    context = SimpleNamespace(session=session, clock=lambda: now[0])
+    servers = SilentServers(HeartbeatWatcher(context, "dashboard"), context.clock)
+
+    def beat(name, *, retain=False):
+        payload = Heartbeat(site_services=("coordinator", "dashboard")).encode()
+        message = ReceivedMessage(HEARTBEAT.format(service=name), payload, retain)
+        session.subscribe.call_args.args[1](message, None)
+
+    def shown_after(seconds, *running):
+        for _ in range(seconds // 3):
+            now[0] += 3
+            for name in ("dashboard", *running):
+                beat(name)
+        harness.watch.check_problems(servers.check())
+        return [each["what"] for each in harness.get("now")["needs_a_hand"] if each["code"]]
+
+    assert shown_after(90) == [], "a server of an earlier release has no heartbeat"
+    beat("sum-server", retain=True)
+    assert shown_after(90, "manager", "coordinator") == shown_after(30) == []
+    before = harness.watch.feed.last
+    expected = ["Server manager has not responded", "Server coordinator has not responded"]
+    assert shown_after(33) == expected
+    assert harness.watch.feed.last > before, "an open page reloads"
+    down = make_problem("server", "manager", "server_down", text="has not responded")
+    harness.publish(retained_message(HOST_PROBLEMS, ProblemList(problems=(down,))))
+    assert sorted(shown_after(3)) == sorted(expected)
+    harness.publish(retained_message(HOST_PROBLEMS, ProblemList()))
+    assert shown_after(3, "manager", "coordinator") == []

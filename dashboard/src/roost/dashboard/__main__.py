@@ -8,7 +8,7 @@ from typing import Final
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
-    from roost.chassis.heartbeats import HeartbeatSender
+    from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
     from roost.chassis.service import (
         PeriodicTask,
         ServiceComponents,
@@ -31,12 +31,14 @@ with server_imports():
     from roost.dashboard.adapters.live_read_model import LiveReadModel
     from roost.dashboard.adapters.local_storage import LocalStorage
     from roost.dashboard.adapters.logins import LoginRegistry
+    from roost.dashboard.adapters.silent_servers import SilentServers
     from roost.dashboard.core.noop_core import NoOpCore
     from roost.dashboard.settings import DashboardSettings
 
 NAME: Final = "dashboard"
 _SWEEP_INTERVAL_S: Final = 10.0
 _CONNECTION_CHECK_S: Final = 1.0
+_PROBLEM_CHECK_S: Final = 2.0
 
 
 def build(settings: DashboardSettings, context: ServiceContext) -> ServiceComponents:
@@ -74,6 +76,7 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
     web = build_app(allowed_hosts(listening) if is_open else None, is_open=is_open)
     if is_open and public is not None:
         web = restrict_to_socket(web, listening, otherwise=build_app(None))
+    servers = SilentServers(HeartbeatWatcher(context, NAME), context.clock)
     return ServiceComponents(
         core=NoOpCore(),
         decode=lambda _received, _at: None,
@@ -83,6 +86,9 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
             WebServer(web, listening, watch.wait_for_retained, public),
             PeriodicTask(_SWEEP_INTERVAL_S, "sweeper", watch.resync_retained),
             PeriodicTask(_CONNECTION_CHECK_S, "connection", watch.check_connection),
+            PeriodicTask(
+                _PROBLEM_CHECK_S, "problems", lambda: watch.check_problems(servers.check())
+            ),
             HeartbeatSender(context, NAME, is_optional=True),
         ),
     )

@@ -18,11 +18,19 @@ from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.mqtt.retained_marker import RetainedMarker
 from roost.client.shared_connection import RetainedCache, SharedConnectionFactory
-from roost.client.state.read_model import SOURCE_TOPICS, EntityChange, ReadModel, redact
+from roost.client.state.problems import read_problems
+from roost.client.state.read_model import (
+    PROBLEM_SUBJECTS,
+    SOURCE_TOPICS,
+    EntityChange,
+    ReadModel,
+    redact,
+)
 from roost.dashboard.adapters.fleet_pages import FleetPages
 from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.change_feed import ChangeFeed
 from roost.protocol.task.topics import PRESENCE
+from roost.wire.problems import Problem
 from roost.wire.topic import matches
 
 FILTERS: Final = tuple(topic.filter for topic, _ in SOURCE_TOPICS)
@@ -39,6 +47,7 @@ class LiveReadModel:
 
     Attributes:
         feed: The change feed.
+        silent_servers: The problems of servers that the dashboard itself finds silent.
         sharing: The shared connection for submitting requests.
         share_with_cache: Shares the same connection, with another source of retained messages.
     """
@@ -73,6 +82,8 @@ class LiveReadModel:
         self._requested_topics: list[str] = []
         self._listeners: set[Callable[[], None]] = set()
         self._was_connected = False
+        self.silent_servers: Sequence[Problem] = ()
+        self._site_problems: list[tuple[str, str]] = []
         self._redacted: ReadModel | None = None
         self._pages = FleetPages(session, clock, user, self._apply, self._reset_feed)
         # The proplets come last, because a large fleet's messages may fill the broker's queue.
@@ -177,6 +188,19 @@ class LiveReadModel:
         if self.connected != self._was_connected:
             self._was_connected = self.connected
             self._notify_listeners()
+
+    def check_problems(self, silent_servers: Sequence[Problem]) -> None:
+        """Make clients reload if a problem has changed that no entity's change announces."""
+        with self._lock:
+            published = read_problems(self._site).problems
+        self.silent_servers = silent_servers
+        problems = [
+            each for each in (*published, *silent_servers) if each.kind not in PROBLEM_SUBJECTS
+        ]
+        identities = [(problem.code, problem.subject) for problem in problems]
+        if identities != self._site_problems:
+            self._site_problems = identities
+            self._reset_feed()
 
     def add_change_listener(self, listener: Callable[[], None]) -> Callable[[], None]:
         """Call `listener` after each change, on any thread. Return a function that removes it."""

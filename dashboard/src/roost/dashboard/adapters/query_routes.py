@@ -178,7 +178,9 @@ def serialize_list_item(entity: ResponseModel) -> str:
 )
 def _now(watch: LiveModelDep) -> Response:
     with watch.lock_for_reading() as site:
-        current = overview.build_overview(site, connected=watch.connected)
+        current = overview.build_overview(
+            site, connected=watch.connected, silent_servers=watch.silent_servers
+        )
     return Response(current.model_dump_json(), media_type=JSON)
 
 

@@ -1,7 +1,7 @@
 """The overview: work in progress, and problems that need attention."""
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
@@ -95,16 +95,22 @@ class Overview(ResponseModel):
     broker: BrokerStatus
 
 
-def build_overview(site: ReadModel, *, connected: bool) -> Overview:
+def build_overview(
+    site: ReadModel, *, connected: bool, silent_servers: Sequence[Problem] = ()
+) -> Overview:
     """Build the overview of a site.
 
     Args:
         site: The site's read model.
         connected: Whether the dashboard is connected to the broker.
+        silent_servers: The problems to show even if no running service has published them.
     """
     proplets = site.summaries(EntityKind.PROPLET)
     online = sum(line.status == PresenceStatus.ONLINE for line in proplets.ascending())
     running, published = tuple(_running(site)), read_problems(site)
+    listed = {(problem.code, problem.subject) for problem in published.problems}
+    unlisted = (each for each in silent_servers if (each.code, each.subject) not in listed)
+    published = published.model_copy(update={"problems": (*unlisted, *published.problems)})
     rounds = [
         (
             entry,

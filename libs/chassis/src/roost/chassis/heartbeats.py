@@ -157,6 +157,11 @@ class HeartbeatWatcher:
     def _silence_s(self, name: str) -> float:
         return self._listened_s - self._last_seen_s.get(name, 0.0)
 
+    def last_heartbeat(self, name: str) -> Heartbeat:
+        """Return a server's latest heartbeat, or an empty one if it has none."""
+        with self._lock:
+            return self._heartbeats.get(name, Heartbeat())
+
     def was_silent(self, name: str) -> bool:
         """Return whether a watched server is silent, or has had no time to catch up since."""
         with self._lock:

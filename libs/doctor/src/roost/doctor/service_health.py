@@ -34,6 +34,7 @@ from roost.protocol.round.messages import CoordinatorState
 from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
+from roost.site import service_status
 from roost.site.broker import parse_broker_url
 from roost.site.broker.external_broker_checks import ping_services
 from roost.site.broker.feature_probe import FEATURES, find_missing_features
@@ -59,6 +60,7 @@ from roost.wire.service_messages import LogLevelNow
 _STARTS_WITHIN = timedelta(minutes=1)
 # The time that a service may take to reconnect after a broker outage.
 _CONNECTS_WITHIN = timedelta(minutes=5)
+_DEFINITE = (service_status.RUNNING, service_status.DOWN)
 
 
 def check_services(call: SiteContext) -> Iterator[Finding]:
@@ -112,6 +114,7 @@ def _check_through_broker(
             replies = _ping(
                 connection, {name for name, payload in published.items() if payload is not None}
             )
+            verdicts = service_status.check_services(connection) if replies is None else {}
             # A broker without users has no ACL, and the files of Roost's own are checked directly.
             has_own_acl = call.broker is None and BrokerFolder(call.state.broker).exists
             is_probed = broker_settings(broker=url).username is not None and not has_own_acl
@@ -123,11 +126,14 @@ def _check_through_broker(
     if pid is None and not any(published.values()) and _was_own_broker(call.state, url):
         yield _foreign_broker(url)
         return
-    running = None if replies is None else {reply.service for reply in replies}
+    responding = {reply.service for reply in replies or ()}
+    responding |= {name for name, verdict in verdicts.items() if verdict == service_status.RUNNING}
     state = decode_received(WORKLOADS_STATE, manager, WorkloadsState)
     coordinator_state = decode_received(COORDINATOR_STATE, coordinator, CoordinatorState)
     for name, payload in published.items():
         if name not in not_running:  # Those were reported above.
+            is_known = replies is not None or verdicts.get(name) in _DEFINITE
+            running = responding if is_known else None
             yield check_unresponsive_service(call.state, name, running) or _service_status(
                 supervisor, name, running, has_published=payload is not None
             )
