@@ -1,5 +1,6 @@
 """The dashboard's page before a real Roost, whose devices and broker come and go."""
 
+import json
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -106,6 +107,20 @@ def test_an_experiment_that_is_stopped_now_is_no_failure_and_resumes(
     visit(page, "")
     page.when(SAID, "[data-testid=devices]", "proplet-2")
     assert page.run("return document.querySelector('#hands')?.innerText") is None
+
+
+def test_a_failed_experiment_needs_attention_until_it_is_dismissed(
+    page: Browser, site: Deployment
+) -> None:
+    request = {
+        "experiment_id": "no-data", "rounds": 2, "model_uri": "fl/models/global_model_v0",
+        "task_wasm_image": f"file:{guest_path()}", "participants": list(LINUX),
+        "k_of_n": len(LINUX), "hyperparams": {"dataset": "none"},
+    }  # fmt: skip
+    site.operator.publish("fl/experiments/start", json.dumps(request).encode())
+    page.when(SAID, "#hands", "Experiment no-data")
+    press(page, "[aria-label='Dismiss the failure of no-data']")
+    page.when(f"!{SAID}", "#hands", "no-data")
 
 
 def test_task_on_all_devices_shows_each_devices_output(page: Browser, site: Deployment) -> None:
