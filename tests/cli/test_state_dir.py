@@ -90,9 +90,9 @@ def test_logs_are_rotated_at_the_size_limit(
     assert kept.endswith("line 0019\n")
 
 
-def test_console_lines_omit_the_date_and_service_name() -> None:
-    line = "2026-11-22T08:46:22.294615Z [info     ] service.started broker=mqtt://h service=manager"
+def test_console_lines_omit_the_date() -> None:
+    line = "2026-11-22T08:46:22.294Z [info] service.started broker=mqtt://h"
     short = shorten_log_line(line)
-    assert short[8:] == " [info     ] service.started broker=mqtt://h"
+    assert short[8:] == " [info] service.started broker=mqtt://h"
     assert short[2] == short[5] == ":"
     assert shorten_log_line("Traceback: 2026") == "Traceback: 2026"

@@ -1,5 +1,6 @@
 """`roost up` passes ROOST_LOG_FORMAT on to everything that it logs."""
 
+import io
 import json
 import os
 
@@ -44,3 +45,14 @@ def test_process_exit_is_logged_as_json_that_the_doctor_parses(tmp_path):
     lines = (tmp_path / "manager.log").read_text().splitlines()
     assert json.loads(lines[0])["event"] == "process.ended"
     assert log_parser.parse_log(lines)[0].fields == {"code": "0", "in_a_row": "3", "again_s": "1.0"}
+
+
+def test_a_starting_site_shows_only_warnings_on_the_console_but_logs_every_line(tmp_path):
+    lines = [f"2027-01-04T15:58:31.263Z [{level}] a.b" for level in ("info", "warning")]
+    sink = LogSink(tmp_path, console := io.StringIO(), ["manager"])
+    sink.hides_routine_lines = True
+    for line in lines:
+        sink.write("manager", line)
+    sink.close()
+    assert [line.split()[3] for line in console.getvalue().splitlines()] == ["[warning]"]
+    assert (tmp_path / "manager.log").read_text().splitlines() == lines

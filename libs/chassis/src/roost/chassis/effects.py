@@ -77,12 +77,14 @@ class Note:
         level: The log level.
         reason: The reason code, if something was rejected, ignored or failed.
         fields: Additional log fields, in order.
+        summary: The fields that the text format shows instead; empty to show `fields`.
     """
 
     event: str
     level: Level = "info"
     reason: str | None = None
     fields: tuple[tuple[str, Any], ...] = ()
+    summary: tuple[tuple[str, Any], ...] = ()
 
 
 @runtime_checkable

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import structlog
+from roost.chassis.log_text import SUMMARY, simplify_fields
 
 LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -69,35 +70,41 @@ def log_format_from_env() -> str:
 
 
 def configure(service: str, level: str, log_format: str) -> None:
-    """Configure logging to standard error, adding the service name to every line."""
+    """Configure logging to standard error. Only JSON lines name the service."""
     set_level(level)
-    renderer: Any = structlog.processors.JSONRenderer()
-    exception_text = [structlog.processors.format_exc_info]
-    if log_format == "console":
-        exception_text = []
-        renderer = structlog.dev.ConsoleRenderer(
-            colors=sys.stderr.isatty() and sys.platform != "win32",  # Windows needs colorama.
-            pad_event_to=0,
-            # Plain: a traceback with local variables would show private data.
-            exception_formatter=structlog.dev.plain_traceback,
-        )
-
-    def name_service(_logger: Any, _method: str, event: Any) -> Any:
-        event.setdefault("service", service)
-        return event
-
+    output = _text_processors() if log_format == "console" else _json_processors(service)
     structlog.configure(
         processors=[
-            name_service,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
-            *exception_text,
-            renderer,
+            *output,
         ],
         wrapper_class=_leveled(),
         logger_factory=lambda *_: _StandardError(),
         cache_logger_on_first_use=True,
     )
+
+
+def _text_processors() -> list[Any]:
+    has_colours = sys.stderr.isatty() and sys.platform != "win32"  # Windows needs colorama.
+    renderer = structlog.dev.ConsoleRenderer(
+        colors=has_colours,
+        pad_event_to=0,
+        pad_level=False,
+        sort_keys=False,
+        # Plain: a traceback with local variables would show private data.
+        exception_formatter=structlog.dev.plain_traceback,
+    )
+    return [simplify_fields, renderer]
+
+
+def _json_processors(service: str) -> list[Any]:
+    def name_service(_logger: Any, _method: str, event: dict[str, Any]) -> dict[str, Any]:
+        event.pop(SUMMARY, None)
+        event.setdefault("service", service)
+        return event
+
+    return [name_service, structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
 
 
 class _StandardError:

@@ -18,7 +18,7 @@ from roost.protocol.task.report import FailureReason
 from roost.supervisor.processes.log_sink import PROCESS_ENDED_EVENT
 
 _LINE = re.compile(r"(?P<at>\S+Z) \[(?P<level>\w+) *\] (?P<event>\S+)(?P<fields>.*)")
-_FIELD = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|['"].*|\S+)""")
+_FIELD = re.compile(r""" ([\w./-]+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|['"].*|\S+)""")
 # The start of an entry that follows one truncated by a full disk, on the same line.
 _AFTER_TRUNCATED = re.compile(r"(?<=.)(?=\d{4}-\d\d-\d\dT[\d:.]+Z \[\w+ *\] )")
 _BROKER_LINE = re.compile(r"(?P<at>\d{9,}): (?P<text>.*)")

@@ -149,6 +149,12 @@ def summarize_validation_error(error: ValidationError) -> str:
     return shown if hidden <= 0 else f"{shown}; and {hidden} more"
 
 
+def explain_pattern(pattern: str, message: str) -> str:
+    """Make validation errors show a message instead of a field's pattern; return the pattern."""
+    _PATTERN_MESSAGES[pattern] = message
+    return pattern
+
+
 def format_pydantic_error(problem: Any) -> str:
     """Return the message of a pydantic error, reworded for the author of the JSON."""
     message: str = problem["msg"]

@@ -403,6 +403,7 @@ class LocalRoost:
             assert site is not None
             broker, address = services.pop(names.index("join")), (site.listen, site.login_port)
         sink = LogSink(self.state.logs, None if out.as_json or detached else sys.stdout, names)
+        sink.hides_routine_lines = sys.stdout.isatty()  # The summary replaces them, until it is up.
 
         def on_event(event: str, name: str, fields: dict[str, object]) -> None:
             if detached and event == "ended":
@@ -415,6 +416,7 @@ class LocalRoost:
             # Otherwise, Mosquitto's clients would need credentials.
             has_next_steps = (shared is None or hosted is None) and not has_cluster
             self._show_report(out, report, plan, listener, has_next_steps=has_next_steps)
+            sink.hides_routine_lines = False
 
         stop_signal = Supervisor(
             broker, services, address, sink, on_event=on_event, on_report=on_report

@@ -26,6 +26,7 @@ from roost.coordinator.core.round import (
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round.lifecycle import Transition
+from roost.coordinator.core.round.log_events import build_end_event
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.participants import (
     INVITED,
@@ -37,7 +38,6 @@ from roost.coordinator.core.round.participants import (
 from roost.coordinator.core.round.reports import (
     describe_result,
     final_device_failures,
-    log_event,
     make_outcome,
     outcome_message,
     state_message,
@@ -196,7 +196,9 @@ def _finish(context: RoundContext) -> None:
         context, device_speeds.update_speeds(context), frozen_downloads.record_downloads(context)
     )
     changes.put(kinds.OUTCOME, round_id, outcome)
-    changes.emit(outcome_message(round_id, outcome, changes.retention.expiry_s), log_event(context))
+    changes.emit(
+        outcome_message(round_id, outcome, changes.retention.expiry_s), build_end_event(context)
+    )
     changes.put(kinds.START_PAYLOAD, round_id, None)
     changes.put(kinds.SHAPES, round_id, None)
     changes.put(kinds.CHECKED_PARTICIPANTS, round_id, None)

@@ -10,8 +10,10 @@ from roost.coordinator.core.events import RoundRequested, RoundRequestInvalid
 from roost.coordinator.core.experiment import fedbuff
 from roost.coordinator.core.model.request_checks import find_model_error
 from roost.coordinator.core.round import admission, device_speeds, privacy_accounting, state_machine
+from roost.coordinator.core.round.base_notices import advise_model_uri
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.feature_state import RoundDiagnostics, RoundOrigin
+from roost.coordinator.core.round.log_events import build_start_event
 from roost.coordinator.core.round.reports import describe_result, outcome_message
 from roost.coordinator.core.round.state import Policy, Round, RoundStartPayload
 from roost.coordinator.core.round.update_validation import count_refusal as count_round_refusal
@@ -79,7 +81,7 @@ def on_round_requested(changes: StateChanges, event: RoundRequested) -> None:
             privacy_accounting.reset_spend(changes, base)
         device_speeds.record_assigned_steps(context, start)
         changes.put(kinds.START_PAYLOAD, start.round_id, RoundStartPayload(event.payload))
-        changes.emit(note("round.started", round_id=start.round_id, base=base))
+        changes.emit(build_start_event(context.round))
         transitions = state_machine.begin(context)
     round_dispatch.commit_round(context, transitions)
     publish_running_rounds(changes)
@@ -128,6 +130,7 @@ def on_invalid_request(changes: StateChanges, event: RoundRequestInvalid) -> Non
         return
     try:
         detail = _check_spelling(changes, event.topic, event.payload)[1] or event.detail
+        detail += advise_model_uri(changes.get(kinds.MODEL_INDEX, ""), event.payload)
         frees_id = _frees_id(changes, event.topic, event.round_id)
     except RejectedError:  # No manager launches invalid JSON.
         detail, frees_id = event.detail, True

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final, TypeAlias
 
-from roost.chassis.effects import Note, Publish, note
+from roost.chassis.effects import Publish
 from roost.coordinator.core import kinds
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.round import transfers
@@ -375,34 +375,6 @@ def describe_result(round_: Round) -> str:
     if round_.status is RoundStatus.FAILED:
         return f"failed, {round_.outcome.reason}"
     return str(round_.status)
-
-
-def log_event(context: RoundContext) -> Note:
-    """Build the single log event for a finished round."""
-    round_ = context.round
-    completed = round_.status is RoundStatus.COMPLETED
-    fields = {
-        "round_id": round_.round_id,
-        "base": round_.model_uri,
-        "model": round_.outcome.model_topic,
-        "updates": round_.tally.updates,
-        "invited": round_.tally.invited,
-        "k": round_.policy.k,
-        "samples": total_samples(context),
-        "metrics": mean_metrics(context),
-        "base_evaluation": base_evaluation(context),
-        "refusals": dict(round_.rejections.by_reason),
-        "failures": round_.tally.failures or None,
-        "failed": first_task_failures(context),
-        "seconds": round_duration_s(round_),
-        "message": round_.outcome.message,
-    }
-    return note(
-        "round.completed" if completed else "round.failed",
-        "info" if completed and round_.outcome.worse_than is None else "warning",
-        round_.outcome.reason,
-        **{name: value for name, value in fields.items() if value not in (None, "", {})},
-    )
 
 
 def participant_verdicts(context: RoundContext) -> dict[str, str]:

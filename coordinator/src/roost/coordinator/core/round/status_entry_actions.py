@@ -15,6 +15,7 @@ from roost.coordinator.core.effects import (
 from roost.coordinator.core.model import ancestry, versioning
 from roost.coordinator.core.model.state import BaseModelVersion
 from roost.coordinator.core.round import admission, privacy_accounting, retries, transfers
+from roost.coordinator.core.round.base_notices import report_older_base
 from roost.coordinator.core.round.completion_notices import record_warnings
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit.effects import BuildTreeModel
@@ -48,8 +49,10 @@ def fetch_base_model(context: RoundContext, base: BaseModelVersion) -> None:
 
 def _open(context: RoundContext) -> None:
     round_ = context.round
-    entry = context.index.find(round_.model_uri) if context.index else None
+    assert context.index is not None
+    entry = context.index.find(round_.model_uri)
     assert entry is not None
+    report_older_base(context, context.index)
     binary = entry.form == ModelFormat.SAFETENSORS
     base = BaseModelVersion(entry.version, entry.digest, entry.size, binary)
     context.update_round(base=base)

@@ -8,6 +8,7 @@ from roost.coordinator.core.effects import DropSpools
 from roost.coordinator.core.model.state import BaseModelVersion
 from roost.coordinator.core.model.tensor_shapes import describe_mismatch
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.log_events import build_update_event
 from roost.coordinator.core.round.participants import AcceptedUpdate, ReceivedUpdate
 from roost.coordinator.core.round.state import Round
 from roost.protocol.round.formats.update import NUM_SAMPLES
@@ -118,17 +119,8 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
         arrival.provenance,
     )
     context.update_participant(arrival.sender, accepted=accepted, pooled=arrival.pooled)
-    context.emit(
-        note(
-            "update.accepted",
-            round_id=context.round.round_id,
-            participant=arrival.sender,
-            num_samples=arrival.num_samples,
-            updates=context.round.tally.updates,
-            k=context.round.policy.k,
-            staleness=late.staleness if late else 0,
-        )
-    )
+    staleness = late.staleness if late else 0
+    context.emit(build_update_event(context.round, arrival.sender, arrival.num_samples, staleness))
 
 
 def validate_held_updates(context: RoundContext) -> None:

@@ -23,6 +23,7 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import ClearTimer, Note, SetTimer, note
 from roost.chassis.errors import SerializationError
+from roost.chassis.log_text import SUMMARY
 from roost.chassis.logs import get_logger
 from roost.chassis.metrics import Metrics
 from roost.chassis.received_message import ReceivedMessage, resolve_requester
@@ -252,10 +253,17 @@ class EventIntake:
 
     def _note(self, note_: Note) -> None:
         self._event_counter(note_.event, note_.reason or "").inc()
-        fields = dict(note_.fields)
-        if note_.reason is not None:
-            fields["reason"] = note_.reason
-        getattr(self._log, note_.level)(note_.event, **fields)
+        log_note(self._log, note_)
+
+
+def log_note(log: Any, note_: Note) -> None:
+    """Write a note to a structlog logger."""
+    fields = dict(note_.fields)
+    if note_.reason is not None:
+        fields["reason"] = note_.reason
+    if note_.summary:
+        fields[SUMMARY] = {"reason": note_.reason, **dict(note_.summary)}
+    getattr(log, note_.level)(note_.event, **fields)
 
 
 def _is_host_error(error: Exception) -> bool:

@@ -32,7 +32,15 @@ from roost.protocol.round.publish_ids import is_configure_publish_id
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import RawJsonNumber, dump_compact, read_object
-from roost.wire.message import MAX_SAFE_INT, AnyJson, Count, Message, MessagePart, Seconds
+from roost.wire.message import (
+    MAX_SAFE_INT,
+    AnyJson,
+    Count,
+    Message,
+    MessagePart,
+    Seconds,
+    explain_pattern,
+)
 from roost.wire.transfers import TransferProgress
 
 MODEL_NAME_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}(?:_[A-Za-z0-9-]{1,32}){0,3}"
@@ -48,7 +56,11 @@ MAX_VERSION: Final = 999_999_999
 
 ModelName = Annotated[str, StringConstraints(pattern=rf"^{MODEL_NAME_PATTERN}$")]
 _VERSION: Final = rf"{MODEL_NAME_PATTERN}_v[0-9]{{1,9}}"
-ModelUri = Annotated[str, StringConstraints(pattern=rf"^fl/models/(I8/)?{_VERSION}$")]
+MODEL_URI_PATTERN: Final = explain_pattern(
+    rf"^fl/models/(I8/)?{_VERSION}$",
+    "Name the topic of one model version, such as fl/models/global_model_v3",
+)
+ModelUri = Annotated[str, StringConstraints(pattern=MODEL_URI_PATTERN)]
 """The topic of a model version or of its quantized copy."""
 _IMAGE: Final = rf"((oci://|blob:|file:)\S+|program:{ID_PATTERN})"
 Images = Annotated[str, StringConstraints(pattern=rf"^{_IMAGE}( {_IMAGE})*$", max_length=2048)]

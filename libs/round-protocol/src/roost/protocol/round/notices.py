@@ -44,6 +44,7 @@ class NoticeCode(StrEnum):
     RETRY = "retry"
     RESUMED = "resumed"
     SKIPPED_ROWS = "skipped_rows"
+    OLDER_BASE = "older_base"
     OMITTED = "omitted"
 
 

@@ -15,7 +15,7 @@ from roost.client.formatting.colours import colourize, supports_colour
 from roost.client.formatting.text_table import escape_control_characters
 
 _TIMESTAMP = re.compile(r"^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z ")
-_SERVICE = re.compile(r" service=[\w-]+$")
+_ROUTINE = re.compile(r"\S+Z \[info\] ")
 _LEVEL = re.compile(r"\[(warning|error) *\]")
 _PATTERN_WARNING = re.compile(r"\d+: Warning: ACL pattern '.*' does not contain '%c' or '%u'\.")
 """Mosquitto prints this at every reload, for each rule that is the same for all devices."""
@@ -44,16 +44,16 @@ def _format_warning(event: str, **fields: object) -> str:
     now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
     if log_format_from_env() == "json":
         return json.dumps({**fields, "event": event, "level": "warning", "timestamp": now})
-    return " ".join([f"{now} [warning  ] {event}", *(f"{k}={v}" for k, v in fields.items())])
+    return " ".join([f"{now} [warning] {event}", *(f"{k}={v}" for k, v in fields.items())])
 
 
 def shorten_log_line(line: str) -> str:
-    """Shorten a log line for the console: use the local time of day and drop the service name."""
+    """Shorten a log line for the console: show only the local time of day."""
     stamp = _TIMESTAMP.match(line)
     if stamp is None:
         return line
     at = datetime.fromisoformat(stamp[0].strip()).astimezone()
-    return f"{at:%H:%M:%S} {_SERVICE.sub('', line[stamp.end() :])}"
+    return f"{at:%H:%M:%S} {line[stamp.end() :]}"
 
 
 class LogSink:
@@ -68,11 +68,13 @@ class LogSink:
 
     Attributes:
         console_error: The error that ended console output, if any. Logging to files continues.
+        hides_routine_lines: Whether lines at the level `info` are written only to the files.
     """
 
     def __init__(self, folder: Path, console: TextIO | None, names: list[str]) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.console_error: OSError | None = None
+        self.hides_routine_lines = False
         self._folder = folder
         self._console = console
         self._colours = {n: PALETTE[i % len(PALETTE)] for i, n in enumerate(names)}
@@ -86,7 +88,7 @@ class LogSink:
         if _PATTERN_WARNING.fullmatch(line):
             return
         self._to_file(name, line)
-        if self._console is None:
+        if self._console is None or (self.hides_routine_lines and _ROUTINE.match(line)):
             return
         prefix = f"{name:<{self._width}} |"
         line = escape_control_characters(shorten_log_line(line))
