@@ -3,6 +3,7 @@
 import itertools
 
 import pytest
+from roost.model_server.core.effects import SendInformation
 from roost.model_server.core.events import ModelSubmitted, OperatorRequestReceived
 from roost.protocol.round.formats.model_label import ModelLabel
 from roost.protocol.round.messages import ModelRequest
@@ -116,3 +117,15 @@ def test_restoring_an_earlier_backup_does_not_end_the_protection():
     send(core, "protect")
     restored.connect(core.text)
     assert restored.index.models[NAME].protected
+
+
+def test_only_a_manual_promotion_sends_an_alert():
+    """MODEL-100."""
+    core = with_versions()
+    send(core, "promote", versions=(1,), evidence=EVIDENCE)
+    for _ in range(2):
+        send(core, "promote", ADA, versions=(0,), reason="drift")
+    assert [effect.text for effect in core.effects if isinstance(effect, SendInformation)] == [
+        f"model {NAME}: version 0 is in production instead of version 1, promoted "
+        "manually by ada: drift"
+    ]

@@ -60,6 +60,7 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
             r"experiment good: accuracy .* on 300 test samples\n.*false alarms", history
         )
         assert "pumps_v2" in pulled
+        wait_until(lambda: "promoted manually" in alerts.read_text())
         plan = run("roost experiment start --dataset pumps --model pumps@1 --dry-run")
         assert "pumps_v1" in plan
         assert "version 3; experiment good: accuracy" in run("roost audit --json")

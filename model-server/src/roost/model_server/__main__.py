@@ -13,12 +13,13 @@ with server_imports():
     from roost.model_server.adapters.effect_handlers import EffectHandlers
     from roost.model_server.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.model_server.adapters.model_files import ModelFiles
+    from roost.model_server.core.effects import SendInformation
     from roost.model_server.core.handle import ModelServerCore
     from roost.model_server.core.states import OWNER
     from roost.model_server.settings import ModelServerSettings
     from roost.protocol.round.topics import OPERATOR
 
-_LANES = 9
+_LANES = 10
 """The number of effect lanes, so that no slow effect makes another lane wait for a thread."""
 
 
@@ -43,7 +44,10 @@ def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComp
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         user_requests=[row.filter for row in SUBSCRIPTIONS if OPERATOR in row.writers],
         auditor=audit,
-        performers=performers.table(),
+        performers={
+            **performers.table(),
+            SendInformation: lambda alert: alerts.send(alert.text, is_information=True),
+        },
         workers=_LANES,
         background=(
             alerts,

@@ -210,7 +210,17 @@ class Tidy:
     lane = "files"
 
 
+@dataclass(frozen=True, slots=True)
+class SendInformation:
+    """Send a line of text to the alert channels, as an alert that needs no action."""
+
+    text: str
+
+    lane = "alerts"
+
+
 SERVICE_EFFECTS = (
+    SendInformation,
     FetchSubmission,
     Release,
     OfferBlob,

@@ -7,6 +7,7 @@ from roost.chassis.core import StateView
 from roost.chassis.effects import note
 from roost.chassis.pending_changes import PendingChanges
 from roost.model_server.core import protection
+from roost.model_server.core.effects import SendInformation
 from roost.model_server.core.events import OperatorRequestReceived
 from roost.model_server.core.publish_validation import Problem
 from roost.model_server.core.states import ProductionAlias, Version
@@ -75,6 +76,10 @@ def promote(
     changes.put(KIND, request.name, ProductionAlias((*earlier, promotion)[-MAX_HISTORY:]))
     protection.accept(changes, version)
     changes.emit(note("model.promoted", topic=version.topic, why=promotion.describe()))
+    if not is_automatic:
+        replaced = f" instead of version {promotion.previous}" if earlier else ""
+        moved = f"version {version.version} is in production{replaced}"
+        changes.emit(SendInformation(f"model {request.name}: {moved}, {promotion.describe()}"))
     return None
 
 
