@@ -125,7 +125,8 @@ def test_only_a_manual_promotion_sends_an_alert():
     send(core, "promote", versions=(1,), evidence=EVIDENCE)
     for _ in range(2):
         send(core, "promote", ADA, versions=(0,), reason="drift")
-    assert [effect.text for effect in core.effects if isinstance(effect, SendInformation)] == [
-        f"model {NAME}: version 0 is in production instead of version 1, promoted "
-        "manually by ada: drift"
-    ]
+    (alert,) = (effect.text for effect in core.effects if isinstance(effect, SendInformation))
+    assert alert == (
+        f"model {NAME}: version 0 is in production instead of version 1, promoted manually by ada: "
+        "drift"
+    )

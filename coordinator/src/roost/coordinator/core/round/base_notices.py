@@ -33,8 +33,7 @@ def report_older_base(context: RoundContext, index: ModelIndex) -> None:
         context.update_group(
             "diagnostics", notices=merge_notices(round_.diagnostics.notices, notices)
         )
-        fields = {"round_id": round_.round_id, "base": round_.model_uri, "latest": latest}
-        context.emit(note("round.older_base_used", **fields))
+        context.emit(note("round.older_base_used", round_id=round_.round_id, latest=latest))
 
 
 def advise_model_uri(index: ModelIndex | None, payload: bytes) -> str:
