@@ -48,7 +48,7 @@ def test_overview_lists_running_work_and_alerts(harness: DashboardHarness) -> No
     )
     now = harness.get("now")
     assert [each.get("round_id", each["state"]) for each in now["running"]] == ["running", "e:0002"]
-    assert [each["what"] for each in now["needs_a_hand"]] == [
+    assert [alert["what"] for alert in now["needs_a_hand"]] == [
         "No device is online",
         "There is no model yet",
     ]

@@ -36,7 +36,7 @@ def log_out(dashboard, cookie, **headers):
 
 def accepted(dashboard, *cookies):
     headers = ({"Cookie": f"{COOKIE}={cookie}"} for cookie in cookies)
-    return [dashboard.call("GET", SESSION, headers=each).status_code == 200 for each in headers]
+    return [dashboard.call("GET", SESSION, headers=cookie).status_code == 200 for cookie in headers]
 
 
 def test_a_logout_ends_only_that_login_also_after_a_restart(dashboard):

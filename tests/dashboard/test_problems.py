@@ -105,7 +105,7 @@ def test_silent_servers_are_shown_when_no_service_is_left_to_report_them(harness
             for name in ("dashboard", *running):
                 beat(name)
         harness.watch.check_problems(servers.check())
-        return [each["what"] for each in harness.get("now")["needs_a_hand"] if each["code"]]
+        return [alert["what"] for alert in harness.get("now")["needs_a_hand"] if alert["code"]]
 
     assert shown_after(90) == [], "a server of an earlier release has no heartbeat"
     beat("sum-server", retain=True)

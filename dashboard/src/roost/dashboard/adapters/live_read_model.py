@@ -195,7 +195,9 @@ class LiveReadModel:
             published = read_problems(self._site).problems
         self.silent_servers = silent_servers
         problems = [
-            each for each in (*published, *silent_servers) if each.kind not in PROBLEM_SUBJECTS
+            problem
+            for problem in (*published, *silent_servers)
+            if problem.kind not in PROBLEM_SUBJECTS
         ]
         identities = [(problem.code, problem.subject) for problem in problems]
         if identities != self._site_problems:

@@ -81,7 +81,7 @@ class LoginRegistry:
         if match := _COOKIE.fullmatch(cookie):
             logins = (Login(caller, match["id"], int(match["at"])) for caller in callers)
             login = next(
-                (each for each in logins if hmac.compare_digest(each.cookie, cookie)), None
+                (login for login in logins if hmac.compare_digest(login.cookie, cookie)), None
             )
         else:
             login = self._find_released(cookie, callers)

@@ -109,7 +109,7 @@ def build_overview(
     online = sum(line.status == PresenceStatus.ONLINE for line in proplets.ascending())
     running, published = tuple(_running(site)), read_problems(site)
     listed = {(problem.code, problem.subject) for problem in published.problems}
-    unlisted = (each for each in silent_servers if (each.code, each.subject) not in listed)
+    unlisted = (server for server in silent_servers if (server.code, server.subject) not in listed)
     published = published.model_copy(update={"problems": (*unlisted, *published.problems)})
     rounds = [
         (
