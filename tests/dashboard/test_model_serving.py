@@ -77,13 +77,11 @@ def test_a_service_that_awaits_the_first_promotion_is_listed(harness):
     assert harness.get("models/m/serving")["services"] == ["s"]
 
 
-def test_only_a_rejected_candidate_raises_an_alert(harness):
-    for outcome in ("promoted", "rejected"):
-        decision = PromotionDecision(round=1, candidate="fl/models/m_v1", outcome=outcome, text="")
-        harness.publish(experiment(outcome, promotion=decision))
-    overview = str(harness.get("now"))
-    assert "Experiment rejected did not promote" in overview
-    assert "Experiment promoted did not" not in overview
+def test_a_rejected_candidate_is_shown_with_its_experiment_and_is_no_failure(harness):
+    decision = PromotionDecision(round=1, candidate="fl/models/m_v1", outcome="rejected", text="")
+    harness.publish(experiment("e", promotion=decision))
+    assert harness.get("experiments/e")["promotion"]["outcome"] == "rejected"
+    assert harness.get("now")["failures"] == []
 
 
 @pytest.mark.parametrize("failed", [0, 1])
