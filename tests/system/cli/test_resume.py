@@ -38,7 +38,7 @@ with fl.round(model, samples=4):
 def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
-    """EXP-081, EXP-084."""
+    """EXP-081, EXP-084, EXP-097."""
     tmp_path.chmod(0o755)
     (tmp_path / "train.py").write_text(SCRIPT)
     fault, at = tmp_path / "fault", running.at
@@ -57,6 +57,14 @@ def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
     assert failed.code == 1
     assert "continue with `roost experiment resume again`" in failed.out
     assert "round again:0002:" not in failed.out
+
+    def is_listed() -> bool:
+        problems = connect(state=running.state.root).problems().problems
+        return ("experiment_failed", "again") in {(p.code, p.subject) for p in problems}
+
+    wait_until(is_listed, "the failure is a problem")
+    assert "the failure is dismissed" in roost("experiment", "stop", "again", *at).err
+    wait_until(lambda: not is_listed(), "the problem is dismissed")
 
     fault.write_text("")
     with httpx.Client(base_url=f"{running.ready['dashboard']}/api/v1/", timeout=DEADLINE_S) as web:

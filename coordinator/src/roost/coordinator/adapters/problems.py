@@ -50,7 +50,7 @@ def monitor_host(
     """Create the monitor of the manager, which cannot report itself, and register the gauge."""
 
     def find_faults(at: float) -> Iterator[Fault]:
-        silent = servers.find_silent_servers(at, "Run `roost doctor` on its machine")
+        silent = servers.find_silent_servers(at)
         yield from (fault for fault in silent if fault.subject == MANAGER)
 
     monitor = HostProblemMonitor(

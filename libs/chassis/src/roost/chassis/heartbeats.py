@@ -26,6 +26,7 @@ from roost.wire.service_messages import (
 
 MAX_SILENCE_S: Final = RECONNECT_S
 """Longer than a restart, an upgrade or a standby's takeover."""
+SILENT_SERVER_FIX: Final = "Run `roost doctor` on its machine"
 _GAP_S: Final = 5 * HEARTBEAT_INTERVAL_S
 
 
@@ -168,7 +169,7 @@ class HeartbeatWatcher:
             is_catching_up = self._listened_s - self._returned_s.get(name, -inf) < MAX_SILENCE_S
             return is_catching_up or self._silences_s().get(name, 0.0) >= _GAP_S
 
-    def find_silent_servers(self, at: float, fix: str) -> Iterator[Fault]:
+    def find_silent_servers(self, at: float, fix: str = SILENT_SERVER_FIX) -> Iterator[Fault]:
         """Yield a fault with the remedy `fix` for each server that has been silent for too long."""
         with self._lock:
             silences_s, seen = self._silences_s(), {*self._last_seen_s}

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.chassis.alerts.dispatcher import AlertDispatcher
-from roost.chassis.heartbeats import HeartbeatWatcher
+from roost.chassis.heartbeats import SILENT_SERVER_FIX, HeartbeatWatcher
 from roost.chassis.host_problems import FILE_NAME, HostProblemMonitor
 from roost.chassis.problems.gauge import register_problem_gauge
 from roost.chassis.problems.records import Fault
@@ -22,9 +22,8 @@ from roost.manager.settings import ManagerSettings
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.topics import HOST_PROBLEMS, MANAGER, PROBLEMS
 
-_SILENT_SERVER_FIX: Final = (
-    "Run `roost doctor` on its machine. If you removed it, list the remaining services in the "
-    "manager's ROOST_WATCHED_SERVICES"
+_REMOVAL_ADVICE: Final = (
+    ". If you removed it, list the remaining services in the manager's ROOST_WATCHED_SERVICES"
 )
 
 
@@ -44,12 +43,13 @@ def monitor_host(
 ) -> HostProblemMonitor:
     """Create the monitor of the server's own problems, and register the gauge of both lists."""
     servers = HeartbeatWatcher(context, MANAGER, settings.site_services)
+    restart_fix = SILENT_SERVER_FIX + ("" if settings.site_services else _REMOVAL_ADVICE)
     bridge = host_faults.BridgeWatcher(context.session)
     watched = [Path(name) for name in settings.watched_certificates.split(os.pathsep) if name]
     backups = host_faults.BackupWatcher(Path(settings.watched_backups))
 
     def find_faults(at: float) -> Iterator[Fault]:
-        yield from servers.find_silent_servers(at, _SILENT_SERVER_FIX)
+        yield from servers.find_silent_servers(at, restart_fix)
         yield from servers.find_disk_faults(read_disk_status(settings.state_dir, context.trouble()))
         yield from host_faults.find_certificate_faults(watched, time.time())
         if settings.watched_backups:
