@@ -130,6 +130,19 @@ def test_noise_is_secret_but_round_verify_replays_it(train, site):
     run_in_new_process("round", "verify", outcome["round_id"], *site)
 
 
+def test_the_budget_per_device_covers_the_documented_rounds_and_no_later_experiment(
+    train, roost, site
+):
+    """The spend is stored with the model, so only a larger epsilon allows another round."""
+    (options,) = re.findall(r"roost experiment start (.*)", (EXAMPLE / "device-dp.md").read_text())
+    outcomes, _ = train("private", "train.py", *options.split())
+    assert len(outcomes) == 10
+    again = "experiment", "start", "--program", "private", "--rounds", 1, *site, "--strategy"
+    refused = roost(*again, "devicedp:epsilon=8,rounds=11")
+    assert "round 11 would bring epsilon to 8." in refused.out + refused.err
+    assert roost(*again, "devicedp:epsilon=9,rounds=11").code == 0
+
+
 def test_output_of_a_strategy_stays_out_of_the_json_lines(tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(EXAMPLE, tmp_path / "example"))
     monkeypatch.setenv("ROOST_STRATEGIES", "server")

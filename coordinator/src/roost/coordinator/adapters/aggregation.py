@@ -236,7 +236,7 @@ def aggregate_updates(
             for start, block in pieces.iter_blocks(tensor, entries):
                 make = strategy.average_non_trainable if entry.name in fixed else strategy.average
                 data = model.encode(tensor, _apply_strategy(strategy, make, block))
-                if "rng" in vars(block):  # The cached property was used.
+                if block.is_random:
                     _check_noise_covers(strategy, fixed)
                 background.add(functools.partial(model.write, tensor, start, data))
                 background.add(functools.partial(sha.update, data), len(data))
@@ -273,7 +273,7 @@ def _check_noise_covers(strategy: Strategy, non_trainable: frozenset[str]) -> No
     is_default = type(strategy).average_non_trainable is Strategy.average_non_trainable
     if non_trainable and is_default and not strategy.holds_out:
         raise StrategyError(
-            f"strategy '{strategy.name}' uses `block.rng`, but non-trainable tensors such as "
+            f"strategy '{strategy.name}' draws random numbers, but non-trainable tensors such as "
             f"{min(non_trainable)!r} would bypass it and get no noise; define "
             "`average_non_trainable`, or `keep` those tensors on the devices"
         )

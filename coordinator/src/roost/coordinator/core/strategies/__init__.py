@@ -56,12 +56,12 @@ class Block:
             weights: The sample count of each update.
             metrics: The training metrics of each update.
             clients: The sender of each update; empty under secure aggregation.
-            secret: The round's secret, from which `rng` is derived.
+            secret: The round's secret, from which random numbers are derived.
         """
         self.size = size
         self.name, self.offset = "", 0
         self.shape: tuple[int, ...] = (size,)
-        self._clients, self._secret = clients, secret
+        self._clients, self._secret, self._draws = clients, secret, 0
         self._base, self._read, self._samples = base, read, weights
         self.metrics = metrics
         self.state: dict[str, Floats] = {}
@@ -78,10 +78,27 @@ class Block:
     @cached_property
     def rng(self) -> "np.random.Generator":
         """A random generator for this block of this round, seeded with a secret of the server."""
+        key = hashlib.sha256(self._take_seed()).digest()
+        return np.random.Generator(np.random.Philox(key=int.from_bytes(key[:16])))
+
+    def random_bytes(self, count: int) -> bytes:
+        """Return the next bytes of this block's cryptographic generator.
+
+        The generator is SHAKE-256, keyed by the round's secret. Unlike `rng`, it suits noise for
+        differential privacy.
+        """
+        return hashlib.shake_256(b"%d %b" % (self._draws, self._take_seed())).digest(count)
+
+    @property
+    def is_random(self) -> bool:
+        """Whether the strategy has used `rng` or `random_bytes`."""
+        return self._draws > 0
+
+    def _take_seed(self) -> bytes:
         if not self._secret:
             raise LookupError("an earlier release started this round without a secret; repeat it")
-        key = hashlib.sha256(f"{self._secret} {self.offset} {self.name}".encode()).digest()
-        return np.random.Generator(np.random.Philox(key=int.from_bytes(key[:16])))
+        self._draws += 1
+        return f"{self._secret} {self.offset} {self.name}".encode()
 
     @cached_property
     def weights(self) -> Floats:

@@ -1,0 +1,67 @@
+"""The example strategy for differential privacy per device."""
+
+from pathlib import Path
+from runpy import run_path
+
+import numpy as np
+import pytest
+from roost.coordinator.core.strategies import Block
+
+EXAMPLE = run_path(str(Path(__file__).parents[2] / "examples/strategies/server/devicedp.py"))
+DeviceDp = EXAMPLE["DeviceDp"]
+
+
+@pytest.mark.parametrize(
+    ("epsilon", "delta", "rounds"), [(8.0, 1e-5, 10), (3.0, 1e-5, 10), (1.0, 1e-7, 200)]
+)
+def test_epsilon_matches_the_renyi_accountant_and_is_not_below_the_tightest(epsilon, delta, rounds):
+    dp = pytest.importorskip("dp_accounting")
+    noise = DeviceDp(epsilon=epsilon, delta=delta, rounds=rounds).noise
+    renyi = dp.rdp.RdpAccountant().compose(dp.GaussianDpEvent(noise), rounds).get_epsilon(delta)
+    assert epsilon == pytest.approx(renyi, rel=0.03)
+    assert epsilon >= dp.get_epsilon_gaussian(noise / rounds**0.5, delta)
+
+
+@pytest.mark.parametrize("size", [0.01, 1e6])
+def test_one_device_moves_the_model_by_at_most_the_clipping_norm(size):
+    """Its sample count has no effect. The noise is the same, because the secret is."""
+    base, *others = np.random.default_rng(0).normal(size=(4, 100))
+    strategy, weights = DeviceDp(clip=0.5), [1, 1, 1, 10**9]
+    without = strategy.combine(base, [*others, base], weights)
+    moved = strategy.combine(base, [*others, base + size], weights) - without
+    assert np.linalg.norm(moved) == pytest.approx(min(0.5, 10 * size) / 4)
+
+
+def test_the_noise_is_normal_with_the_calibrated_deviation():
+    strategy, zeros = DeviceDp(clip=2.0), np.zeros(200_000)
+    first, second = (strategy.combine(zeros, [zeros] * 4, rounds=n) for n in (1, 2))
+    noise = first / (strategy.noise * 2.0 / 4)
+    moments = [np.mean(noise**power) for power in (1, 2, 3, 4)]
+    assert moments == pytest.approx([0, 1, 0, 3], abs=0.05)
+    assert abs(np.corrcoef(first, second)[0, 1]) < 0.01
+
+
+def test_random_bytes_differ_between_draws_blocks_and_secrets_and_can_be_replayed():
+    def draw_twice(secret, offset=0):
+        block = Block(1, list, list, [1], secret=secret)
+        block.offset = offset
+        return block.random_bytes(16), block.random_bytes(16)
+
+    assert draw_twice("a") == draw_twice("a")
+    assert len({*draw_twice("a"), *draw_twice("a", 1), *draw_twice("b")}) == 6
+
+
+def test_the_budget_lasts_for_exactly_its_rounds_and_the_advice_extends_it():
+    state = {}
+
+    def train(**settings):
+        DeviceDp(**settings).combine([0.0], [[1.0]], state=state)
+        state["spend"] = state["spend"].astype(np.float32)  # As for a float32 model.
+
+    for _ in range(10):
+        train()
+    for rounds in (10, 20):
+        with pytest.raises(ValueError, match="set a larger epsilon"):
+            train(rounds=rounds)
+    for _ in range(10):
+        train(epsilon=12.5, rounds=20)
