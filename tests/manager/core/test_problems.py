@@ -243,3 +243,16 @@ def test_an_offline_device_is_listed_after_a_minute_and_alerted_only_once(site):
     site.presence("roof", boot_id="b2")
     site.run(10)
     assert site.listed == []
+
+
+def test_a_manager_that_was_frozen_does_not_report_its_devices_as_offline(site):
+    """Regression: its overdue check ran before it had received their heartbeats."""
+    site.add("ab")
+    site.run(1200)
+    site.at += 2 * AFTER_S
+    site.wait(0)
+    assert (site.listed, site.alerts) == ([], [])
+    site.online = "a"
+    site.run(60)
+    site.run(10)
+    assert (site.listed, len(site.alerts)) == (["device_offline b: is offline"], 1)

@@ -91,6 +91,7 @@ class ManagerCore:
         BINDINGS,
         PROPLET,
         LINK,
+        proplet_records.CHECK_DUE,
         QUEUE,
         QUEUED,
         RANK,

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
+from roost.chassis.pending_changes import Kind
 from roost.chassis.wall_time import ClockSteps
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import IndexLabels
@@ -33,6 +34,9 @@ TIMER: Final = "known"
 CHECK_INTERVAL_S: Final = 60.0
 SILENT_S: Final = 60.0
 """Silence that marks a proplet offline. Longer than a lease, to outlast a broker restart."""
+_STALL_S: Final = 15.0
+"""A check this late shows that the manager was suspended, and received nothing meanwhile."""
+CHECK_DUE: Final[Kind[float]] = Kind("silence_check_due")
 CHECKPOINT_INTERVAL_S: Final = 600.0
 DUPLICATE_ID_FLAG_S: Final = 180.0
 """How long a duplicate id stays flagged. Two running duplicates alternate within seconds."""
@@ -165,7 +169,11 @@ def check_silent_proplets(changes: ManagerChanges, at: float, heard_at: float) -
         at: The current time.
         heard_at: The time up to which proplet messages have been processed.
     """
+    was_suspended = at - (changes.get(CHECK_DUE, SINGLETON_ID) or at) >= _STALL_S
     schedule_silence_check(changes, at)
+    if was_suspended:
+        changes.put(CHECK_DUE, SINGLETON_ID, None)  # The next check runs, however late it is.
+        return
     if not changes.link.up:
         return  # silence is meaningless without a broker connection
     for id_, known in list(changes.all(KNOWN_PROPLET).items()):
@@ -181,6 +189,7 @@ def check_silent_proplets(changes: ManagerChanges, at: float, heard_at: float) -
 
 def schedule_silence_check(changes: ManagerChanges, at: float) -> None:
     """Schedule the next check for silent proplets."""
+    changes.put(CHECK_DUE, SINGLETON_ID, at + CHECK_INTERVAL_S)
     changes.emit(SetTimer(TIMER, at + CHECK_INTERVAL_S, durable=False))
 
 
