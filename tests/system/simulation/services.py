@@ -35,6 +35,7 @@ from roost.proplet.core.handle import PropletCore
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.runtimes import SUMS
+from roost.sum_server import __main__ as sum_server
 
 from .adapters import MemoryFiles, MemoryModels, MemorySpool
 from .devices import Guest, SimExecutor, SimOutputs
@@ -64,7 +65,16 @@ def in_memory() -> Iterator[None]:
             stack.enter_context(patch.object(module, name, stand_in))
         for module in (fetcher, inbox):
             stack.enter_context(patch.object(module, "queue", queues))
+        # Their real threads would check the real machine, at times that no seed determines.
+        for module in (manager, coordinator):
+            stack.enter_context(patch.object(module, "monitor_host", _idle_component))
+        for module in (manager, coordinator, model_server, sum_server):
+            stack.enter_context(patch.object(module, "HeartbeatSender", _idle_component))
         yield
+
+
+def _idle_component(*_args: Any, **_options: Any) -> BackgroundComponent:
+    return BackgroundComponent()
 
 
 def context_of(process: Process, name: str, will: Publish | None = None) -> ServiceContext:
@@ -90,6 +100,7 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
         "files": LOCAL_FILES,
         "refresh_ca": lambda: None,
         "subscribe_states": lambda _topics: None,
+        "is_stop_requested": lambda: False,
     }
     return ServiceContext(**{field.name: known[field.name] for field in fields(ServiceContext)})
 
@@ -129,8 +140,6 @@ def build_manager(process: Process) -> ServiceComponents:
     with (
         patch.object(manager, "forwarding_session", forwarding_session),
         patch.object(manager, "DirectoryService", _UnthreadedDirectory),
-        # Its real threads would check the real machine, at times that no seed determines.
-        patch.object(manager, "monitor_host", lambda *_: BackgroundComponent()),
     ):
         return manager.build(context, _MANAGER, BINDINGS)
 
