@@ -51,7 +51,7 @@ def test_a_wrong_clock_is_a_problem_until_it_is_nearly_right(site):
 
 
 def test_a_heartbeat_that_waited_at_the_broker_is_no_wrong_clock(site):
-    report_clocks(site, 60, a=-600)
+    report_clocks(site, 60, a=-600, unknown=-600)
     assert site.listed == []
 
 
