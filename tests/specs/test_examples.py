@@ -32,7 +32,7 @@ def tasks_of(rule: LaunchRule, message: str) -> list[TaskRequest]:
 
 def test_binding_example_is_valid() -> None:
     """BIND-001, BIND-002."""
-    text, *_ = blocks(WORKLOADS, "toml")
+    (text,) = (block for block in blocks(WORKLOADS, "toml") if "texts/+" in block)
     bindings = check([read_binding("shelf.toml", text.encode())])
     assert [rule.topic for rule in bindings.launches] == ["texts/+"]
     assert [str(rule) for rule in bindings.forwards] == ["shelves/+/counts/+ -> dashboard/counts"]
@@ -54,7 +54,7 @@ def test_service_example_is_valid() -> None:
 
 def test_example_message_launches_the_documented_task() -> None:
     """BIND-020."""
-    text, *_ = blocks(WORKLOADS, "toml")
+    (text,) = (block for block in blocks(WORKLOADS, "toml") if "texts/+" in block)
     rule = check([read_binding("shelf.toml", text.encode())]).launches[0]
     page = WORKLOADS.read_text()
     (message,) = re.findall(r"mosquitto_pub .*?-t texts/fiction -m '({.*?})'", page, re.DOTALL)

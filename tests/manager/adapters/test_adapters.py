@@ -76,7 +76,7 @@ class Applied:
         self.told: list[Any] = []
         self._problem = problem
 
-    def apply(self, wanted: Iterable[Any], gone: Iterable[str] = ()) -> Any:
+    def apply(self, wanted: Iterable[Any], gone: Iterable[str] = (), _live: Any = ()) -> Any:
         """Note it."""
         self.told.append((list(wanted), list(gone)))
         return self._problem
@@ -127,6 +127,7 @@ def test_build_wires_every_effect_and_posts_bindings_first(tmp_path: Path) -> No
         stopping=threading.Event(),
         metrics=Metrics(),
         subscribe_requests=lambda topics: pytest.fail(str(topics)),
+        subscribe_live=lambda topics: pytest.fail(str(topics)),
     )
     settings = ManagerSettings(workloads=tmp_path, broker="mqtt://127.0.0.1:1")
     wiring = build(context, settings, bindings)

@@ -177,7 +177,7 @@ def test_non_utf8_file_is_rejected_with_the_line_number() -> None:
         ("a/+b", "+ must be a whole level"),
         ("a/#/b", "# must be the whole last level"),
         ("a/b#", "# must be the whole last level"),
-        ("a/#", "# is not allowed; use +"),
+        ("#", "is reserved for Roost"),
         ("$SYS/x", "start with $"),
         ("$share/g/x", "start with $"),
         ("a\\u0000", "characters that MQTT does not allow"),

@@ -218,7 +218,9 @@ def test_readme_blocks_run_in_sequence(reader: Reader) -> None:
     assert '"words":6' in reader.run("word count")
     assert '"distinct":4' in reader.run("new workload")
     shelf, *_ = re.findall(
-        r"```toml\n(.*?)```", (ROOT / "docs/guides/tasks/workloads.md").read_text(), re.DOTALL
+        r"shelf.toml`:\n\n```toml\n(.*?)```",
+        (ROOT / "docs/guides/tasks/workloads.md").read_text(),
+        re.DOTALL,
     )
     (reader.home / "workloads/shelf.toml").write_text(shelf)
     assert '"distinct":4' in reader.run("shelf")

@@ -87,6 +87,7 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
         "clock": process.clock,
         "rng": Random(process.rng.getrandbits(64)),
         "post": process.post,
+        "subscribe_live": lambda names: process.runner.subscribe_live(names),  # noqa: PLW0108
         "subscribe_requests": lambda names: process.runner.subscribe(names, names),
         "stopping": threading.Event(),
         "trouble": lambda: None,

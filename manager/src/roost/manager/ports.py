@@ -14,8 +14,11 @@ class ForwarderPort(Protocol):
 class LaunchSubscriptionsPort(Protocol):
     """The subscriptions for launch rules."""
 
-    def apply(self, topics: Iterable[str], gone: Iterable[str] = ()) -> str | None:
+    def apply(
+        self, topics: Iterable[str], gone: Iterable[str] = (), live: Iterable[str] = ()
+    ) -> str | None:
         """Subscribe to the launch rules' topic filters, and unsubscribe from obsolete ones.
 
-        Other launch filters and those in ``gone`` are obsolete. Return an error message, or None.
+        Other launch filters and those in ``gone`` are obsolete. ``live`` is the subset whose
+        messages are readings rather than requests. Return an error message, or None.
         """

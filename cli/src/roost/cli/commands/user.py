@@ -60,7 +60,8 @@ def add(call: CommandContext, name: str, role: str, folder: Path | None) -> None
         text += ". The password is also the token for the dashboard and the REST API"
     if kind is Role.SENSOR:
         text += (
-            ". It may publish on the topics that the streams of workload bindings read. In the "
+            ". It may publish on the topics that the streams of workload bindings read, and on "
+            "launch topics whose binding sets `sensor`. In the "
             f"OwnTracks app, set the user, password and topic {site.prefix}owntracks/{name}/PHONE, "
             "where PHONE is the phone's name in `roost device phone list`, and start the bridge "
             "with ROOST_OWNTRACKS=true"

@@ -31,6 +31,7 @@ class ReceivedMessage:
         expiry_s: The remaining lifetime in seconds, or None if it does not expire.
         requester: The user who sent a request, once `resolve_requester` has found one.
         is_redelivery: Whether the broker may have delivered it before (the DUP flag).
+        packet_id: The MQTT packet identifier, which a redelivery repeats; None at QoS 0.
     """
 
     topic: str
@@ -43,6 +44,7 @@ class ReceivedMessage:
     expiry_s: float | None = None
     requester: Requester | None = None
     is_redelivery: bool = field(default=False, compare=False)
+    packet_id: int | None = field(default=None, compare=False)
 
     def property(self, name: str) -> str | None:
         """Return the value of the last user property with this name, or None."""

@@ -101,6 +101,7 @@ class ServiceContext:
         refresh_ca: Fetches the site's CA, in case it has been renewed.
         subscribe_states: Subscribes to more retained topics, whose messages go to ``decode``.
         is_stop_requested: Returns whether SIGTERM or SIGINT is the cause of the shutdown.
+        subscribe_live: Subscribes to more filters like ``ServiceComponents.live_filters``.
     """
 
     session: Session
@@ -123,6 +124,7 @@ class ServiceContext:
     refresh_ca: Callable[[], object] = lambda: None
     subscribe_states: Callable[[Sequence[str]], None] = lambda _names: None
     is_stop_requested: Callable[[], bool] = lambda: False
+    subscribe_live: Callable[[Sequence[str]], None] = lambda _names: None
 
     @cached_property
     def blob_server(self) -> BlobServer:
@@ -140,6 +142,7 @@ class ServiceComponents:
         subscriptions: The MQTT filters whose messages go to ``decode``.
         request_filters: The subset that carries requests. ``decode`` sees their retain flag as
             published.
+        live_filters: Further filters for ``decode``, without the broker's stored retained messages.
         performers: The function for each of the core's own effect types.
         workers: The maximum number of concurrent service effects.
         background: Components started before connecting to the broker and stopped at shutdown.
@@ -159,6 +162,7 @@ class ServiceComponents:
     background: Sequence["BackgroundComponent"] = ()
     before_commit: Callable[[], None] = lambda: None
     user_requests: Sequence[str] = ()
+    live_filters: Sequence[str] = ()
     auditor: Auditor | None = None
     topics: Sequence[Topic] = ()
     problems: ProblemSource | None = None
@@ -354,6 +358,7 @@ class _Process:
         runner.subscribe(
             [*wiring.subscriptions, *attributed], [*wiring.request_filters, *attributed]
         )
+        runner.subscribe_live(wiring.live_filters)
         place = f"{socket.gethostname()}:{self._settings.state_dir.absolute()}"[:MAX_LOCATION_CHARS]
         level = self._settings.log_level
         LogLevelController(
@@ -431,6 +436,7 @@ class _Process:
             rng=self._rng,
             post=lambda event: self._require_runner().post(event),
             subscribe_requests=lambda names: self._require_runner().subscribe(names, names),
+            subscribe_live=lambda names: self._require_runner().subscribe_live(names),
             subscribe_states=lambda names: self._require_runner().subscribe(names, ()),
             stopping=self._stopping,
             refresh_ca=self._ca_watcher.refresh,

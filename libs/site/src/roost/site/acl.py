@@ -174,8 +174,13 @@ def user_permissions(
         for name in members:
             users[name] = _requester_permissions(Requester(role, name), user_prefix, workloads)
     users |= {name: _viewer_permissions(user_prefix + name) for name in viewers}
-    readings, reserved = sensor_rules(workloads, (topic.filter for topic in _ALL_TOPICS))
+    named = {item.user for item in workloads.sensor_launches}
+    rules = {
+        user: sensor_rules(workloads, (topic.filter for topic in _ALL_TOPICS), user)
+        for user in (None, *named)
+    }
     for name in sensors:
+        readings, reserved = rules[name if name in named else None]
         own = [topic.replace(USER, name) for topic in readings]
         users[name] = Permissions(write=[_owntracks_of(name), *own], deny=reserved)
     names, device = list(proplets), proplet_permissions(workloads)

@@ -1,5 +1,6 @@
 """The manager's audit records: requests, scheduled runs, and the devices and outcomes of tasks."""
 
+import hashlib
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
@@ -18,7 +19,9 @@ from roost.chassis.audit import (
     root_id,
 )
 from roost.chassis.core import Decision, StateView
+from roost.chassis.effects import Note
 from roost.chassis.received_message import ReceivedMessage
+from roost.manager.core.changes import BINDINGS
 from roost.manager.core.events import LaunchDecided, RequestReceived
 from roost.manager.core.schedule_planning import Schedule
 from roost.manager.core.states import (
@@ -27,6 +30,7 @@ from roost.manager.core.states import (
     LAUNCH,
     REQUEST,
     SCHEDULE,
+    SINGLETON_ID,
     TASK,
     UPDATE,
     WAITING,
@@ -69,9 +73,25 @@ def audit(
             entries.append(_launch_entry(request, id_.rpartition(" ")[2], state.sha256, decision))
         elif kind == SCHEDULE:
             entries += _run_entries(before.get(SCHEDULE, id_), state)
-    if request is not None and not entries:
+    if request is not None and not entries and (key := _accepted_key(decision)) is not None:
+        # A numbered launch has no launch record.
+        entry = _launch_entry(request, key, hashlib.sha256(request.payload).hexdigest(), decision)
+        entries += () if _is_routine_reading(request, entry, before) else (entry,)
+    elif request is not None and not entries:
         entries += _request_entries(request, decision)
     return entries + tasks
+
+
+def _accepted_key(decision: Decision) -> str | None:
+    """Return the key of the launch that a decision accepts, or None if it accepts none."""
+    notes = (effect for effect in decision.effects if isinstance(effect, Note))
+    return next((dict(n.fields)["key"] for n in notes if n.event == "launch.accepted"), None)
+
+
+def _is_routine_reading(received: ReceivedMessage, entry: AuditEntry, before: StateView) -> bool:
+    """Return whether a numbered launch names no user, reads no dataset and chose no program."""
+    rule = before.get(BINDINGS, SINGLETON_ID).find_launch_rule(received.topic)
+    return received.requester is None and not entry.mounts and rule.has_fixed_image
 
 
 def _released_request(event: Any, before: StateView) -> ReceivedMessage | None:

@@ -96,6 +96,8 @@ def _request(
         received.response_topic,
         received.correlation,
         received.requester,
+        received.packet_id,
+        received.is_redelivery,
     )
 
 

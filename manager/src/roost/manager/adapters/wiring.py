@@ -119,7 +119,11 @@ def build(
     # Apply the rules before connecting: queued messages without a matching rule are dropped.
     forwarder.apply([(rule.source, rule.to) for rule in bindings.forwards])
     topics = [rule.topic for rule in bindings.launches]
-    launches = LaunchSubscriptions(context.session, context.subscribe_requests, topics)
+    live = bindings.every_message_topics
+    requests = [topic for topic in topics if topic not in live]
+    launches = LaunchSubscriptions(
+        context.session, context.subscribe_requests, topics, context.subscribe_live, live
+    )
     folder = WorkloadsFolder(settings.binding_layers, bindings, launches, forwarder, context.clock)
     images = ImageCache(
         settings.state_dir / "images",
@@ -155,8 +159,9 @@ def build(
             start_window=settings.start_window,
         ),
         decode=directory.decode,
-        subscriptions=[*(topic.filter for topic in CONTROL), FLEET_QUERY.filter, *topics],
-        request_filters=[*control, *topics],
+        subscriptions=[*(topic.filter for topic in CONTROL), FLEET_QUERY.filter, *requests],
+        request_filters=[*control, *requests],
+        live_filters=live,
         user_requests=[*(topic.filter for topic in CONTROL if OPERATOR in topic.writers), *topics],
         auditor=audit,
         performers={

@@ -41,7 +41,9 @@ class WorkloadsFolder:
         """
         latest = self._latest
         topics = [rule.topic for rule in latest.launches]
-        launch_problem = self._launches.apply(topics, effect.launches_gone)
+        launch_problem = self._launches.apply(
+            topics, effect.launches_gone, latest.every_message_topics
+        )
         pairs = [(rule.source, rule.to) for rule in latest.forwards]
         problem = self._forwards.apply(pairs, effect.forwards_gone) or launch_problem
         return (BindingsApplied(self._clock(), effect.reload_id, problem),)

@@ -25,6 +25,8 @@ class RequestReceived:
         response_topic: The topic on which the sender expects a reply.
         correlation: The correlation data to include in the reply.
         requester: The user who sent it, or None if it is anonymous.
+        packet_id: The MQTT packet identifier, or None at QoS 0.
+        is_redelivery: Whether the broker may have delivered the message before.
     """
 
     at: float
@@ -34,6 +36,8 @@ class RequestReceived:
     response_topic: str | None = None
     correlation: bytes | None = None
     requester: Requester | None = None
+    packet_id: int | None = None
+    is_redelivery: bool = False
 
 
 @dataclass(frozen=True, slots=True)

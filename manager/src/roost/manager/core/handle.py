@@ -52,6 +52,7 @@ from roost.manager.core.handlers import (
     held_launches,
     image_results,
     late_rollbacks,
+    numbered_launches,
     removed_proplets,
     requests,
     rolling_updates,
@@ -147,6 +148,7 @@ class ManagerCore:
         status.count_changes(changes, event.at)
         start_requests.send_deferred_starts(changes, view.all(DEFERRED_START), event.at)
         task_blobs.store_new(changes)
+        numbered_launches.forget_older_tasks(changes)
         if changes.count(ENDED) > MAX_ENDED + PRUNE_SLACK:
             _prune(changes, event.at)
         return changes.decision()
@@ -215,6 +217,8 @@ def _on_timer(changes: ManagerChanges, event: TimerFired) -> None:
         task_blobs.sync_all(changes)
     elif event.key == workloads_state.TIMER:
         workloads_state.publish(changes, event.at)
+    elif event.key == numbered_launches.TIMER:
+        numbered_launches.expire_receipts(changes, event.at, heard_at)
     elif event.key == schedules.TIMER:
         schedules.run_due(changes, event.at)
     else:

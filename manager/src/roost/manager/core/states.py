@@ -35,7 +35,11 @@ WAITING: Final[Kind["WaitingTask"]] = Kind("waiting")
 """The tasks that wait for others to end."""
 LAUNCH: Final[Kind["LaunchRecord"]] = Kind("launch")
 SERIES: Final[Kind["LaunchSeries"]] = Kind("series")
-"""The stored launches of each series of transient launches."""
+"""The stored launches of each series of transient or numbered launches."""
+LAUNCH_NUMBER: Final[Kind[int]] = Kind("launch_number")
+"""The number of the latest launch by a rule with ``every_message``."""
+RECEIPT: Final[Kind["DeliveryReceipt"]] = Kind("receipt")
+"""The recent messages that such rules launched, by MQTT packet id."""
 SCHEDULE: Final[Kind[Schedule]] = Kind("schedule")
 UPDATE: Final[Kind[RollingUpdate]] = Kind("update")
 WORKLOADS: Final[Kind["WorkloadsRecord"]] = Kind("workloads")
@@ -105,17 +109,32 @@ class LaunchRecord:
         at: The time of the launch.
         tasks: The number of tasks launched.
         stays_up: Whether it launched a service, whose id can be reused after it ends.
+        topic: The message's topic if the rule's templates use it, and otherwise None.
     """
 
     sha256: str
     at: float
     tasks: int
     stays_up: bool = False
+    topic: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryReceipt:
+    """The record that a message without an id has launched, used to recognize its redelivery.
+
+    Attributes:
+        sha256: Digest of the message's topic and payload.
+        at: The time of the launch.
+    """
+
+    sha256: str
+    at: float
 
 
 @dataclass(frozen=True, slots=True)
 class LaunchSeries:
-    """The transient launches whose keys differ only in their last part.
+    """The transient or numbered launches whose keys differ only in their last part.
 
     Attributes:
         launches: The id of each stored launch record with its task ids, oldest first.
@@ -405,6 +424,8 @@ STORED_KINDS: Final[Mapping[str, type[Any]]] = {
     WAITING: WaitingTask,
     LAUNCH: LaunchRecord,
     SERIES: LaunchSeries,
+    LAUNCH_NUMBER: int,
+    RECEIPT: DeliveryReceipt,
     SCHEDULE: Schedule,
     UPDATE: RollingUpdate,
     WORKLOADS: WorkloadsRecord,

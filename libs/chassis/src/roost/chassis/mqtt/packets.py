@@ -161,4 +161,5 @@ def from_paho_message(message: paho.MQTTMessage, prefix: str) -> ReceivedMessage
         response_topic=response.removeprefix(prefix) if response else None,
         expiry_s=getattr(properties, "MessageExpiryInterval", None),
         is_redelivery=bool(message.dup),
+        packet_id=message.mid if message.qos else None,
     )

@@ -136,6 +136,11 @@ class Runner:
             as_published = topic_filter in request_filters
             self._session.subscribe(topic_filter, self.receive, as_published=as_published)
 
+    def subscribe_live(self, topic_filters: Iterable[str]) -> None:
+        """Subscribe to new messages, even if their sender retains them, but not to stored ones."""
+        for topic_filter in topic_filters:
+            self._session.subscribe(topic_filter, self.receive, retained=False)
+
     def post(self, event: Any) -> None:
         """Queue an event for the core. Thread-safe."""
         self._queue.put(InternalEvent(event))

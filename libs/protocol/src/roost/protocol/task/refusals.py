@@ -9,7 +9,9 @@ LAUNCH_FIELD: Final = Refusal(
 )
 LAUNCH_TASK: Final = Refusal(202, "launch_task", "Send a task request that matches the schema.")
 LAUNCH_KEY_REUSED: Final = Refusal(
-    203, "launch_key_reused", "Use a new id; the first launch with this id remains in effect."
+    203,
+    "launch_key_reused",
+    "Use a new id, or a binding with `every_message`; the first launch remains in effect.",
 )
 LAUNCH_LIST: Final = Refusal(204, "launch_list", "Send a non-empty list of distinct ids.")
 UNKNOWN_TASK: Final = Refusal(205, "unknown_task", "Check the id with `roost task list`.")

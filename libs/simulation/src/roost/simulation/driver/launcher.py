@@ -126,7 +126,7 @@ class TaskLauncher:
         with self._bus.reporting_failure(), self._lock:
             rule = self._bindings.find_launch_rule(received.topic)
             assert rule is not None
-            message = read_launch_message(rule, received.payload)
+            message = read_launch_message(rule, received.payload, received.topic)
             sha256 = hashlib.sha256(received.payload).hexdigest()
             launch = Launch(topic=received.topic, sha256=sha256, key=message.key)
             requests = self._sums.order(message.key, list(expand_launch_message(rule, message)))

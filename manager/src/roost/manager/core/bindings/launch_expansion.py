@@ -2,11 +2,13 @@
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from pydantic import ValidationError
+from roost.manager.core.bindings.message_fields import fields_read_by, variables_read_by
+from roost.manager.core.bindings.message_variables import PAYLOAD, text_to_id, topic_variables
 from roost.manager.core.bindings.model import LaunchRule, Node, TemplateObject, TemplateScalar
 from roost.manager.core.bindings.string_templates import (
     Template,
@@ -20,10 +22,14 @@ from roost.protocol.task.request import Restart, TaskRequest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH, derive_id
 from roost.wire.json import RawJsonNumber, dump_compact, read_object, value_to_text
 from roost.wire.message import summarize_validation_error
-from roost.wire.refusal import TOO_LARGE, RejectedError
+from roost.wire.refusal import MALFORMED, TOO_LARGE, RejectedError
 
 MAX_TASKS: Final = 10_000
 MAX_EXPANDED_BYTES: Final = 64 * 1024 * 1024
+NO_ID_HINT: Final = (
+    "if the messages have no unique id, set every_message = true in the binding; "
+    "its key can use the topic's first wildcard as {$1}"
+)
 _RANGE_BYTES: Final = 80
 """The approximate encoded size of a range in a sum's thresholds, apart from its label."""
 _ID: Final = re.compile(ID_PATTERN)
@@ -38,27 +44,57 @@ class LaunchMessage:
 
     Attributes:
         key: The launch's idempotency key.
-        fields: All fields of the message.
+        fields: All fields of the message; empty if the rule reads none.
+        variables: The values of the message variables that the rule reads.
     """
 
     key: str
     fields: dict[str, Any]
+    variables: dict[str, str] = field(default_factory=dict)
 
 
-def read_launch_message(rule: LaunchRule, payload: bytes) -> LaunchMessage:
+def read_launch_message(
+    rule: LaunchRule, payload: bytes, topic: str | None = None, number: int | None = None
+) -> LaunchMessage:
     """Parse a launch message and compute its idempotency key, without building its tasks yet.
+
+    Args:
+        rule: The rule that matches the message.
+        payload: The message's payload.
+        topic: The message's topic, without prefix or attribution. None means the rule's topic.
+        number: The launch number to append to the key, or None if the key alone is unique.
 
     Raises:
         RejectedError: If the message or key is invalid (malformed, launch_field or launch_task).
     """
-    message = read_object(payload)
-    _refuse_empty_key(rule.key, message)
-    key = render_template(rule.key, TemplateContext(message, dict(rule.defaults)))
-    if _KEY.fullmatch(key) is None or len(key) > MAX_DERIVED_LENGTH:
+    message = read_object(payload) if fields_read_by(rule) else {}
+    variables = _read_variables(rule, topic or rule.topic, payload)
+    values = message | {name: text_to_id(text) for name, text in variables.items()}
+    _refuse_empty_key(rule.key, values)
+    key = render_template(rule.key, TemplateContext(values, dict(rule.defaults)))
+    if number is not None:
+        key = derive_id(key, str(number))
+    if not is_valid_key(key):
         raise RejectedError(
             LAUNCH_TASK, f"the key {key[:80]!r} ({rule.key.where}) is not a valid id"
         )
-    return LaunchMessage(key, message)
+    return LaunchMessage(key, message, variables)
+
+
+def is_valid_key(key: str) -> bool:
+    """Return whether a launch key is an id or a derived id."""
+    return _KEY.fullmatch(key) is not None and len(key) <= MAX_DERIVED_LENGTH
+
+
+def _read_variables(rule: LaunchRule, topic: str, payload: bytes) -> dict[str, str]:
+    names, values = variables_read_by(rule), topic_variables(rule.topic, topic)
+    if PAYLOAD in names:
+        try:
+            values[PAYLOAD] = payload.decode()
+        except UnicodeDecodeError as error:
+            text = f"byte {error.start} is not UTF-8, and {{{PAYLOAD}}} ({rule.where}) needs text"
+            raise RejectedError(MALFORMED, text) from None
+    return {name: values[name] for name in names}
 
 
 def _refuse_empty_key(key: Template, message: dict[str, Any]) -> None:
@@ -80,7 +116,7 @@ def expand_launch_message(rule: LaunchRule, message: LaunchMessage) -> Iterator[
         RejectedError: If expansion fails (too_large, launch_field, launch_list or launch_task).
     """
     try:
-        yield from _bounded(_requests(rule, message.key, message.fields))
+        yield from _bounded(_requests(rule, message.key, message.fields | message.variables))
     except RejectedError as error:
         raise RejectedError(error.refusal, f"launch '{message.key}': {error.detail}") from error
 

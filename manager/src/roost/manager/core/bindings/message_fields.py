@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 
+from roost.manager.core.bindings.message_variables import is_variable
 from roost.manager.core.bindings.model import (
     LaunchRule,
     Node,
@@ -16,7 +17,12 @@ from roost.wire.spelling import FieldTree, find_near_miss
 
 def fields_read_by(rule: LaunchRule) -> FieldTree:
     """Return the fields that a rule reads. An object that it passes on whole may hold anything."""
-    return _tree(_paths_read_by(rule))
+    return _tree(path for path in _paths_read_by(rule) if not is_variable(path))
+
+
+def variables_read_by(rule: LaunchRule) -> set[str]:
+    """Return the message variables that a rule reads, such as ``$1``."""
+    return set(filter(is_variable, _paths_read_by(rule)))
 
 
 def find_misspelled_defaults(rule: LaunchRule) -> Iterator[tuple[str, str]]:

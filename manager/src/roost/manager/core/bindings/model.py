@@ -166,8 +166,8 @@ class LaunchRule:
     """A rule that launches tasks for messages on a topic.
 
     Attributes:
-        topic: The topic filter; levels may be ``+``.
-        key: The idempotency key: each key launches only once, ever.
+        topic: The topic filter; it may have wildcards.
+        key: The idempotency key: each key launches only once, ever, unless `every_message` is set.
         for_each: A field with a list of ids, to launch one task per id; None for a single task.
         defaults: Default values of optional message fields.
         task: The task request template.
@@ -176,6 +176,9 @@ class LaunchRule:
         confirm_charges: Whether a launch waits for an announced consumer's decision, and its
             tasks for devices with a privacy budget await a confirmation.
         transient: Whether its launches form series, of which only the latest are stored.
+        every_message: Whether each message launches, under its key and a new number.
+        sensor: The sensor user who may publish on the topic: a name, or the variable of the
+            wildcard that holds each sensor's name. None if no sensor may.
     """
 
     topic: str
@@ -187,6 +190,14 @@ class LaunchRule:
     rejections: tuple[LaunchRejectionRule, ...] = ()
     confirm_charges: bool = False
     transient: bool = False
+    every_message: bool = False
+    sensor: str | None = None
+
+    @property
+    def has_fixed_image(self) -> bool:
+        """Whether the binding names the task's image, so that no message can choose it."""
+        image = self.task.get("image")
+        return not (isinstance(image, TemplateScalar) and image.template.fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,6 +294,11 @@ class Bindings:
     def launches(self) -> tuple[LaunchRule, ...]:
         """The launch rules of all files."""
         return tuple(rule for binding in self.files for rule in binding.launches)
+
+    @property
+    def every_message_topics(self) -> tuple[str, ...]:
+        """The topic filters of the launch rules with ``every_message``."""
+        return tuple(rule.topic for rule in self.launches if rule.every_message)
 
     @property
     def forwards(self) -> tuple[ForwardRule, ...]:

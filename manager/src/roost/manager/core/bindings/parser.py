@@ -6,8 +6,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from roost.chassis.toml import Path, find_line
-from roost.manager.core.bindings.launch_expansion import encode_service_request
+from roost.manager.core.bindings.launch_expansion import NO_ID_HINT, encode_service_request
 from roost.manager.core.bindings.message_fields import find_misspelled_defaults
+from roost.manager.core.bindings.message_variables import wildcard_positions
 from roost.manager.core.bindings.model import (
     Binding,
     BindingProblem,
@@ -27,6 +28,7 @@ from roost.manager.core.bindings.source import BindingSource
 from roost.manager.core.bindings.string_templates import (
     Template,
     TemplateError,
+    is_field_or_variable,
     is_valid_field_name,
     parse,
 )
@@ -50,6 +52,8 @@ _LAUNCH_KEYS: Final = (
     "reject",
     "confirm_charges",
     "transient",
+    "every_message",
+    "sensor",
 )
 _FORWARD_KEYS: Final = ("from", "to")
 _REPLACED: Final = ("task_id", "v")
@@ -181,7 +185,7 @@ def _typos(source: BindingSource, launches: Iterable[LaunchRule]) -> Iterator[Bi
 def _is_condition(item: tuple[str, Any]) -> bool:
     name, patterns = item
     is_list = isinstance(patterns, list) and all(isinstance(text, str) for text in patterns)
-    return is_valid_field_name(name) and is_list and bool(patterns)
+    return is_field_or_variable(name) and is_list and bool(patterns)
 
 
 @dataclass
@@ -253,9 +257,11 @@ class _Reader:
     def launch(self, path: Path, table: Mapping[str, Any]) -> LaunchRule:
         self.unknown_keys(table, _LAUNCH_KEYS, path)
         for_each = self._for_each(table, path)
+        topic = self.text(table, "topic", path)
+        every_message = self._flag(table, (*path, "every_message"))
         return LaunchRule(
-            topic=self.text(table, "topic", path),
-            key=self.template(self.text(table, "key", path), (*path, "key")),
+            topic=topic,
+            key=self._key(table, path, every_message=every_message),
             for_each=for_each,
             defaults=tuple(self._defaults(table.get("defaults", {}), "", (*path, "defaults"))),
             task=self._task(table.get("task"), (*path, "task")),
@@ -263,7 +269,33 @@ class _Reader:
             rejections=tuple(self._rejections(table.get("reject", []), (*path, "reject"))),
             confirm_charges=self._confirm_charges(table, (*path, "confirm_charges")),
             transient=self._flag(table, (*path, "transient")),
+            every_message=every_message,
+            sensor=self._sensor(table, path, topic),
         )
+
+    def _key(self, table: Mapping[str, Any], path: Path, *, every_message: bool) -> Template:
+        if "key" not in table:
+            self.add_problem(
+                (*path, "key"),
+                """'key' is missing; it names the tasks: write key = "{id}" for messages with a """
+                'unique id, or key = "NAME" and every_message = true',
+            )
+            return Template((), self.where(path))
+        key = self.template(self.text(table, "key", path), (*path, "key"))
+        return key if every_message else replace(key, missing_field_hint=NO_ID_HINT)
+
+    def _sensor(self, table: Mapping[str, Any], path: Path, topic: str) -> str | None:
+        if "sensor" not in table or not (text := self.text(table, "sensor", path)):
+            return None
+        for name, index in wildcard_positions(topic).items():
+            if text == f"{{{name}}}" and topic.split("/")[index] == "+":
+                return name
+        if not re.fullmatch(ID_PATTERN, text):
+            self.add_problem(
+                (*path, "sensor"),
+                "'sensor' must be a user's name, or a + of the topic such as {$1}",
+            )
+        return text
 
     def _flag(self, table: Mapping[str, Any], path: Path) -> bool:
         value = table.get(str(path[-1]), False)
@@ -394,7 +426,7 @@ class _Reader:
             self.add_problem(path, f'write it as {path[-1]} = {{ field = "text" }}')
             return
         for name, text in wanted.items():
-            if isinstance(text, str) and is_valid_field_name(name):
+            if isinstance(text, str) and is_field_or_variable(name):
                 yield TemplateCondition(self.template(f"{{{name}}}", (*path, name)), text, equal)
             else:
                 self.add_problem(

@@ -3,7 +3,8 @@
 Templates contain no code. A field is looked up in the triggering message, then in the binding's
 defaults, and formatted with ``roost.wire.json.value_to_text``. ``{a|b}`` is the first of these
 fields that the message has, or else the default of ``a``. Doubled braces are literal. Other syntax
-is rejected when the binding is read, and a missing field when the message arrives.
+is rejected when the binding is read, and a missing field when the message arrives. A variable such
+as ``$1`` (``message_variables``) can take the place of a field.
 """
 
 import dataclasses
@@ -12,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from roost.manager.core.bindings.message_variables import is_variable
 from roost.protocol.task.refusals import LAUNCH_FIELD
 from roost.wire.json import Json, value_to_text
 from roost.wire.refusal import RejectedError
@@ -21,6 +23,10 @@ _OF_EACH: Final = f"[{EACH}]"
 _COUNT: Final = "[count]"
 _NAME: Final = r"[A-Za-z_][A-Za-z0-9_-]*"
 _FIELD: Final = re.compile(rf"{_NAME}(?:\.{_NAME})*")
+VARIABLES_HINT: Final = (
+    "{$1} for the topic's first wildcard, {$topic} for the topic "
+    "or {$payload} for the whole message"
+)
 _TOKEN: Final = re.compile(r"\{\{|\}\}|\{[^{}]*\}|[{}]|[^{}]+")
 
 
@@ -50,10 +56,12 @@ class Template:
     Attributes:
         parts: Literal text and references, in order.
         where: ``file:line`` for messages.
+        missing_field_hint: The advice for a message that lacks one of the fields.
     """
 
     parts: tuple[str | FieldPlaceholder, ...]
     where: str
+    missing_field_hint: str = f"give it a default, or use {VARIABLES_HINT}"
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -116,15 +124,24 @@ def is_valid_field_name(name: str) -> bool:
     return _FIELD.fullmatch(name) is not None
 
 
+def is_field_or_variable(name: str) -> bool:
+    """Return whether ``name`` is a valid field name or a message variable, such as ``$1``."""
+    return is_valid_field_name(name) or is_variable(name)
+
+
 def _parse_placeholder(token: str) -> FieldPlaceholder:
     name = token[1:-1]
     first, *fallbacks = name.split("|")
-    names = (first.removesuffix(_OF_EACH), *fallbacks)
-    if fallbacks and all(is_valid_field_name(field) and field != EACH for field in names):
+    if is_variable(name):
+        return FieldPlaceholder(name)
+    is_first_valid = is_valid_field_name(base := first.removesuffix(_OF_EACH))
+    are_fallbacks_valid = bool(fallbacks) and all(map(is_field_or_variable, fallbacks))
+    if is_first_valid and are_fallbacks_valid and EACH not in (base, *fallbacks):
         return FieldPlaceholder(first, tuple(fallbacks))
     if not any(is_valid_field_name(name.removesuffix(suffix)) for suffix in (_OF_EACH, _COUNT)):
         raise TemplateError(
-            f"'{token}' is not a valid field name; use letters, digits, _ and - as in {{a.b}}"
+            f"'{token}' is not a valid field name; use letters, digits, _ and - as in {{a.b}}, "
+            f"or {VARIABLES_HINT}"
         )
     return FieldPlaceholder(name)
 
@@ -166,7 +183,8 @@ def _text_of(field: str, template: Template, source: TemplateContext) -> str:
         return value_to_text(value)
     if name in source.defaults:
         return source.defaults[name]
-    raise RejectedError(LAUNCH_FIELD, f"the field '{field}' is missing ({template.where} needs it)")
+    text = f"the field '{field}' is missing ({template.where} needs it)"
+    raise RejectedError(LAUNCH_FIELD, f"{text}; {template.missing_field_hint}")
 
 
 def _look_up(message: Mapping[str, Json], field: str, each: str | None) -> tuple[bool, Json]:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from roost.manager.core.bindings.message_variables import TOPIC, wildcard_positions
 from roost.manager.core.bindings.model import (
     Bindings,
     LaunchRule,
@@ -15,7 +16,7 @@ from roost.manager.core.bindings.model import (
     secure_sum_topics,
     stream_sources,
 )
-from roost.manager.core.bindings.string_templates import FieldPlaceholder, Template
+from roost.manager.core.bindings.string_templates import FieldPlaceholder
 from roost.manager.core.task.group import PROPLET_FIELD
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.stream_topics import SENSOR_FIELD, is_local
@@ -25,6 +26,23 @@ USER: Final = "%u"
 RESULTS: Final = f"outputs/{USER}/#"
 """Where a proplet may publish the output files of tasks that no binding describes."""
 _ANY: Final = "+"
+_PROPLET_MARK, _LEVEL_MARK, _LEVELS_MARK = "\0", "\1", "\2"
+"""Characters that stand for the proplet's id, for text within one level, and for several levels."""
+
+
+@dataclass(frozen=True, slots=True)
+class SensorLaunch:
+    """A launch topic on which sensors may publish.
+
+    Attributes:
+        launch: The launch rule's topic filter.
+        granted: The part of it that one sensor may write; ``%u`` is the sensor.
+        user: The only sensor with this permission, or None for all sensors.
+    """
+
+    launch: str
+    granted: str
+    user: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +59,7 @@ class WorkloadTopics:
         readings: Topics that streams read, for sensors to write. Here ``%u`` is the sensor.
         followed: Topics that services follow, which the manager reads for them.
         input_files: The inputs that tasks read as files, rather than as a stream.
+        sensor_launches: The launch topics that sensors may write.
     """
 
     launches: tuple[str, ...] = ()
@@ -52,6 +71,7 @@ class WorkloadTopics:
     readings: tuple[str, ...] = ()
     followed: tuple[str, ...] = ()
     input_files: tuple[str, ...] = ()
+    sensor_launches: tuple[SensorLaunch, ...] = ()
 
 
 def topics_of(bindings: Bindings) -> WorkloadTopics:
@@ -92,6 +112,7 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
         destinations=_unique(rule.to for rule in forwards),
         inputs=_unique(_replace_levels(topic, {SENSOR_FIELD: _ANY}) for topic in inputs),
         input_files=_unique(input_files),
+        sensor_launches=tuple(_sensor_launch(rule) for rule in launches if rule.sensor),
         readings=_unique(
             _replace_levels(topic, {USER: _ANY, SENSOR_FIELD: USER}) for topic in readings
         ),
@@ -122,6 +143,23 @@ def device_topics(bindings: Bindings) -> DeviceTopics:
     return DeviceTopics(read=read, write=write)
 
 
+def output_filters(rule: LaunchRule) -> Iterator[str]:
+    """Yield the filters of the topics that a rule's tasks write, on any proplet."""
+    for topic in _filters(rule, output_topics(rule.task)):
+        yield _replace_levels(topic, {USER: _ANY})
+
+
+def has_inner_levels(rule: LaunchRule, topic: TemplateScalar) -> bool:
+    """Return whether text follows the levels of a ``#``, which no MQTT filter can express."""
+    return _LEVELS_MARK in _mark_placeholders(rule, topic)[:-1]
+
+
+def _sensor_launch(rule: LaunchRule) -> SensorLaunch:
+    index = wildcard_positions(rule.topic).get(rule.sensor or "")
+    levels = (USER if i == index else level for i, level in enumerate(rule.topic.split("/")))
+    return SensorLaunch(rule.topic, "/".join(levels), rule.sensor if index is None else None)
+
+
 def _unique(topics: Iterable[str]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(topic for topic in topics if not is_local(topic)))
 
@@ -146,33 +184,44 @@ def _filters(rule: LaunchRule, topics: Iterable[TemplateScalar]) -> Iterator[str
     A topic taken entirely from the message, such as ``{uri}``, is skipped. The topic tables decide
     what a task may read or write there.
     """
-    proplet = rule.task.get("proplet")
-    pinned = proplet.template if isinstance(proplet, TemplateScalar) else None
     for topic in topics:
-        if any(_fixed(part) for part in topic.template.parts):
-            yield _filter(topic.template, pinned)
+        marked = _mark_placeholders(rule, topic)
+        if marked.strip(f"/{_PROPLET_MARK}{_LEVEL_MARK}{_LEVELS_MARK}"):
+            yield _with_user(marked)
 
 
-def _fixed(part: str | FieldPlaceholder) -> bool:
-    return isinstance(part, str) and part.strip("/") != ""
+def _mark_placeholders(rule: LaunchRule, topic: TemplateScalar) -> str:
+    """Return a topic template with a mark in place of each placeholder."""
+    proplet = rule.task.get("proplet")
+    pinned = proplet.template.parts if isinstance(proplet, TemplateScalar) else ()
+    wildcards = {index: name for name, index in wildcard_positions(rule.topic).items()}
+    levels = rule.topic.split("/")
+    multilevel = {TOPIC, *(name for index, name in wildcards.items() if levels[index] == "#")}
 
+    def mark(part: str | FieldPlaceholder) -> str:
+        if isinstance(part, str):
+            return part
+        if part.field == TOPIC:
+            return "/".join(
+                mark(FieldPlaceholder(wildcards[index])) if index in wildcards else level
+                for index, level in enumerate(levels)
+            )
+        if (part,) == pinned:
+            return _PROPLET_MARK
+        return _LEVELS_MARK if multilevel & {part.field, *part.fallbacks} else _LEVEL_MARK
 
-def _filter(topic: Template, pinned: Template | None) -> str:
-    """Convert a topic template to a filter. The field that names the proplet becomes ``%u``."""
-    proplet = pinned.parts[0] if pinned is not None and len(pinned.parts) == 1 else None
-    marked = "".join(
-        part if isinstance(part, str) else ("\0" if part == proplet else "\1")
-        for part in topic.parts
-    )
-    return _with_user(marked)
+    return "".join(map(mark, topic.template.parts))
 
 
 def _with_user(topic: str) -> str:
     """Convert a level that is the proplet's id to ``%u``, and one that contains it to ``+``."""
-    return "/".join(_level(level) for level in topic.replace(PROPLET_FIELD, "\0").split("/"))
+    levels = topic.replace(PROPLET_FIELD, _PROPLET_MARK).split("/")
+    return "/".join(map(_level, levels))
 
 
 def _level(level: str) -> str:
-    if level == "\0":
+    if level == _PROPLET_MARK:
         return USER
-    return _ANY if "\0" in level or "\1" in level else level
+    if _LEVELS_MARK in level:
+        return "#"
+    return _ANY if _PROPLET_MARK in level or _LEVEL_MARK in level else level

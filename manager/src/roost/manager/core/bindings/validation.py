@@ -10,7 +10,9 @@ from itertools import combinations
 from typing import Any, Final
 
 from pydantic import ValidationError
-from roost.manager.core.bindings.launch_expansion import parse_number
+from roost.manager.core.bindings.launch_expansion import NO_ID_HINT, is_valid_key, parse_number
+from roost.manager.core.bindings.message_fields import variables_read_by
+from roost.manager.core.bindings.message_variables import PAYLOAD, TOPIC, wildcard_positions
 from roost.manager.core.bindings.model import (
     Binding,
     BindingProblem,
@@ -24,11 +26,13 @@ from roost.manager.core.bindings.model import (
     TemplateList,
     TemplateObject,
     TemplateScalar,
+    input_topics,
     output_topics,
 )
 from roost.manager.core.bindings.string_templates import EACH, FieldPlaceholder, Template
+from roost.manager.core.bindings.topics import has_inner_levels, output_filters
 from roost.manager.core.control_topics import CONTROL_FILTERS, CONTROL_LEVELS, is_control_topic
-from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.request import Restart, TaskRequest
 from roost.wire.message import format_pydantic_error
 from roost.wire.topic import find_filter_error, matches, overlaps
 
@@ -49,6 +53,7 @@ def check(files: Iterable[Binding]) -> Bindings:
         *_launch_clashes(bindings.launches),
         *_forward_clashes(bindings.forwards),
         *_loops(bindings.forwards),
+        *_launch_loops(bindings),
         *_duplicate_names("schedule", bindings.schedules),
         *_duplicate_names("service", bindings.services),
     ]
@@ -65,16 +70,11 @@ def _problem(where: str, text: str) -> BindingProblem:
 def _launch_problems(rule: LaunchRule) -> Iterator[BindingProblem]:
     for text in _filter_problems(rule.topic):
         yield _problem(rule.where, f"launch topic '{rule.topic}': {text}")
-    if "#" in rule.topic:
-        yield _problem(
-            rule.where, f"launch topic '{rule.topic}': the wildcard # is not allowed; use +"
-        )
     if is_control_topic(rule.topic) or any(overlaps(rule.topic, own) for own in CONTROL_FILTERS):
         yield _problem(rule.where, f"launch topic '{rule.topic}' is reserved for Roost")
-    if not rule.key.fields:
-        yield _problem(
-            rule.key.where, "the key has no {field}, so only the first message would launch a task"
-        )
+    if not (rule.key.fields or rule.every_message):
+        text = "the key has no {field}, so only the first message would launch a task"
+        yield _problem(rule.key.where, f"{text}; {NO_ID_HINT}")
     if rule.key.uses_for_each_element:
         yield _problem(
             rule.key.where, f"the key identifies the whole message, so it cannot contain {{{EACH}}}"
@@ -83,7 +83,59 @@ def _launch_problems(rule: LaunchRule) -> Iterator[BindingProblem]:
         for template in _templates(rule.task):
             if template.uses_for_each_element:
                 yield _problem(template.where, f"{{{EACH}}} needs 'for_each'")
+    if rule.sensor is not None and not rule.has_fixed_image:
+        yield _problem(rule.where, "with 'sensor', write a fixed image, or sensors could run any")
+    if rule.every_message:
+        yield from _every_message_problems(rule)
+    yield from _variable_problems(rule)
     yield from _task_problems(rule)
+
+
+def _every_message_problems(rule: LaunchRule) -> Iterator[BindingProblem]:
+    if not is_valid_key(_sample(TemplateScalar(rule.key))):
+        text = "the key must be an id: up to 64 letters, digits, '.', '_' or '-'"
+        yield _problem(rule.key.where, text)
+    restart = rule.task.get("restart")
+    conflicts = {
+        "confirm_charges": rule.confirm_charges,
+        "transient": rule.transient,
+        'restart = "always"': restart is not None and _sample(restart) == Restart.ALWAYS.value,
+    }
+    for name in (name for name, is_set in conflicts.items() if is_set):
+        yield _problem(rule.where, f"{name} needs messages with an id; remove it or every_message")
+
+
+def _variable_problems(rule: LaunchRule) -> Iterator[BindingProblem]:
+    known = (*wildcard_positions(rule.topic), TOPIC, PAYLOAD)
+    for name in variables_read_by(rule).difference(known):
+        users = (item for item in (rule.key, *_templates(rule.task)) if name in item.paths)
+        choices = ", ".join(f"{{{variable}}}" for variable in known)
+        yield _problem(
+            next((template.where for template in users), rule.where),
+            f"'{rule.topic}' has no wildcard for {{{name}}}; this rule can use {choices}",
+        )
+    for topic in (*input_topics(rule.task), *output_topics(rule.task)):
+        if has_inner_levels(rule, topic):
+            text = "the levels that # matches must come last in a topic, so that an ACL can name it"
+            yield _problem(topic.template.where, text)
+
+
+def _launch_loops(bindings: Bindings) -> Iterator[BindingProblem]:
+    """Yield an error for each ``every_message`` rule whose outputs could launch it again."""
+    rules = [rule for rule in bindings.launches if rule.every_message]
+    routes = [(rule.topic, output) for rule in rules for output in output_filters(rule)]
+    routes += [(rule.source, rule.to) for rule in bindings.forwards]
+    for rule in rules:
+        for output in output_filters(rule):
+            reached: set[str] = set()
+            new = {output}
+            while new:
+                reached |= new
+                new = {to for source, to in routes if any(overlaps(source, t) for t in new)}
+                new -= reached
+            if any(overlaps(rule.topic, topic) for topic in reached):
+                text = f"the output on '{output}' would reach '{rule.topic}' and launch again"
+                yield _problem(rule.where, f"{text}, without end; publish it on another topic")
 
 
 def _forward_problems(rule: ForwardRule) -> Iterator[BindingProblem]:

@@ -6,8 +6,13 @@ from hashlib import sha256
 
 from roost.chassis.effects import Level, Publish, note
 from roost.manager.core.authorization import check_may_manage, check_may_run
-from roost.manager.core.bindings.launch_expansion import expand_launch_message, read_launch_message
-from roost.manager.core.bindings.message_fields import fields_read_by
+from roost.manager.core.bindings.launch_expansion import (
+    NO_ID_HINT,
+    expand_launch_message,
+    read_launch_message,
+)
+from roost.manager.core.bindings.message_fields import fields_read_by, variables_read_by
+from roost.manager.core.bindings.message_variables import PAYLOAD
 from roost.manager.core.bindings.model import LaunchRule
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.control_topics import check_followed_topics, check_no_control_topics
@@ -18,6 +23,7 @@ from roost.manager.core.effects import ReadBindings
 from roost.manager.core.events import LaunchDecided, RequestReceived
 from roost.manager.core.handlers import (
     held_launches,
+    numbered_launches,
     relabeling,
     rolling_updates,
     schedules,
@@ -116,7 +122,7 @@ def _execute(changes: ManagerChanges, order: RequestReceived) -> None:
     elif schedules.is_schedule_request(order.topic):
         schedules.on_request(changes, order)
     elif rule is not None:
-        _launch_by_rule(changes, order, rule)
+        (_launch_numbered if rule.every_message else _launch_by_key)(changes, order, rule)
     else:
         changes.emit(note("order.ignored", "warning", "no_rule", topic=order.topic))
 
@@ -227,11 +233,31 @@ def _run_schedule(changes: ManagerChanges, order: RequestReceived, schedule: Sch
     )
 
 
-def _launch_by_rule(changes: ManagerChanges, order: RequestReceived, rule: LaunchRule) -> None:
+def _launch_numbered(changes: ManagerChanges, order: RequestReceived, rule: LaunchRule) -> None:
+    """Launch a message that has no id. Its key cannot recur, so no launch record is stored."""
+    if numbered_launches.was_launched(changes, order):
+        changes.emit(note("launch.repeated", "info", "redelivered", topic=order.topic))
+        return
+    number = numbered_launches.next_number(changes, order.at)
+    message = read_launch_message(rule, order.payload, order.topic, number)
+    requests = tuple(expand_launch_message(rule, message))
+    _check_allowed(changes, order, requests)
+    cause = Launch(
+        topic=order.topic,
+        sha256=sha256(order.payload).hexdigest(),
+        key=message.key,
+        requested_by=name_of(order.requester),
+    )
+    _launch_new(changes, f"{rule.topic} {message.key}", requests, cause, order.at)
+    numbered_launches.record_launch(changes, order, number)
+
+
+def _launch_by_key(changes: ManagerChanges, order: RequestReceived, rule: LaunchRule) -> None:
     try:
-        message = read_launch_message(rule, order.payload)
+        message = read_launch_message(rule, order.payload, order.topic)
     except RejectedError:
-        check_fields(read_object(order.payload), fields_read_by(rule))  # The key may be misspelled.
+        if known := fields_read_by(rule):
+            check_fields(read_object(order.payload), known)  # The key may be misspelled.
         raise
     before = changes.get(LAUNCH_KIND, f"{rule.topic} {message.key}")
     ignored: tuple[str, ...] = ()
@@ -239,8 +265,9 @@ def _launch_by_rule(changes: ManagerChanges, order: RequestReceived, rule: Launc
         if order.topic in consumers_by_topic(changes):
             held_launches.hold(changes, order, message.key)
             return
-        unread = check_fields(message.fields, fields_read_by(rule), _ENVELOPE_FIELDS)
-        ignored = () if rule.confirm_charges else unread  # The consumer reads further fields.
+        if PAYLOAD not in message.variables:  # Otherwise the task may read any field.
+            unread = check_fields(message.fields, fields_read_by(rule), _ENVELOPE_FIELDS)
+            ignored = () if rule.confirm_charges else unread  # The consumer reads further fields.
     launch(changes, order, rule.topic, message.key, expand_launch_message(rule, message), ignored)
 
 
@@ -253,7 +280,7 @@ def on_launch_decided(changes: ManagerChanges, event: LaunchDecided) -> None:
         changes.emit(note("launch.declined", topic=held.topic, sha256=event.sha256))
         return
     try:
-        message = read_launch_message(rule, held.payload)
+        message = read_launch_message(rule, held.payload, held.topic)
         requests = expand_launch_message(rule, message)
         order = RequestReceived(event.at, held.topic, held.payload, requester=held.requester)
         launch(changes, order, rule.topic, message.key, requests, retries=event.retries)
@@ -355,7 +382,8 @@ def launch(
         transient=(rule is not None and rule.transient) or None,
     )
     log_ignored_launch_fields(changes, key, ignored)
-    is_same = before is not None and before.sha256 == digest
+    is_same = before is not None and before.sha256 == digest and before.topic in (None, order.topic)
+    used_topic = order.topic if rule is not None and variables_read_by(rule) - {PAYLOAD} else None
     service: Task | None = None if is_same else changes.get(TASK, key)
     if service is not None and service.request.is_service:
         request = next(iter(requests := tuple(requests)))
@@ -363,7 +391,8 @@ def launch(
             check_may_manage(order.requester, service, "update")
             _check_allowed(changes, order, (request,))
             rolling_updates.start_update(changes, service, request, cause, order.at)
-            changes.put(LAUNCH_KIND, record, LaunchRecord(digest, order.at, 1, stays_up=True))
+            updated = LaunchRecord(digest, order.at, 1, stays_up=True, topic=used_topic)
+            changes.put(LAUNCH_KIND, record, updated)
             clear_rejected_launch(changes, digest, order.at)
             return
     if before is not None and not (before.stays_up and has_task_ended(changes, key)):
@@ -372,6 +401,9 @@ def launch(
         return
     _check_allowed(changes, order, requests := tuple(requests))
     _launch_new(changes, record, requests, cause, order.at)
+    stays_up = requests[0].is_service and requests[0].task_id == key
+    launched = LaunchRecord(digest, order.at, len(requests), stays_up, used_topic)
+    changes.put(LAUNCH_KIND, record, launched)
 
 
 def _check_allowed(
@@ -419,8 +451,6 @@ def _launch_new(
         )
         requests = tuple(secure_sums.with_sum_id(request, key) for request in requests)
     clear_rejected_launch(changes, cause.sha256, at)
-    stays_up = requests[0].is_service and requests[0].task_id == key
-    changes.put(LAUNCH_KIND, record, LaunchRecord(cause.sha256, at, count, stays_up))
     level: Level = "debug" if cause.transient else "info"
     changes.emit(note("launch.accepted", level, topic=cause.topic, key=key, tasks=count))
     if cause.transient:
@@ -435,10 +465,18 @@ def _launched_before(
         task = changes.get(TASK, key)
         is_service = task is not None and task.request.is_service
         hint = "; to replace that service, set `update`" if is_service else ""
+        rule = changes.bindings.find_launch_rule(order.topic)
+        if rule is not None and not is_service and _may_lack_ids(rule):
+            hint = f"; {NO_ID_HINT} ({rule.key.where})"
         raise RejectedError(
             LAUNCH_KEY_REUSED, f"'{key}' was already launched with different content{hint}"
         )
     changes.emit(note("launch.repeated", "info", "same_bytes", topic=order.topic, key=key))
+
+
+def _may_lack_ids(rule: LaunchRule) -> bool:
+    """Return whether a rule could use ``every_message``."""
+    return not (rule.confirm_charges or rule.transient)
 
 
 def has_task_ended(changes: ManagerChanges, task_id: str) -> bool:
