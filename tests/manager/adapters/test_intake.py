@@ -54,6 +54,7 @@ class House:
             stopping=threading.Event(),
             metrics=Metrics(),
             subscribe_requests=lambda topics: self.runner.subscribe(topics, topics),
+            subscribe_live=lambda topics: pytest.fail(str(topics)),
         )
         settings = ManagerSettings(workloads=self._workloads, broker="mqtt://127.0.0.1:1")
         self.wiring: ServiceComponents = build(context, settings, bindings)
