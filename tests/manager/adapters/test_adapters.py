@@ -69,6 +69,16 @@ def test_applying_launch_topics_touches_only_changed_subscriptions() -> None:
     assert len(launches.arrived) == 3, "what is subscribed is not asked for again"
 
 
+def test_reload_resubscribes_when_a_rule_gains_or_loses_every_message() -> None:
+    """BIND-063."""
+    requests: list[str] = []
+    live: list[str] = []
+    session = Launches().session
+    subscriptions = LaunchSubscriptions(session, requests.extend, "abc", live.extend, "bc")
+    subscriptions.apply("abc", live="ac")
+    assert (requests, live) == (["b", "tasks/by/+/+/a", "tasks/by/+/+/b"], ["a"])
+
+
 class Applied:
     """Notes what it is told to apply."""
 

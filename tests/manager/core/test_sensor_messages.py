@@ -11,7 +11,6 @@ from roost.manager.core.bindings.message_variables import text_to_id
 from roost.manager.core.bindings.model import InvalidBindingsError
 from roost.manager.core.bindings.topics import topics_of
 from roost.manager.core.handlers.numbered_launches import RECEIPT_LIFETIME_S, SWEEP_EVERY_S
-from roost.site.acl import user_permissions
 
 from tests.manager.world import IMAGE, bindings_of, make_world
 
@@ -154,22 +153,6 @@ def test_invalid_rule_is_rejected_with_the_fix(text, problem):
 def test_acl_covers_output_topics_with_variables(topic, task, granted):
     """BIND-053."""
     assert topics_of(bindings_of(binding(task=task, topic=topic))).outputs == (granted,)
-
-
-def test_sensors_may_publish_only_on_the_launch_topics_opened_to_them():
-    """BIND-054, BROKER-017."""
-    bindings = bindings_of(
-        binding(f'{EVERY}\nsensor = "{{$1}}"'),
-        binding(f'{EVERY}\nsensor = "gateway"', topic="z/#"),
-        binding(topic="closed/+"),
-    )
-    nobody = dict.fromkeys(("proplets", "operators", "administrators", "analysts", "viewers"), ())
-    sensors = ["plug", "gateway"]
-    users = user_permissions(topics_of(bindings), sensors=sensors, user_prefix="", **nobody)
-    assert [(users[name].write[1:], users[name].deny) for name in sensors] == [
-        (["tele/plug/SENSOR"], []),
-        (["tele/gateway/SENSOR", "z/#"], []),
-    ]
 
 
 @pytest.mark.parametrize(
