@@ -1,11 +1,13 @@
 """Sleep, readings, orders, presence: what a phone says and what it is told."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 from roost.agent.task import Phase
 from roost.chassis.core import Connected, Disconnected
 from roost.chassis.effects import Publish
+from roost.chassis.packet_sizes import packet_size
 from roost.ios_bridge.core.events import (
     PhoneDisconnected,
     SensorReadingReceived,
@@ -229,6 +231,32 @@ def test_request_is_resent_until_acknowledged() -> None:
     assert made.last_request("phone") == first
     made.do(phone_status(3.0, order_id=first["order_id"]))
     assert made.take_published(ORDER) == []
+
+
+def test_unconfirmed_assignment_is_reported_with_its_size_until_the_phone_confirms_it() -> None:
+    """PHONE-099."""
+    made = world("phone")
+    made.core = replace(made.core, topic_prefix="p" * 300 + "/")
+    made.do(phone_status(1.0))
+    made.run_until_ready("phone", "t", 1.0)
+    order = [each for each in made.published if each.topic.endswith(ORDER)][-1]
+    made.take_published("/report")
+    made.do(Tick(2.9))
+    assert made.take_published("/report") == []
+    made.do(Tick(3.0))
+    made.do(Tick(8.0))
+    [report] = made.take_published("/report")
+    assert (report["status"], report["message_code"]) == ("accepted", "start_unanswered")
+    stated = int(re.findall(r"up to (\d+) bytes", report["message"])[0])
+    assert 0 < stated - packet_size(made.core.topic_prefix, order) < 150
+    made.do(PhoneDisconnected(9.0, "phone", "c1"))
+    made.do(phone_status(10.0, connection_id="c2"))
+    assert made.take_published("/report") == []
+    order_id = made.last_request("phone")["order_id"]
+    made.do(phone_status(11.0, connection_id="c2", order_id=order_id))
+    made.do(Tick(20.0))
+    [report] = made.take_published("/report")
+    assert (report["status"], report.get("message")) == ("accepted", None)
 
 
 def test_stale_report_is_answered_with_the_current_request() -> None:

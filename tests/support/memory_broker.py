@@ -9,7 +9,7 @@ from pathlib import Path
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
 from roost.chassis.mqtt.incoming import as_filter_list
-from roost.chassis.mqtt.packets import check_packet_size, packet_size
+from roost.chassis.packet_sizes import check_packet_size, packet_size
 from roost.chassis.ports import AckToken, Handler, Progress, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
 from roost.wire.blob import INLINE_LIMIT, MAX_BLOB_BYTES

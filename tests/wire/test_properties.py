@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.chassis.effects import Publish
-from roost.chassis.mqtt.packets import packet_size, publish_properties
+from roost.chassis.mqtt.packets import publish_properties
+from roost.chassis.packet_sizes import packet_size
 from roost.wire.mqtt_properties import (
     MAX_BYTES,
     pack_properties,

@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.incoming import FILTERS_PER_PACKET
-from roost.chassis.mqtt.packets import packet_size
 from roost.chassis.mqtt.session_base import SessionBase
+from roost.chassis.packet_sizes import packet_size
 from roost.chassis.received_message import ReceivedMessage
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, MIN_PACKET_BYTES, chunk_size, inline_limit
 

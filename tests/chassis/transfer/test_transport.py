@@ -9,8 +9,8 @@ from typing import Any, Protocol
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
-from roost.chassis.mqtt.packets import packet_size
 from roost.chassis.mqtt.session import Session
+from roost.chassis.packet_sizes import packet_size
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all

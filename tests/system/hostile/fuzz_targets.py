@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from roost.chassis.mqtt.packets import packet_size
+from roost.chassis.packet_sizes import packet_size
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.adapters.message_decoding import MessageDecoder as CoordinatorDecode
 from roost.coordinator.adapters.message_decoding import _extract_round_id

@@ -70,7 +70,7 @@ def build(settings: BridgeSettings, boot_id: str, context: ServiceContext) -> Se
     web = create_web_app(settings, context, boot_id, trust)
     server = WebServer(web.application(), listener, settings.certificate)
     return ServiceComponents(
-        core=BridgeCore(card, settings.output_max_mb),
+        core=BridgeCore(card, settings.output_max_mb, settings.topic_prefix),
         decode=decode,
         subscriptions=subscriptions(owntracks=settings.owntracks),
         request_filters=request_filters(),

@@ -90,10 +90,12 @@ class BridgeCore:
     Attributes:
         card: The bridge's own status message.
         output_max_mb: Maximum size of an output. Defaults to the highest limit a task may set.
+        topic_prefix: Prefix of all topics, which counts toward the size of a packet.
     """
 
     card: BridgeCard
     output_max_mb: int = MAX_OUTPUT_MB
+    topic_prefix: str = ""
     kinds: Mapping[str, type[Any]] = field(
         default_factory=lambda: {TASK: HeldForPhone, PHONE: Phone, INVITE: Invite}
     )
@@ -102,7 +104,7 @@ class BridgeCore:
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that result from one event."""
-        changes = Changes(view, self.card.boot_id, self.output_max_mb)
+        changes = Changes(view, self.card.boot_id, self.output_max_mb, self.topic_prefix)
         match event:
             case Started():
                 changes.rebuild_task_index()

@@ -6,6 +6,7 @@ from typing import Final
 from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted, TaskEvent, TaskScheduled
 from roost.agent.task import Phase
 from roost.chassis.effects import Publish, note
+from roost.chassis.packet_sizes import describe_unanswered
 from roost.ios_bridge.core.effects import Vouch
 from roost.ios_bridge.core.events import (
     AttemptStatusReported,
@@ -26,6 +27,8 @@ from roost.protocol.task import protocol_versions
 from roost.protocol.task import topics as task_topics
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask, Telemetry
+from roost.protocol.task.reason_codes import MessageCode
+from roost.protocol.task.report import Report, ReportStatus
 from roost.protocol.task.request import Limits
 from roost.protocol.task.runtimes import SUMS, WASM
 from roost.protocol.task.secure_sum.sums import DeviceKeys
@@ -33,6 +36,7 @@ from roost.sums.key_certificates import needs_renewal
 
 AWAKE_S: Final = 30.0
 GONE_S: Final = 86_400.0
+ANSWER_WAIT_S: Final = 2.0
 ASSIGNMENT_EXPIRY_S: Final = 30.0
 TELEMETRY_EXPIRY_S: Final = 120.0
 _STATUS: Final = {
@@ -212,11 +216,40 @@ def reconcile(changes: Changes, device: str, at: float) -> None:
         bridge = changes.bridge
         changes.bridge = replace(bridge, orders=bridge.orders + 1)
         order_id = f"{changes.boot_id}-{bridge.orders + 1}"
-        sent = SentAssignment(order_id, task_key, link.verdict)
+        sent = SentAssignment(order_id, task_key, link.verdict, at)
         changes.set_phone_connection(device, replace(link, sent=sent))
         _publish_assignment(changes, device, at)
+    if active is not None and active.phase is Phase.READY:
+        _report_unanswered(changes, active, at)
     _publish_keys(changes, device)
     _publish_presence(changes, device, at)
+
+
+def _report_unanswered(changes: Changes, held: HeldForPhone, at: float) -> None:
+    """Report that a phone has not confirmed a task's assignment, and again once it has.
+
+    The bridge accepts each start itself, so the manager cannot notice this silence.
+    """
+    link, key = changes.link(held.device), (held.task_id, held.attempt)
+    if link.sent is None or link.last_state is None:
+        return
+    is_answered = link.last_state.order_id == link.sent.order_id
+    if is_answered and link.unanswered == key:
+        message = None
+    elif not is_answered and link.unanswered != key and at >= link.sent.at + ANSWER_WAIT_S:
+        message = describe_unanswered(changes.topic_prefix, _assignment(changes, held.device, at))
+    else:
+        return
+    changes.set_phone_connection(held.device, replace(link, unanswered=key if message else None))
+    report = Report(
+        attempt=held.attempt,
+        boot_id=changes.boot_id,
+        status=ReportStatus.ACCEPTED,
+        message=message,
+        message_code=MessageCode.START_UNANSWERED if message else None,
+    )
+    topic = task_topics.REPORT.format(proplet_id=held.device, task_id=held.task_id)
+    changes.send(Publish(topic, report.encode(), durable=False))
 
 
 def _active(changes: Changes, device: str) -> HeldForPhone | None:
@@ -229,7 +262,11 @@ def _active(changes: Changes, device: str) -> HeldForPhone | None:
 
 
 def _publish_assignment(changes: Changes, device: str, at: float) -> None:
-    """Publish the phone's current assignment, with the remaining time recomputed."""
+    changes.send(_assignment(changes, device, at))
+
+
+def _assignment(changes: Changes, device: str, at: float) -> Publish:
+    """Build the phone's current assignment, with the remaining time recomputed."""
     sent = changes.link(device).sent
     assert sent is not None
     held = None if sent.task is None else changes.held(device, sent.task[0])
@@ -241,7 +278,7 @@ def _publish_assignment(changes: Changes, device: str, at: float) -> None:
         why=sent.verdict.why.value,
     )
     topic = phone_topics.ORDER.format(device=device)
-    changes.send(Publish(topic, order.encode(), expiry_s=ASSIGNMENT_EXPIRY_S, durable=False))
+    return Publish(topic, order.encode(), expiry_s=ASSIGNMENT_EXPIRY_S, durable=False)
 
 
 def _phone_task(held: HeldForPhone, at: float, output_max_mb: int) -> PhoneTask:

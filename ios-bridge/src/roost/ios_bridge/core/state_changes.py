@@ -29,14 +29,18 @@ class Changes(pending_changes.PendingChanges):
     Attributes:
         boot_id: Boot id of the bridge process.
         output_max_mb: Maximum size of an output that the bridge accepts.
+        topic_prefix: Prefix of all topics, which counts toward the size of a packet.
         touched: Phones whose assignment or presence may have changed.
         is_list_changed: Whether the list of phones and invitations must be republished.
     """
 
-    def __init__(self, view: StateView, boot_id: str, output_max_mb: int) -> None:
+    def __init__(
+        self, view: StateView, boot_id: str, output_max_mb: int, topic_prefix: str
+    ) -> None:
         """Start collecting one event's changes on top of a read-only view of the stored state."""
         super().__init__(view)
         self.boot_id, self.output_max_mb = boot_id, output_max_mb
+        self.topic_prefix = topic_prefix
         self.touched: dict[str, None] = {}
         self.is_list_changed = False
 

@@ -94,11 +94,13 @@ class SentAssignment:
         order_id: Id of the assignment.
         task: Id and attempt of the assigned task, or None if there was none.
         verdict: Whether the policy allowed the phone to work, and why.
+        at: When the assignment was first sent.
     """
 
     order_id: str
     task: tuple[str, int] | None
     verdict: ReadinessDecision
+    at: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +118,7 @@ class PhoneConnection:
         keys: The last keys payload published for the phone.
         ask: The sum server's last request, or None if the phone has answered it.
         asked_at: When that request arrived.
+        unanswered: Id and attempt of the task that was reported as unanswered, or None.
     """
 
     awake: bool = False
@@ -130,6 +133,7 @@ class PhoneConnection:
     keys: bytes = b""
     ask: PhoneAsk | None = None
     asked_at: float = 0.0
+    unanswered: tuple[str, int] | None = None
 
 
 @dataclass(frozen=True, slots=True)

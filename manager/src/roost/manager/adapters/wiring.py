@@ -157,6 +157,7 @@ def build(
             max_proplets=known_proplet_limit(MAX_KNOWN_PROPLETS),
             generated_acl=settings.generated_acl,
             start_window=settings.start_window,
+            topic_prefix=settings.topic_prefix,
         ),
         decode=directory.decode,
         subscriptions=[*(topic.filter for topic in CONTROL), FLEET_QUERY.filter, *requests],

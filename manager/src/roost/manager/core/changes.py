@@ -53,6 +53,7 @@ class ManagerChanges(pending_changes.TypedChanges):
         generated_acl: Whether the broker enforces the ACL that Roost generates.
         start_window: The maximum number of unanswered start requests, or 0 for no limit.
         max_proplets: The maximum number of known proplets, or None for the default.
+        topic_prefix: The prefix of all topics, which counts toward the size of a packet.
         freed: Proplets that may have capacity for queued tasks, and since when.
         changed_proplets: Proplets that changed by more than a heartbeat, in order.
         changed_services: Ids of the long-running tasks that changed, in order.
@@ -68,12 +69,13 @@ class ManagerChanges(pending_changes.TypedChanges):
         generated_acl: bool = False,
         start_window: int = 0,
         max_proplets: int | None = None,
+        topic_prefix: str = "",
     ) -> None:
         super().__init__(view)
         self.alert_after_s, self.generated_acl = alert_after_s, generated_acl
         self.max_tasks, self.counted_from = max_tasks, counted_from
         self.start_window = start_window
-        self.max_proplets = max_proplets
+        self.max_proplets, self.topic_prefix = max_proplets, topic_prefix
         self.freed: dict[str, float] = {}
         self.changed_proplets: dict[str, None] = {}
         self.changed_services: dict[str, None] = {}

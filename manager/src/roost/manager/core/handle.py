@@ -111,6 +111,7 @@ class ManagerCore:
         generated_acl: bool = False,
         start_window: int = 0,
         max_proplets: int | None = None,
+        topic_prefix: str = "",
     ) -> None:
         """Configure the core.
 
@@ -122,10 +123,11 @@ class ManagerCore:
             generated_acl: Whether the broker enforces the ACL that Roost generates.
             start_window: The maximum number of unanswered start requests, or 0 for no limit.
             max_proplets: The maximum number of known proplets, or None for the default.
+            topic_prefix: The prefix of all topics, which counts toward the size of a packet.
         """
         self._settings = max_tasks, counted_from, alert_after_s
         self._generated_acl, self._max_proplets = generated_acl, max_proplets
-        self._start_window = start_window
+        self._start_window, self._topic_prefix = start_window, topic_prefix
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that an event causes."""
@@ -135,6 +137,7 @@ class ManagerCore:
             generated_acl=self._generated_acl,
             start_window=self._start_window,
             max_proplets=self._max_proplets,
+            topic_prefix=self._topic_prefix,
         )
         rollout_guard.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)

@@ -14,7 +14,8 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import PublishDenial
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.client import Client
-from roost.chassis.mqtt.packets import ExpiringProperties, check_packet_size, publish_properties
+from roost.chassis.mqtt.packets import ExpiringProperties, publish_properties
+from roost.chassis.packet_sizes import check_packet_size
 from roost.chassis.ports import PublishCallback
 from roost.wire.service_messages import MAX_DENIED_TOPICS
 

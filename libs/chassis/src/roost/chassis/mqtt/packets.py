@@ -1,7 +1,6 @@
 """Conversion between Roost messages and paho's MQTT packets."""
 
 import math
-from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final
 
@@ -12,34 +11,6 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.wire.mqtt_properties import pack_properties, read_varint, unpack_properties
 
 _NONE: Final = b"\0"
-_VARINT_STEPS: Final = (2**7, 2**14, 2**21)
-"""The values at which a variable byte integer grows by a byte (MQTT 5.0, section 1.5.5)."""
-
-
-def packet_size(prefix: str, message: Publish) -> int:
-    """Return the size of a PUBLISH packet with QoS 1 (MQTT 5.0, section 3.3)."""
-    texts = [text for pair in message.properties for text in pair]
-    properties = len("".join(texts).encode()) + 5 * len(message.properties)
-    if message.expiry_s is not None:
-        properties += 5
-    if message.content_type is not None:
-        properties += 3 + len(message.content_type.encode())
-    if message.correlation is not None:
-        properties += 3 + len(message.correlation)
-    topic = f"{prefix}{message.topic}".encode()
-    remaining = 4 + len(topic) + _varint_bytes(properties) + properties + len(message.payload)
-    return 1 + _varint_bytes(remaining) + remaining
-
-
-def check_packet_size(prefix: str, message: Publish, limit: int | None) -> str | None:
-    """Return an error message if a message exceeds a broker's size limit, otherwise None."""
-    if limit is None or (size := packet_size(prefix, message)) <= limit:
-        return None
-    return f"{message.topic}: the packet is {size} bytes, but the broker allows {limit}"
-
-
-def _varint_bytes(number: int) -> int:
-    return 1 + bisect_right(_VARINT_STEPS, number)
 
 
 class PackedProperties(Properties):

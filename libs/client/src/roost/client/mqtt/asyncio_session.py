@@ -15,10 +15,11 @@ from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import SEND_MAXIMUM, apply_broker_limits
-from roost.chassis.mqtt.packets import check_packet_size, from_paho_message, publish_properties
+from roost.chassis.mqtt.packets import from_paho_message, publish_properties
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.subscription_retries import UNSPECIFIED_ERROR
 from roost.chassis.mqtt.tls import tls_context
+from roost.chassis.packet_sizes import check_packet_size
 from roost.chassis.ports import AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
 

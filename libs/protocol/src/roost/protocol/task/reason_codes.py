@@ -43,6 +43,8 @@ class MessageCode(StrEnum):
     """The task's proplet is not online."""
     PROPLET_UNAVAILABLE = "proplet_unavailable"
     """The task's proplet is drained, or its protocol version is incompatible."""
+    START_UNANSWERED = "start_unanswered"
+    """The device has not answered the request to start the task."""
     BUDGET_EXCEEDED = "budget_exceeded"
     """The task would exceed the privacy budget of a mount."""
     COMPONENT_UNSUPPORTED = "component_unsupported"

@@ -12,6 +12,7 @@ from typing import Final
 
 from roost.chassis.core import Published
 from roost.chassis.effects import SetTimer
+from roost.chassis.packet_sizes import describe_unanswered
 from roost.manager.core.changes import START_TIMER, ManagerChanges
 from roost.manager.core.states import (
     DEFERRED_START,
@@ -23,6 +24,7 @@ from roost.manager.core.states import (
     AcceptanceProgress,
     PendingStart,
 )
+from roost.manager.core.task.effects import start_request
 from roost.manager.core.task.model import PropletAssigned, StartResendDue, Task
 from roost.protocol.task.state import TaskStatus
 from roost.wire.backoff import backoff
@@ -115,7 +117,9 @@ def on_resend_timer(changes: ManagerChanges, task_id: str, at: float) -> None:
     if remaining_s > _SOON_S:
         _wait(changes, task_id, at + remaining_s)
     else:
-        send_start(changes, changes.require(TASK, task_id), StartResendDue(at))
+        task = changes.require(TASK, task_id)
+        message = describe_unanswered(changes.topic_prefix, start_request(task, at))
+        send_start(changes, task, StartResendDue(at, message))
 
 
 def _is_behind(changes: ManagerChanges, sent_at: float, at: float) -> bool:

@@ -333,9 +333,15 @@ class PropletAssigned:
 
 @dataclass(frozen=True, slots=True)
 class StartResendDue:
-    """The start request was not accepted in time, or the proplet reconnected."""
+    """The start request was not accepted in time, or the proplet reconnected.
+
+    Attributes:
+        at: The time of the event.
+        message: The explanation of an overdue answer, or None if no answer is overdue.
+    """
 
     at: float
+    message: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -205,8 +205,19 @@ def _assigned(task: Task, event: PropletAssigned) -> Task:
     )
 
 
-def _started_again(task: Task, _event: StartResendDue) -> Task:
-    return task  # pending start requests are tracked separately
+def _started_again(task: Task, event: StartResendDue) -> Task:
+    if event.message is None or task.message is not None:
+        return task  # pending start requests are tracked separately
+    return replace(task, message=event.message, message_code=MessageCode.START_UNANSWERED)
+
+
+def _is_unanswered(task: Task) -> bool:
+    return task.message_code == MessageCode.START_UNANSWERED
+
+
+def _with_unanswered_cause(task: Task, text: str) -> str:
+    """Extend a task's final message with the possible cause, if its device never answered."""
+    return f"{text}; {task.message}" if _is_unanswered(task) else text
 
 
 def _crash_loop_times(task: Task, event: AttemptReported) -> tuple[float, float] | None:
@@ -235,10 +246,9 @@ def _service_status(task: Task, event: AttemptReported) -> ServiceStatus | None:
 
 def _reported(task: Task, event: AttemptReported) -> Task:
     report = event.report
-    # A new status report supersedes a message from preparation or from a service.
-    previous = (
-        None if task.preparing or task.compiling or report.service is not None else task.message
-    )
+    # A new status report supersedes a message from preparation, from a service, or about silence.
+    is_superseded = task.preparing or task.compiling or _is_unanswered(task)
+    previous = None if is_superseded or report.service is not None else task.message
     kept_code = None if previous is None else task.message_code
     counts = report.progress if task.request.stream else None
     changed = replace(
@@ -349,7 +359,7 @@ def _cancelled(task: Task, event: CancelRequested) -> Task:
         task,
         is_failure_held=False,
         reason=TaskStatus.CANCELLED.value,
-        message=event.reason,
+        message=_with_unanswered_cause(task, event.reason),
         message_code=event.message_code,
     )
 
@@ -390,9 +400,8 @@ def _replaced(task: Task, event: ServiceVersionReplaced) -> Task:
 
 
 def _expired(task: Task, _event: DeadlinePassed) -> Task:
-    return replace(
-        task, reason=TaskStatus.EXPIRED.value, message=_why_expired(task), message_code=None
-    )
+    message = _with_unanswered_cause(task, _why_expired(task))
+    return replace(task, reason=TaskStatus.EXPIRED.value, message=message, message_code=None)
 
 
 def _why_expired(task: Task) -> str:
