@@ -114,6 +114,7 @@ nav:
           - guides/devices/phones.md
           - guides/devices/javascript.md
           - guides/devices/swift.md
+          - guides/devices/mqtt-clients.md
       - Deployment:
           - guides/operations/running.md
           - guides/operations/deployment.md

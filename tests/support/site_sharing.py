@@ -34,6 +34,7 @@ GROUPS = (
         "tests/system/cli/test_script_without_metrics.py",
         "tests/system/cli/test_resume.py",
         "tests/system/cli/test_version_skew.py",
+        "tests/system/cli/test_mqtt_client_guide.py",
     ),
 )
 _SITE = pytest.StashKey[tuple[ExitStack, Any]]()
