@@ -6,7 +6,7 @@ from roost.cli.commands import experiment
 from roost.cli.commands.models import model
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.comparison import comparison_rows
-from roost.cli.rounds.progress import format_evaluation, format_metrics, format_metrics_percent
+from roost.cli.rounds.progress import format_evaluation, format_metrics
 from roost.client.state.entity_summaries import RoundResult
 from roost.dashboard.core.experiment_results import assess_trend
 from roost.dashboard.core.majority_class_baseline import describe_baseline_accuracy
@@ -141,7 +141,6 @@ def test_the_terminal_and_the_dashboard_show_the_baseline_and_the_calibration():
     text = "accuracy 0.78 (majority class 0.774), mean_probability 0.064 (observed 0.226)"
     assert format_evaluation(mean) == f"{text} on 400 samples"
     assert format_metrics(mean).startswith(text)
-    assert format_metrics_percent(mean).startswith("accuracy 78.0% (majority class 77.4%)")
     point = CurvePoint(round=1, outcome=RoundStatus.COMPLETED, evaluation=mean)
     step = VersionRecord(
         1, "fl/models/m_v1", 1, 0, "e:0001", RoundResult.of(point).evaluation, {}, {}, None, None

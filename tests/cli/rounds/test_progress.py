@@ -154,16 +154,18 @@ def test_round_lines_match_the_manual(capsys: pytest.CaptureFixture[str]) -> Non
     shown = re.findall(r"^round +\d.*$", manual, re.MULTILINE)
     assert len(shown) == 3
     for line in shown:
-        number, rounds, updates, learning, seconds, share = map(float, re.findall(r"[\d.]+", line))
+        number, rounds, updates, learning, seconds, _, share = map(
+            float, re.findall(r"[\d.]+", line)
+        )
         complete = RoundComplete(
             round_id=f"e:{number:04.0f}",
             outcome=RoundStatus.COMPLETED,
-            model_topic="fl/models/m_v1",
+            model_topic=f"fl/models/global_model_v{number:.0f}",
             updates=int(updates),
             duration_s=seconds,
         )
         teller = ExperimentReporter(CommandOutput(), int(rounds), int(learning))
-        teller.report_round(complete, {"accuracy": share / 100, "num_samples": 9})
+        teller.report_round(complete, {"accuracy": share}, where="on the test set")
         assert capsys.readouterr().out == f"{line}\n"
 
 

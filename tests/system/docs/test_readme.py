@@ -64,7 +64,10 @@ def blocks() -> dict[str, str]:
 
 def accuracies(printed: str) -> list[float]:
     """Return the accuracy after each round, in percent."""
-    return list(map(float, re.findall(r"^round .*accuracy\s+([\d.]+)%", printed, re.MULTILINE)))
+    return [
+        100 * float(share)
+        for share in re.findall(r"(?m)^round +\d+ of .*?accuracy ([\d.]+)", printed)
+    ]
 
 
 @dataclass

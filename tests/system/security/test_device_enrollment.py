@@ -71,15 +71,16 @@ def dots(text: str) -> list[bytes]:
 
 def test_invite_prints_an_invitation_url_and_a_qr_code(folder: BrokerFolder, roost: Roost) -> None:
     """JOIN-001."""
-    code, out, err = roost("proplet", "invite", "--name", "attic", "--label", "room=attic")
+    code, out, err = roost("proplet", "invite", "--name", "attic", "--label", "room=attic", "--qr")
     assert code == 0
     assert "No join server is running yet" in err
     assert "attic" in out
-    assert "bootstrap.py join 'roost-join://127.0.0.1:" in out
+    assert "proplet join 'roost-join://127.0.0.1:" in out
     line = out.partition("join '")[2].partition("'")[0]
     wanted = [bytes(row) for row in segno.make(line, error="l", micro=False).matrix_iter(border=4)]
     assert dots(out)[: len(wanted)] == wanted
     assert "█" not in roost("proplet", "invite", "--no-qr")[1]
+    assert "█" not in roost("proplet", "invite")[1]
     told = json.loads(roost("proplet", "invite", "--json")[1])
     assert told["line"].startswith("roost-join://")
     assert told["minutes"] == 60

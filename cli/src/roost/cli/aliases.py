@@ -223,6 +223,9 @@ def expand_aliases(root: click.Context, args: Sequence[str]) -> list[str]:
     An existing command always takes precedence over a guess. Only the named command is imported.
     """
     words = _expand_prefix(_expand_plural(root, list(args)))
+    if words[:2] == ["device", "enroll"]:  # Both sides enroll, but only a device has an invitation.
+        has_invitation = any(word == "-" or "://" in word for word in words[2:])
+        words[1] = "join" if has_invitation else "invite"
     for depth in range(1, len(words)):
         group = _find_command(root, words[:depth])
         if not isinstance(group, click.Group):

@@ -8,7 +8,9 @@ from roost.cli.output import CommandOutput
 from roost.cli.rounds.progress import (
     RoundReporter,
     format_experiment_transfers,
-    format_metrics_percent,
+    format_held_out,
+    format_score,
+    format_training_metrics,
 )
 from roost.cli.rounds.training_step_summary import format_device_steps, format_step_range
 from roost.cli.task_formatting import format_task_progress
@@ -159,7 +161,7 @@ class ExperimentReporter:
         return end.model_topic
 
     def report_round(
-        self, complete: RoundComplete, measured: Evaluation, printed: str = ""
+        self, complete: RoundComplete, measured: Evaluation, printed: str = "", where: str = ""
     ) -> None:
         """Report a round's outcome, and any warnings that have not been shown before.
 
@@ -167,12 +169,16 @@ class ExperimentReporter:
             complete: The round's outcome.
             measured: The evaluation of the round's model; empty if it was not evaluated.
             printed: Fallback text to show if there are no metrics.
+            where: The label of the evaluation's data, if it is not held out by the devices.
         """
         number = int(complete.round_id.rpartition(":")[2])
         trained = {
             n: v for n, v in complete.metrics.items() if not (complete.work and n == "steps")
         }
-        summary = format_metrics_percent(measured or trained) or printed
+        summary = format_training_metrics(trained) or printed
+        if measured:
+            where = where or format_held_out(is_noisy=complete.privacy is not None)
+            summary = format_score(complete.model_topic, measured, where)
         summary = "   ".join(filter(None, [summary, format_step_range(complete.work)]))
         spent = {"epsilon": complete.privacy.epsilon} if complete.privacy else {}
         summary = "   ".join(

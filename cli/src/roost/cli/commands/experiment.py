@@ -21,6 +21,7 @@ from roost.cli.rounds.experiment_summary import (
     format_next_steps,
     format_promotion,
 )
+from roost.cli.rounds.only_experiment import experiment_argument, find_only_experiment
 from roost.cli.rounds.options import (
     TRAINING_SECTIONS,
     architecture_option,
@@ -30,12 +31,12 @@ from roost.cli.rounds.options import (
 )
 from roost.cli.rounds.progress import (
     format_best_version,
-    format_evaluation,
     format_experiment,
     format_experiment_transfers,
     format_held_out,
     format_ignored_fields,
     format_round_outcome,
+    format_score,
 )
 from roost.cli.rounds.settings_command import SettingsCommand, options_by_key, settings_path
 from roost.cli.rounds.settings_export import format_settings
@@ -56,7 +57,7 @@ from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.time_left import estimate_time_left
-from roost.client.state.waiting import approval_hint, preparation_error
+from roost.client.state.waiting import approval_hint, has_wait_news, preparation_error
 from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.training_requests import (
     find_accuracy_error,
@@ -69,6 +70,7 @@ from roost.protocol.round.messages import (
     ExperimentStatus,
     MeasureOn,
     ModelLine,
+    ModelVersion,
     RoundComplete,
 )
 from roost.protocol.round.model_types.registry import find_model_type
@@ -177,13 +179,17 @@ def start(
 
 
 @group.command("watch")
-@click.argument("experiment_id")
+@experiment_argument
 @tracking_options
 @with_broker_options
 def watch(
-    call: CommandContext, experiment_id: str, tensorboard: Path | None, mlflow: str | None
+    call: CommandContext, experiment_id: str | None, tensorboard: Path | None, mlflow: str | None
 ) -> int:
-    """Watch an experiment until it finishes."""
+    """Watch an experiment until it finishes.
+
+    EXPERIMENT_ID is optional if the site has only one experiment.
+    """
+    experiment_id = find_only_experiment(call) if experiment_id is None else experiment_id
     require_id("experiment", experiment_id)
     tracking, settings = TrackingTargets(tensorboard, mlflow), dict[str, Any]()
     with call.connect() as connection:
@@ -198,13 +204,17 @@ def watch(
 
 
 @group.command("show")
-@click.argument("experiment_id")
+@experiment_argument
 @click.option(
     "--toml", is_flag=True, help="Print the file that repeats it with `experiment start --file`."
 )
 @with_broker_options
-def show(call: CommandContext, experiment_id: str, toml: bool) -> None:
-    """Show an experiment's progress or outcome."""
+def show(call: CommandContext, experiment_id: str | None, toml: bool) -> None:
+    """Show an experiment's progress or outcome.
+
+    EXPERIMENT_ID is optional if the site has only one experiment.
+    """
+    experiment_id = find_only_experiment(call) if experiment_id is None else experiment_id
     with call.connect() as connection:
         state = Experiments(lambda: nullcontext(connection))(experiment_id).state()
         if toml:
@@ -343,21 +353,23 @@ def resume(
 
 
 @group.command("export")
-@click.argument("experiment_id")
+@experiment_argument
 @export_options
 @with_broker_options
 def export(
     call: CommandContext,
-    experiment_id: str,
+    experiment_id: str | None,
     table: Path | None,
     events: Path | None,
     mlflow: str | None,
 ) -> None:
     """Export a learning curve to CSV, TensorBoard or MLflow.
 
-    The curve has one point per round, for at most the last 2,000 rounds.
+    The curve has one point per round, for at most the last 2,000 rounds. EXPERIMENT_ID is optional
+    if the site has only one experiment.
     """
     destinations = CurveDestinations(table, events, mlflow)
+    experiment_id = find_only_experiment(call) if experiment_id is None else experiment_id
     with call.connect() as connection:
         experiment = Experiments(lambda: nullcontext(connection))(experiment_id)
         rows, state = _load_curve(call, experiment), experiment.state()
@@ -459,6 +471,8 @@ def _has_new_wait(before: ExperimentState | None, state: ExperimentState) -> boo
     is_same_round = before is not None and before.current_round == state.current_round
     is_long_round = is_same_round and state.state is ExperimentStatus.RUNNING
     is_new = state.message != (before and before.message)
+    if state.waiting is not None:
+        is_new = is_new and has_wait_news(before, state)
     return bool(state.message and is_new and (state.waits or is_long_round))
 
 
@@ -577,15 +591,10 @@ def _report_outcome(
         summary["evaluation"] = newest.evaluation
         if best is None or newest.topic != best.topic:
             held_out = format_held_out(is_noisy=newest.privacy is not None)
-            lines.append(f"{newest.topic}: {format_evaluation(newest.evaluation)} {held_out}")
+            lines.append(format_score(newest.topic, newest.evaluation, held_out))
     if line is not None and best is not None:
         lines.append(format_best_version(best, line, state))
-        if line.best is None or line.best.topic != best.topic:
-            name = (MODEL.match(best.topic) or {}).get("name")
-            lines.append(
-                f"fetch it with `roost model pull {name}@{best.version}`; `pull best` also "
-                "considers versions from outside this experiment"
-            )
+        lines += _fetch_hint(best, line, state)
     if state.result and state.result.note:
         lines.append(state.result.note)
     if line is not None and (state.order or {}).get("local_baselines"):
@@ -597,6 +606,16 @@ def _report_outcome(
     lines += [*_resume_hint(state), *format_next_steps(connection, state, newest)]
     call.out.result(summary, "\n  ".join(lines))
     return 1 if state.state is ExperimentStatus.FAILED else 0
+
+
+def _fetch_hint(best: ModelVersion, line: ModelLine, state: ExperimentState) -> list[str]:
+    """Return the command that downloads the best version, if it is the user's next step."""
+    name = (MODEL.match(best.topic) or {}).get("name")
+    fetch = f"fetch it with `roost model pull {name}@{best.version}`"
+    if line.best is None or line.best.topic != best.topic:
+        return [f"{fetch}; `pull best` also considers versions from outside this experiment"]
+    is_program = str((state.order or {}).get("task_wasm_image")).startswith("program:")
+    return [fetch] if is_program and state.promotion is None else []
 
 
 def _advice_to_continue(state: ExperimentState) -> list[Notice]:

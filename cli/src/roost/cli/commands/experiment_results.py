@@ -5,21 +5,28 @@ from pathlib import Path
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
+from roost.cli.rounds.only_experiment import find_only_experiment
 from roost.client.errors import NoBroker, NotFound
 from roost.client.experiments import Experiments
 from roost.client.results.record import RESULT_COLUMNS, ExperimentRecord
 from roost.client.results.report import render_report
 from roost.site.output_file import is_stream, open_output_file
 
+_OR_SIMULATION = ", or name a run from `roost simulation list`"
+
 
 @click.command("results")
-@click.argument("name")
+@click.argument("name", required=False)
 @with_broker_options
-def results(call: CommandContext, name: str) -> None:
+def results(call: CommandContext, name: str | None) -> None:
     """List every metric by version, device and split.
 
-    NAME is an experiment's id, or a run from `roost simulation list`.
+    NAME is an experiment's id, or a run from `roost simulation list`. The default is the site's
+    only experiment.
     """
+    if name is None:
+        name = find_only_experiment(call, _OR_SIMULATION)
+        call.out.note(f"results of experiment {name}")
     record, _ = _load(call, name)
     if record.gap:
         call.out.note(f"warning: {record.gap}")
@@ -31,7 +38,7 @@ def results(call: CommandContext, name: str) -> None:
 
 
 @click.command("report")
-@click.argument("name")
+@click.argument("name", required=False)
 @click.option(
     "-o",
     "--output",
@@ -40,13 +47,14 @@ def results(call: CommandContext, name: str) -> None:
     help="File to write, or - for standard output.",
 )
 @with_broker_options
-def report(call: CommandContext, name: str, output: Path | None) -> None:
+def report(call: CommandContext, name: str | None, output: Path | None) -> None:
     """Write a self-contained HTML report.
 
     NAME is an experiment's id, or a run from `roost simulation list`. The report has the learning
     curves, each device's comparison with training alone (--local-baselines), the participants,
-    code, settings, privacy spent and notices.
+    code, settings, privacy spent and notices. The default is the site's only experiment.
     """
+    name = find_only_experiment(call, _OR_SIMULATION) if name is None else name
     record, kind = _load(call, name)
     path, html = output or Path(f"{name}.html"), render_report(record, f"{kind} {name}")
     with open_output_file(path) as file:

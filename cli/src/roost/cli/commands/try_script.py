@@ -1,5 +1,6 @@
 """`roost try`: run a training script on simulated devices."""
 
+import shlex
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -190,6 +191,8 @@ def try_script(
     passed to it; put -- before any that are also options of this command. Options before SCRIPT
     are never passed to it. The run is stored in the `try` subfolder of the state folder, and moves
     to `runs` when the next one starts.
+
+    In a project's folder, SCRIPT defaults to that folder.
     """
     for note in click.get_current_context().meta[NOTES]:
         call.out.note(note)
@@ -235,6 +238,7 @@ def try_script(
     store = RunStore(call.state.root, call.out.note)
     if not is_debugging:
         _run_all(call, store, runs, tracking, name, resume=resume)
+        _suggest_experiment(call, script, args)
         return 0
     if len(runs) > 1:
         raise UsageError("cannot debug several seeds; choose one with --seeds 1 --set seed=N")
@@ -244,6 +248,13 @@ def try_script(
         store.archive_latest(simulation)
         journal = store.open(site.root, generate_name(simulation), simulation, resume=False)
         return debug_simulation(call.out, site, simulation, journal, session)
+
+
+def _suggest_experiment(call: CommandContext, script: Path, args: tuple[str, ...]) -> None:
+    """Print the command that sends a simulated project to real devices. A script has none."""
+    if script.is_dir():
+        words = shlex.join([str(script), *(("--", *args) if args else ())])
+        call.out.line(f"To train on enrolled devices: roost experiment start {words}")
 
 
 def _count_per_round(value: object, devices: int) -> int | None:

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
 from typing import Final
 
 from roost.cli import success_messages
@@ -188,7 +187,21 @@ def format_evaluation(evaluation: Evaluation) -> str:
         + _format_spread(evaluation, name)
         for name, value in _main_metrics(evaluation)
     ]
-    return f"{', '.join(parts)} on {evaluation.get(NUM_SAMPLES)} samples".lstrip()
+    samples = f" on {evaluation[NUM_SAMPLES]} samples" if NUM_SAMPLES in evaluation else ""
+    return f"{', '.join(parts)}{samples}".lstrip()
+
+
+def format_score(topic: str | None, evaluation: Evaluation, where: str) -> str:
+    """Label an evaluation with the model version that it belongs to, and the data that it used.
+
+    For example, `fl/models/study_v1: accuracy 0.707 on 534 samples held out`.
+    """
+    return f"{topic}: {format_evaluation(evaluation)} {where}"
+
+
+def format_training_metrics(metrics: Mapping[str, float]) -> str:
+    """Label the devices' own training metrics, which belong to no version; empty if none."""
+    return f"while training: {format_metrics(metrics)}" if metrics else ""
 
 
 def format_held_out(*, is_noisy: bool) -> str:
@@ -203,22 +216,6 @@ def _main_metrics(evaluation: Mapping[str, float]) -> list[tuple[str, float]]:
         for name, value in _without_references(evaluation)
         if name != NUM_SAMPLES and not name.endswith((f"_{WORST_TENTH}", f"_{SPREAD}"))
     ]
-
-
-def format_metrics_percent(measured: Mapping[str, float]) -> str:
-    """Format metrics with accuracies as percentages, as in `accuracy 97.1%   loss 0.103`."""
-
-    def said(name: str, value: float) -> str:
-        return format_percent(value) if "accuracy" in name and value <= 1 else f"{value:.4g}"
-
-    def worst(name: str) -> str:
-        value = measured.get(f"{name}_{WORST_TENTH}")
-        return "" if value is None else f" (worst tenth {said(name, value)})"
-
-    return "   ".join(
-        f"{name} {said(name, value)}{_reference(measured, name, partial(said, name))}{worst(name)}"
-        for name, value in _main_metrics(measured)
-    )
 
 
 def format_epsilon_spent(spent: Spent | None) -> str:
@@ -328,7 +325,6 @@ def format_strategy(complete: RoundComplete) -> str:
 
 def format_evaluation_round(complete: RoundComplete) -> str:
     """Format the result of an evaluation round."""
-    metrics = format_evaluation(complete.base_evaluation)
     names = [name for name, verdict in complete.verdicts.items() if verdict == "accepted"]
     where = (
         f"of {abbreviate_names(names, _MAX_NAMES_SHOWN)}"
@@ -336,7 +332,8 @@ def format_evaluation_round(complete: RoundComplete) -> str:
         else "held out"
     )
     where += NOISY if complete.privacy else ""
-    return f"  {complete.base_model}: {metrics} {where}{format_epsilon_spent(complete.privacy)}"
+    score = format_score(complete.base_model, complete.base_evaluation, where)
+    return f"  {score}{format_epsilon_spent(complete.privacy)}"
 
 
 def _traffic_text(complete: RoundComplete) -> str:
@@ -379,7 +376,7 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
             ]
         )
     if complete.model_topic is not None:
-        trained = format_metrics(complete.metrics)
+        trained = format_training_metrics(complete.metrics)
         updates = "1 update" if complete.updates == 1 else f"{complete.updates} updates"
         updates += format_staleness(complete.staleness, complete.updates)
         if complete.fit is not None:
@@ -392,7 +389,7 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
             seconds=complete.duration_s,
         )
         head += _traffic_text(complete) + format_epsilon_spent(complete.privacy)
-        head += f" (while training: {trained})" if trained else ""
+        head += f" ({trained})" if trained else ""
     else:
         head = (
             f"round {complete.round_id} {complete.outcome}: {complete.message or complete.reason}"
@@ -418,7 +415,7 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
         )
     lines += format_device_steps(complete.work)
     if complete.base_evaluation:
-        measured = format_evaluation(complete.base_evaluation)
         held_out = format_held_out(is_noisy=complete.privacy is not None)
-        lines.append(f"  base model {complete.base_model}: {measured} {held_out}")
+        score = format_score(complete.base_model, complete.base_evaluation, held_out)
+        lines.append(f"  base model {score}")
     return "\n".join([head, *lines, *faults, *format_unused_input(complete)])

@@ -20,6 +20,7 @@ from roost.cli.rounds.settings_file import (
     read_settings_file,
 )
 from roost.client.errors import UsageError
+from roost.client.projects.folder import is_project_folder
 from roost.client.projects.packing import Project
 
 _HYPERPARAM_KEYS: Final = ("hyperparams", "set")
@@ -135,10 +136,9 @@ class SettingsCommand(SectionedCommand):
             for name in _EASILY_MISPLACED
             if name in hyperparams and name not in file.values
         ]
-        if (
-            not ({"project", "script", "program", "file"} & {*given, *file.values})
-            and _has_script()
-        ):
+        if not (
+            {"project", "script", "program", "file"} & {*given, *file.values}
+        ) and is_project_folder(Path()):
             notes.append(f"to train with this folder's code, run `{ctx.command_path} .` instead")
         program = _find_program(given)
         if not file.has_header and program and program.resolve() in file.path.resolve().parents:
@@ -208,13 +208,6 @@ def _find_missing(values: Mapping[str, Any], fields: Mapping[str, Any]) -> list[
         is_masked = fields.get("update_type") == "sum" or fields.get("sum_of")
         keys += [] if is_masked else ["secure-aggregation"]
     return [key for key in keys if fields.get(key.replace("-", "_")) is None]
-
-
-def _has_script() -> bool:
-    """Return whether the working directory has a script that appears to use `roost.train`."""
-    with suppress(OSError):
-        return any(b"roost.train" in path.read_bytes() for path in Path().glob("*.py"))
-    return False
 
 
 def _find_replaced_keys(file: SettingsFile, given: Mapping[str, Any]) -> set[str]:

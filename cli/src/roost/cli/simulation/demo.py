@@ -14,7 +14,7 @@ from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.demo import HYPERPARAMS, LAYERS, SEED
 from roost.client.digits import Split
 from roost.client.errors import RoostError, UsageError
-from roost.client.formatting.quantities import format_percent
+from roost.client.formatting.text_table import format_number
 from roost.client.ids import generate_id
 from roost.client.models import create_model, find_version, publish_initial_version
 from roost.client.mqtt.broker_discovery import is_port_open
@@ -264,7 +264,9 @@ def _train(
             raise RoostError(format_round_outcome(complete))
         progress.save(demo.experiment_id, number)
         reporter.report_round(
-            complete, {"accuracy": _test_accuracy(connection, complete.model_topic, test)}
+            complete,
+            {"accuracy": _test_accuracy(connection, complete.model_topic, test)},
+            where="on the test set",
         )
     progress.delete()
     return _test_accuracy(connection, reporter.model, test), reporter.model
@@ -281,7 +283,7 @@ def _report_result(out: CommandOutput, measured: float, model: str) -> bool:
     verdict = "done" if good else "missed"
     out.result(
         {"event": "finished", "accuracy": measured, "target": TARGET_ACCURACY, "model": model},
-        f"\nTest accuracy is {format_percent(measured)}, the target was {TARGET_ACCURACY:.0%}: "
+        f"\nTest accuracy is {format_number(measured)}, the target was {TARGET_ACCURACY:g}: "
         f"{verdict}",
     )
     return good

@@ -16,7 +16,7 @@ from typing import Final, Self
 import click
 from roost.cli.rounds.settings_command import SettingsCommand
 from roost.client.errors import UsageError
-from roost.client.projects.folder import read_project
+from roost.client.projects.folder import is_project_folder, read_project
 from roost.simulation.notebooks import read_notebook
 from roost.train.project.project_imports import imported_modules
 
@@ -70,6 +70,8 @@ class ScriptCommand(SettingsCommand):
                         f"{flag} goes to {script}, which may have such an option; to give it to "
                         f"`roost try` instead, put it before {script}"
                     )
+        if script is None and not ctx.resilient_parsing:
+            args = _add_current_project(args)
         rest = super().parse_args(ctx, args)
         ctx.params["args"] = tuple(arg.removeprefix(_MASK) for arg in ctx.params.get("args") or ())
         ctx.meta[NOTES] = list(notes.values())
@@ -90,6 +92,15 @@ class ScriptCommand(SettingsCommand):
         while index < len(args) and args[index] != "--":
             yield index
             index += 2 if args[index] in with_value else 1
+
+
+def _add_current_project(args: list[str]) -> list[str]:
+    """Add `.` as the script of a command line that has none before `--`, in a project's folder."""
+    end = [*args, "--"].index("--")
+    has_script = any(not word.startswith("-") for word in args[end + 1 : end + 2])
+    if has_script or not is_project_folder(Path()):
+        return args
+    return [*args[:end], ".", *args[end:]]
 
 
 def _is_plain_script(path: Path) -> bool:

@@ -5,7 +5,7 @@ from contextlib import redirect_stdout
 from dataclasses import dataclass
 
 from roost.cli.output import CommandOutput
-from roost.cli.rounds.progress import format_metrics_percent, format_round_outcome
+from roost.cli.rounds.progress import format_held_out, format_round_outcome, format_score
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.errors import RoostError
@@ -137,7 +137,9 @@ class _RoundReporter:
         if pending is not None:
             self._report(pending, measured)
         elif measured and not self._rounds:
-            self.experiment.out.line(f"initial    {format_metrics_percent(measured)}")
+            held_out = format_held_out(is_noisy=complete.privacy is not None)
+            score = format_score(complete.base_model, measured, held_out)
+            self.experiment.out.line(f"base model {score}")
         if complete.measure_on is not None:
             self._pending = None
             return

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 from roost.client.errors import UsageError
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.client.mqtt.connection import broker_settings
+from roost.client.projects.folder import is_project_folder
 from roost.manager.binding_layers import BindingLayers
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.cgroup import cpu_count
@@ -83,6 +84,7 @@ from roost.supervisor.startup_hints import (
     format_model_adoption_hints,
     format_next_steps,
     format_phone_status,
+    format_project_next_step,
 )
 from roost.supervisor.upstream_link import UpstreamLink
 
@@ -455,7 +457,10 @@ class LocalRoost:
         lines = [format_startup_message(report, plan.url, self.state), *page]
         problems = cast("list[str]", report.get("broker_problems", []))
         lines += [f"The broker loses data: {problem}." for problem in problems]
-        if has_next_steps:
+        if has_next_steps and is_project_folder(Path()):
+            can_enroll = self.listen is not None
+            lines += format_project_next_step(plan, report, self.state, can_enroll=can_enroll)
+        elif has_next_steps:
             lines += format_next_steps(plan, report, self.state)
         out.result({"event": "ready", "dashboard": url, **report}, "\n" + "\n".join(lines))
         if startup and not self.phones:  # Otherwise, the phones' report follows.

@@ -11,7 +11,9 @@ from roost.chassis.settings import BrokerSettings
 from roost.client.demo import HYPERPARAMS
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 from roost.protocol.round.topics import MODEL, ROUND_COMPLETE, ROUND_START, ROUND_STATE
+from roost.site.accounts.users import Role
 from roost.site.broker import BrokerLaunchPlan
+from roost.site.broker_folder import BrokerFolder
 from roost.site.phone_invitations import PhoneInvitation
 from roost.site.state_dir import StateDir
 
@@ -80,6 +82,40 @@ def format_next_steps(
     if shutil.which("mosquitto_pub") is None:
         lines.append("(mosquitto_pub and mosquitto_sub are in the mosquitto-clients package.)")
     return [*lines, ""]
+
+
+def format_project_next_step(
+    plan: BrokerLaunchPlan, status: Mapping[str, object], state: StateDir, *, can_enroll: bool
+) -> list[str]:
+    """Return the lines that replace `format_next_steps` in a project's folder.
+
+    Args:
+        plan: The broker.
+        status: The readiness report.
+        state: The running Roost's state folder.
+        can_enroll: Whether the site accepts devices from other machines.
+    """
+    roost, at = roost_command(), state.option
+    is_external_broker = not plan.argv  # Its devices are unknown here.
+    has_devices = _has_enrolled_devices(state) if can_enroll else is_external_broker
+    if has_devices:
+        purpose, command = "Send this project to the devices:", f"experiment start .{at}"
+    elif can_enroll:
+        purpose, command = "Invite each device that has data:", f"device invite NAME{at}"
+    else:
+        purpose = f"To enroll the devices that have data, run `{roost} down{at}`, and then:"
+        command = f"up --listen 0.0.0.0{at}"
+    adoption = format_model_adoption_hints(status.get("unadopted"), state)
+    return [*adoption, "", purpose, f"  {roost} {command}", ""]
+
+
+def _has_enrolled_devices(state: StateDir) -> bool:
+    """Return whether a device has an account, apart from the proplets that `roost up` runs."""
+    folder = BrokerFolder(state.broker)
+    return any(
+        user.role is Role.DEVICE and not folder.paths.settings("services", name).exists()
+        for name, user in folder.users().by_name.items()
+    )
 
 
 def _mosquitto_options(plan: BrokerLaunchPlan, settings: BrokerSettings) -> str:

@@ -1,5 +1,6 @@
 """`roost data add`: offer a folder as a dataset, without converting or copying it."""
 
+import shlex
 from pathlib import Path
 
 import click
@@ -57,3 +58,6 @@ def add(
     for warning in describe_inaccessible_data(source, data):
         call.out.note(warning)
     data_import.await_dataset(call, mount, proplet)
+    words = ("--on", proplet) if proplet else ("--dir", str(folder)) if folder else ()
+    review = shlex.join(("roost", "program", "review", *words))
+    call.out.line(f"When a project arrives, read its code: {review}{call.state.option}")

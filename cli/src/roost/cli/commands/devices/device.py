@@ -8,6 +8,7 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 from roost.cli.lazy_group import LazyGroup
@@ -38,6 +39,9 @@ from roost.client.state.read_model import ReadModel
 from roost.protocol.task.presence import ImageSource
 from roost.site.supervision import Systemd, find_supervisor
 from roost.site.systemd_unit import UNIT, install_unit_command
+
+if TYPE_CHECKING:
+    from roost.site.device_enrollment import DeviceFolder
 
 _UNSUPPORTED_ARCHS = ("armv6l", "armv7l", "armv8l", "i386", "i686")
 
@@ -171,7 +175,7 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
     help="Use the broker's own ports instead of the site's public URL, which needs Roost 0.3.0 "
     "on the device.",
 )
-@click.option("--no-qr", is_flag=True, help="Do not print the QR code.")
+@click.option("--qr/--no-qr", default=False, help="Also print the invitation as a QR code.")
 @click.option("--url", "url_only", is_flag=True, help="Print only the invitation URL, for scripts.")
 @broker_folder_option
 @with_local_options
@@ -185,10 +189,10 @@ def invite(  # noqa: PLR0913 - one for each option
     folder: Path | None,
     *,
     direct: bool,
-    no_qr: bool,
+    qr: bool,
     url_only: bool,
 ) -> None:
-    """Invite a device, and print its enrollment command and QR code.
+    """Invite a device, and print its enrollment command.
 
     The first device that uses the invitation becomes the proplet NAME (by default, the next free
     board-N), so keep it secret. Run this command on the broker's machine.
@@ -210,17 +214,6 @@ def invite(  # noqa: PLR0913 - one for each option
     if direct:
         invitation = replace(invitation, public_url="")
     command = f"python3 bootstrap.py join '{invitation}'"
-    # The device may have an earlier release, and every release accepts `proplet join`.
-    instructions = (
-        f"Valid for {minutes} minutes and one device, which becomes {chosen}. On that device, "
-        "run\n\n"
-        f"  roost proplet join '{invitation}'\n\nor, in a clone of Roost:\n\n  {command}\n\n"
-        "On a laptop, a Mac or a Windows PC, run `roost work` with the same quoted invitation.\n"
-    )
-    call.out.result(
-        {"proplet": chosen, "line": str(invitation), "minutes": minutes, "command": command},
-        str(invitation) if url_only else instructions,
-    )
     if not device_admin.is_join_server_running(broker.site()):
         fix = (
             "start `roost up --listen`, or, for a broker that you run yourself, "
@@ -229,8 +222,20 @@ def invite(  # noqa: PLR0913 - one for each option
         if isinstance(supervisor := find_supervisor(call.state), Systemd):
             fix = f"run `{supervisor.join_server_command()}`"
         call.out.note(f"No join server is running yet: {fix}.")
-    if not (no_qr or url_only or call.out.as_json):
+    if qr and not url_only:
         call.out.line(device_admin.qr_code(str(invitation)))
+    # The device may have Roost 0.4.0 or earlier, which has no `device join`.
+    instructions = (
+        f"Valid for {minutes} minutes and one device, which becomes {chosen}.\n"
+        "In a clone of Roost, give the quoted invitation to `python3 bootstrap.py join`.\n"
+        "On a laptop, a Mac or a Windows PC, give it to `roost work`.\n"
+        "Otherwise, run `roost device join` on the device, spelled as every release accepts it:\n\n"
+        f"  roost proplet join '{invitation}'\n"
+    )
+    call.out.result(
+        {"proplet": chosen, "line": str(invitation), "minutes": minutes, "command": command},
+        str(invitation) if url_only else instructions,
+    )
 
 
 @group.command("join")
@@ -267,28 +272,43 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
         )
     joined, settings = device_enrollment.enroll(device, invitation)
     report_limitations(call.out, device.state, is_service=not run)
-    python, folder, file = map(
-        shlex.quote, (sys.executable, str(device.root), str(device.settings))
-    )
-    roost = shlex.quote(str(Path(sys.executable).with_name("roost")))
-    run_command = f"set -a; . {file}; {python} -m roost.updater"
-    call.out.result(
-        {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},
-        f"This device is now the proplet {joined.name}, and can log in at "
-        f"{invitation.public_url or joined.broker}.\n"
-        f"Its data:        {roost} data import FILE.csv --label COLUMN --dir {folder}\n"
-        f"Its programs:    {roost} program allow NAME --dir {folder} -- COMMAND\n"
-        f"Run it:          {run_command}\n"
-        f"or as a service: {install_unit_command(device.unit)} && sudo systemctl enable --now "
-        f"{UNIT}",
-    )
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason  # noqa: PLC0415 - not for `list`
 
     if (limitation := guests_unsupported_reason()) is not None:
         call.out.note(limitation)
+    steps = _format_steps_after_join(device, is_running=run)
+    call.out.result(
+        {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},
+        f"This device is now the proplet {joined.name}, and can log in at "
+        f"{invitation.public_url or joined.broker}.\n{steps}",
+    )
     if run:
         os.execve(sys.executable, [sys.executable, "-m", "roost.updater"],  # noqa: S606
                   {**os.environ, **settings})  # fmt: skip
+
+
+def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str:
+    """Return the commands that offer data and start the proplet, with the next step last.
+
+    A device cannot know what the site will train, so the advice covers a project and a table,
+    except in a project's folder.
+    """
+    from roost.client.projects.folder import is_project_folder  # noqa: PLC0415 - not for `list`
+
+    python, folder, file = map(
+        shlex.quote, (sys.executable, str(device.root), str(device.settings))
+    )
+    roost = shlex.quote(str(Path(sys.executable).with_name("roost")))
+    data = [f"Data for a Python project:  {roost} data add FOLDER --dataset NAME --dir {folder}"]
+    if not is_project_folder(Path()):
+        command = f"{roost} data import FILE.csv --label COLUMN --dir {folder}"
+        data.append(f"Data for built-in training: {command}")
+    enable = f"sudo systemctl enable --now {UNIT}"
+    start = [
+        f"Run it:          set -a; . {file}; {python} -m roost.updater",
+        f"or as a service: {install_unit_command(device.unit)} && {enable}",
+    ]
+    return "\n".join([*start, "", *data] if is_running else [*data, "", *start])
 
 
 @group.command("certify")

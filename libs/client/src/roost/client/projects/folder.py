@@ -3,6 +3,7 @@
 import re
 import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -15,7 +16,7 @@ from roost.client.projects.attachments import (
     collect_attachments,
     find_large_files,
 )
-from roost.client.projects.experiment_settings import remove_experiment_settings
+from roost.client.projects.experiment_settings import find_table, remove_experiment_settings
 from roost.client.projects.hub_models import HubModel
 from roost.client.projects.selection import NO_LONGER_PACKED, select_files
 from roost.client.state.service_faults import Notify
@@ -133,6 +134,23 @@ def calls_data_folder(files: Mapping[str, bytes]) -> bool:
     """Return whether a script among a project's files appears to call `fl.data_folder`."""
     scripts = (content for name, content in files.items() if name.endswith(".py"))
     return any(map(_CALLS_DATA_FOLDER.search, scripts))
+
+
+def is_project_folder(folder: Path) -> bool:
+    """Return whether a folder holds a training project, judging by its top-level files only.
+
+    It does if its pyproject.toml names an entry point, or if it has a manifest and a script that
+    imports `roost.train`. Most folders with a pyproject.toml are unrelated to Roost.
+    """
+    config = folder / "pyproject.toml"
+    with suppress(OSError, InvalidTomlError):
+        if find_table(read_toml(config.read_bytes())[0], ("tool", "roost", "entry")):
+            return True
+    with suppress(OSError):
+        if config.is_file() or (folder / "requirements.txt").is_file():
+            scripts = filter(Path.is_file, folder.glob("*.py"))
+            return any(_IMPORTS_TRAIN.search(script.read_bytes()) for script in scripts)
+    return False
 
 
 def read_project(folder: Path, settings_file: Path | None = None) -> ProjectFolder:
