@@ -8,12 +8,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import paho.mqtt.client as mqtt
 import pytest
+from paho.mqtt.publish import single
 from roost.site.broker_config.mosquitto import find_mosquitto
 
-from tests.support.cli import Roost, RunningRoost
+from tests.support.cli import SLEEPER, Roost, RunningRoost, wasm
 from tests.support.ports import free_port
 from tests.support.processes import Process
 from tests.support.tutorial import Page, Tutorial
@@ -28,6 +30,7 @@ pytestmark = [
 
 GUIDE = ROOT / "docs/guides/devices/mqtt-clients.md"
 PAGE = Page(str(GUIDE))
+UPDATE_TOPIC = "fl/rounds/r1/updates/app-1"
 VARIABLE_FIELDS = {"boot_id", "connection_id", "order_id", "remaining_s", "sha256"}
 SMALL_PACKETS = """
 limit = mqtt.Properties(mqtt.PacketTypes.CONNECT)
@@ -119,13 +122,25 @@ def is_excerpt(shown: Any, real: Any) -> bool:
     return bool(real == pytest.approx(shown))
 
 
-def test_example_joins_a_round_with_the_messages_shown(guide: Tutorial, messages: Messages) -> None:
+def test_example_joins_a_round_with_the_messages_shown(
+    guide: Tutorial, messages: Messages, broker_url: str
+) -> None:
     assert not re.search(r"(import|from) roost", PAGE.files["device.py"])
     with guide:
         guide.save("device.py")
         guide.run("model")
         with devices(guide, messages, "app-1", "app-2"):
             guide.run("round")
+            count = [topic for topic, _ in messages].count(UPDATE_TOPIC)
+            single("proplets/app-1/tasks/r1:app-1/resend", port=urlsplit(broker_url).port or 0)
+            wait_until(
+                lambda: [topic for topic, _ in messages].count(UPDATE_TOPIC) > max(count, 1),
+                "the update is sent again",
+            )
+            image = guide.user.run(f"roost image push {wasm(guide.user.home, SLEEPER)}").split()[-1]
+            for name in ("app-1", "app-2"):
+                other_task = f"roost task run {image} --on {name}"
+                assert "this app only trains" in guide.user.run(other_task, code=1)
     shown = re.findall(r"<!-- message: (\S+) -->\n```json\n(.*?)```", GUIDE.read_text(), re.DOTALL)
     assert len(shown) == 8
     wait_until(lambda: "fl/rounds/r1/complete" in dict(messages), "the outcome has arrived")
