@@ -1,5 +1,6 @@
 """`roost up` stores its options, and names the command that ends a lockout. No process starts."""
 
+import json
 import os
 import shlex
 import sqlite3
@@ -272,6 +273,22 @@ def test_listen_off_suspends_phones_and_warns(site: Site, is_edited: bool) -> No
     site.up("--listen", site.listen)
     site.up("--listen", "off")
     assert "ios-bridge" not in site.programs
+
+
+@needs_mosquitto
+@pytest.mark.parametrize("used_http", [False, True])
+def test_an_upgrade_keeps_serving_phones_over_http(site: Site, used_http: bool) -> None:
+    """UPKEEP-023. Release 0.5.0 did not record how it served phones."""
+    site.up("--listen", site.listen, "--phones")
+    if used_http:
+        site.up("--listen", "off", "--phones")
+    record = json.loads(site.state.instance_file.read_text())
+    record.pop("phones_use_https", None)
+    site.state.instance_file.write_text(json.dumps(record))
+    site.state.site_file.write_text('listen = "off"\nphones = true\n')
+    for _ in range(2):
+        site.up()
+        assert ("ios-bridge" in site.programs) == used_http
 
 
 def test_the_dashboard_port_is_stored(site: Site, monkeypatch) -> None:

@@ -14,7 +14,7 @@ from roost.client.errors import RoostError, UsageError
 from roost.proplet.file_modes import is_always_shared
 from roost.site import site_file
 from roost.site.broker_folder import BrokerFolder
-from roost.site.lockout import has_served_phones_over_https
+from roost.site.lockout import phones_use_https
 from roost.supervisor.alert_options import describe_missing_extra
 from roost.supervisor.detach import READY_OPTION, DetachedConsole, start_detached
 from roost.supervisor.local_roost import LocalRoost
@@ -194,7 +194,7 @@ def up(
         {} if no_site_file else site_file.load_trusted_options(state.site_file),
         options["broker"],
         has_cluster=state.site is None and BrokerFolder(state.broker).has_cluster,
-        has_served_https=has_served_phones_over_https(state),
+        phones_use_https=phones_use_https(state),
     )
     if keys := [key for key, value in merged.stored.items() if value]:
         text = f"options from {state.site_file}: {', '.join(keys)}"

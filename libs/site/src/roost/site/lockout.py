@@ -64,8 +64,7 @@ def _find_lockout(state: StateDir) -> Lockout | None:
     else:
         listens = bool(stored.get("listen"))
     devices = 0 if listens or not folder.exists else _count_remote_devices(folder)
-    used_https = has_served_phones_over_https(state)
-    is_suspended = site_file.suspends_phones(stored, has_served_https=used_https)
+    is_suspended = site_file.suspends_phones(stored, used_https=phones_use_https(state))
     is_chosen = "phones" in stored and not is_suspended
     has_bridge = lock_holder_pid(state.service(BRIDGE)) is not None
     phones = 0 if is_chosen or has_bridge else _count_paired_phones(state)
@@ -74,7 +73,8 @@ def _find_lockout(state: StateDir) -> Lockout | None:
     words, caveat = [], ""
     if (devices or not listens) and folder.exists and not stored.get("listen"):
         restored = _read_restored_options(state)
-        if devices or is_suspended or ("listen" not in stored and used_https):
+        has_certificate = (folder.paths.root / "phones.pem").exists()
+        if devices or is_suspended or ("listen" not in stored and has_certificate):
             words = _listener_options(folder.site(), stored, restored)  # Phones paired over HTTPS.
         if "--public-url" in words and not restored:
             caveat = " (add --public-listen, or --public-cert and --public-key, if you used them)"
@@ -91,9 +91,16 @@ def _find_lockout(state: StateDir) -> Lockout | None:
     )
 
 
-def has_served_phones_over_https(state: StateDir) -> bool:
-    """Return whether the site has ever issued a certificate for its phone bridge."""
-    return (BrokerFolder(state.broker).paths.root / "phones.pem").exists()
+def phones_use_https(state: StateDir) -> bool:
+    """Return whether the site's phone bridge used HTTPS when it last ran."""
+    if (last := state.read_instance()) is None:
+        return False
+    if last.phones_use_https is not None:
+        return last.phones_use_https
+    with suppress(OSError):  # An earlier release used HTTPS exactly if its broker listened.
+        if last.phone_ports and last.kind == "mosquitto":
+            return not is_loopback_config(BrokerFolder(state.broker).paths.config)
+    return False
 
 
 def describe_restored_options(state: StateDir) -> str | None:

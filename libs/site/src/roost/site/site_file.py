@@ -25,8 +25,6 @@ RESTORED_NAME: Final = f"{SITE_FILE}.restored"
 """The name of the file after a restore, under which it has no effect."""
 OFF: Final = "off"
 AUTO: Final = "auto"
-PLAIN_HTTP: Final = "http"
-"""The value of `phones` that accepts them without TLS, although `listen` was turned off."""
 _MAX_PORT: Final = 65_535
 Options = dict[str, Any]
 """Values by key. An absent key was never set; None, False or no hosts means turned off."""
@@ -81,10 +79,6 @@ def _switch(value: object) -> bool:
     return value is True
 
 
-def _phones(value: object) -> bool | str:
-    return PLAIN_HTTP if value == PLAIN_HTTP else _switch(value)
-
-
 def _dashboard_port(value: object) -> int | str | None:
     if value is False or value == OFF:
         return None
@@ -136,7 +130,7 @@ _KEYS: Final = {
     "public_cert": _Key(_text(), '"fullchain.pem"', "The certificate chain of the public URL."),
     "public_key": _Key(_text(), '"privkey.pem"', "The private key of that certificate."),
     "phones": _Key(
-        _phones, "true", "Accept phones: over HTTPS with `listen`, else over HTTP from any address."
+        _switch, "true", "Accept phones: over HTTPS with `listen`, else over HTTP from any address."
     ),
     "dashboard_port": _Key(_dashboard_port, "8080", 'The port of the dashboard, or "auto".'),
     "backups": _Key(_text(), '"/backup"', "The folder for daily backups. The last 14 are kept."),
@@ -163,14 +157,14 @@ def option_flag(key: str) -> str:
     return "--host" if key == "hosts" else f"--{key.replace('_', '-')}"
 
 
-def suspends_phones(options: Options, *, has_served_https: bool) -> bool:
+def suspends_phones(options: Options, *, used_https: bool) -> bool:
     """Return whether phones are off with the listener, so that they never fall back to HTTP.
 
     Args:
         options: The options in effect.
-        has_served_https: Whether the site has ever accepted phones over HTTPS.
+        used_https: Whether the phone bridge used HTTPS when it last ran.
     """
-    return has_served_https and options.get("phones") is True and options.get("listen", "") is None
+    return used_https and options.get("phones") is True and options.get("listen", "") is None
 
 
 def parse_option(key: str, value: object) -> Any:

@@ -33,6 +33,7 @@ from roost.site.broker import BrokerLaunchPlan, plan_broker
 from roost.site.broker_config.mosquitto import MOSQUITTO_ENV
 from roost.site.broker_folder import BrokerFolder
 from roost.site.device.machine_report import report_limitations
+from roost.site.lockout import phones_use_https
 from roost.site.reporting import Reporter
 from roost.site.service_registry import always_started_services, service_names
 from roost.site.settings import SiteSettings, local_connect_address, parse_listen_address
@@ -239,6 +240,7 @@ class LocalRoost:
         return plan_team_broker(self.state.broker)
 
     def _start(self, out: Reporter, upstream: UpstreamLink, shared: SharedSite | None) -> int:
+        used_https = phones_use_https(self.state)  # Before the broker's configuration changes.
         plan = self._plan_broker(upstream) if shared is None else shared.plan
         report_limitations(out, self.state.root, runs_programs=bool(self.proplets))
         upstream.configure(self.upstream, self.site)
@@ -261,6 +263,7 @@ class LocalRoost:
                 ports,
                 None if door is None else door.url,
                 list(self.workloads.paths),
+                used_https if bridge is None else hosted is not None,
             )
         )
         out.result({"event": "starting", "broker": plan.url, "kind": plan.kind}, plan.description)

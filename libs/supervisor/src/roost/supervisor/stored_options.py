@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from roost.chassis.alerts.urls import encode_urls
-from roost.site.site_file import KEYS, OFF, PLAIN_HTTP, Options, parse_option, suspends_phones
+from roost.site.site_file import KEYS, OFF, Options, parse_option, suspends_phones
 
 ALERT_VARIABLES: Final = {
     "alert_command": "ROOST_ALERT_COMMAND",
@@ -67,7 +67,7 @@ def merge_options(
     broker: str | None,
     *,
     has_cluster: bool = False,
-    has_served_https: bool = False,
+    phones_use_https: bool = False,
 ) -> MergedOptions:
     """Combine the command line with the file.
 
@@ -76,7 +76,7 @@ def merge_options(
         file: The options in the file.
         broker: The value of `--broker`, or None.
         has_cluster: Whether the site uses a cluster, whose declaration holds its addresses.
-        has_served_https: Whether the site has ever accepted phones over HTTPS.
+        phones_use_https: Whether the phone bridge used HTTPS when it last ran.
 
     Raises:
         UsageError: If a command-line option is invalid.
@@ -84,9 +84,7 @@ def merge_options(
     changes = {key: parse_option(key, given[key]) for key in KEYS if given.get(key) is not None}
     changes = _implied_changes(changes, file, broker) | changes
     values = {**file, **changes}
-    is_suspended = suspends_phones(values, has_served_https=has_served_https)
-    if is_suspended and changes.get("phones"):
-        changes["phones"] = PLAIN_HTTP
+    is_suspended = suspends_phones(values, used_https=phones_use_https)
     ignored = {
         key: f"{variable} is set"
         for key, variable in _VARIABLES.items()
@@ -119,8 +117,6 @@ def _implied_changes(changes: Options, file: Options, broker: str | None) -> Opt
             implied["broker"] = broker
         else:
             dropped.append("broker")
-    if file.get("phones") == PLAIN_HTTP and changes.get("listen"):
-        implied["phones"] = True  # So that the next `--listen off` suspends them again.
     if str(changes.get("public_listen")).startswith("http://") or any(
         changes.get(key, True) is None for key in ("public_cert", "public_key")
     ):

@@ -33,6 +33,8 @@ class LocalInstance:
             because phones reconnect to them.
         dashboard: The dashboard's URL, as `http://host:port`; None if there is no dashboard.
         workloads: The folders with workload bindings, the user's before the built-in one.
+        phones_use_https: Whether the phone bridge used HTTPS when it last ran. None in the record
+            of release 0.5.0 or earlier.
     """
 
     pid: int
@@ -43,6 +45,7 @@ class LocalInstance:
     phone_ports: dict[str, int] = field(default_factory=dict)
     dashboard: str | None = None
     workloads: list[str] = field(default_factory=list)
+    phones_use_https: bool | None = None
 
     @classmethod
     def read(cls, folder: Path) -> LocalInstance | None:
