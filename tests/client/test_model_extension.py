@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from roost.client import training_requests
+from roost.client import models, training_requests
 from roost.client.errors import UsageError
 from roost.client.requests.draft import Draft, QueryContext
 from roost.client.tabular import model_extension
@@ -15,6 +15,8 @@ from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.topics import MODEL
 from roost.tables import Schema
 from roost.tables.schemas.schema import InputColumn, OutputColumn, schema_from_json
+
+from tests.support.audit import ADA, CLEO
 
 
 class _Site:
@@ -45,6 +47,7 @@ class _Site:
         for name, fake in fakes.items():
             monkeypatch.setattr(model_extension, name, fake)
         monkeypatch.setattr("roost.client.requests.draft.fetch_header", fakes["fetch_header"])
+        monkeypatch.setattr(models, "model_index", fakes["model_index"])
         self.complete = Mock()
         monkeypatch.setattr(Draft, "complete", lambda draft: self.complete(draft.fields))
         monkeypatch.setattr(training_requests, "fetch_common_dictionary", lambda *_: None)
@@ -65,7 +68,8 @@ class _Site:
     def index(self):
         versions = tuple(self.versions)
         line = ModelLine(latest=len(versions) - 1, versions=versions, promotions=self.promotions)
-        return ModelIndex(models={"m": line})
+        is_protected = any(version.proposed_by for version in versions) or None
+        return ModelIndex(models={"m": line.model_copy(update={"protected": is_protected})})
 
     def schema(self, version):
         output = OutputColumn("state", self.classes[version.version])
@@ -149,6 +153,15 @@ def test_a_manual_extension_includes_the_version_in_production(monkeypatch):
     assert site.notes == ["published fl/models/m_v2, which extends the version in production"]
     with pytest.raises(UsageError, match="already has the classes"):
         model_extension.publish_extension(Mock(), "m", None, ["jam"], {}, 1)
+
+
+@pytest.mark.parametrize(("user", "parent"), [(CLEO, 0), (ADA, 1)])
+def test_only_an_analysts_manual_extension_builds_on_a_proposal(monkeypatch, user, parent):
+    """MODEL-107. Otherwise, an administrator's experiments would ignore their own extension."""
+    site = _Site(monkeypatch)
+    site.versions[1] = site.add(0, ("no", "yes"), "r1").model_copy(update={"proposed_by": "ada"})
+    extended = model_extension.publish_extension(Mock(requester=user), "m", None, ["jam"], {}, 1)
+    assert extended.parent == parent
 
 
 @pytest.fixture

@@ -130,3 +130,13 @@ def test_only_a_manual_promotion_sends_an_alert():
         f"model {NAME}: version 0 is in production instead of version 1, promoted manually by ada: "
         "drift"
     )
+
+
+def test_proposals_do_not_evict_the_version_that_an_administrator_would_train():
+    """MODEL-107. Otherwise, the next experiment would silently start from version 0."""
+    core = with_versions(3, keep=3)
+    send(core, "protect")
+    for _ in range(6):
+        publish(core, 2, "ada")
+    line = core.index.models[NAME]
+    assert [version.version for version in line.versions] == [0, 2, 6, 7, 8]

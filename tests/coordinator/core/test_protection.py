@@ -8,6 +8,7 @@ from roost.coordinator.core.effects import PublishModel
 from roost.coordinator.core.events import RollbackRequested
 from roost.protocol.round.messages import Rollback
 from roost.protocol.round.planning.base_version import select_base_topic
+from roost.protocol.round.protection import describe_skipped_proposal
 from roost.wire.requester import split_attributed_topic
 
 from tests.coordinator.world import sha, version
@@ -126,3 +127,14 @@ def test_an_analyst_cannot_resume_promoting_once_the_model_is_protected():
     site.is_protected = True
     site.index()
     assert "analyst ada may not promote" in resume(site, ADA, rounds=2)
+
+
+def test_a_skipped_proposal_is_explained_only_to_those_who_skip_it():
+    """MODEL-107."""
+    site = start(_Protected(requester=CLEO))
+    site.propose(0)
+    index = site.current_index()
+    base, proposal = (version.topic for version in site.versions)
+    assert "a proposal by analyst ada" in describe_skipped_proposal(index, base, CLEO)
+    for topic, user in ((base, ADA), (proposal, ADA), (proposal, CLEO), ("fl/models/x_v0", CLEO)):
+        assert describe_skipped_proposal(index, topic, user) is None

@@ -42,6 +42,13 @@ def test_an_analysts_version_reaches_production_only_through_an_administrator(
         start = ("experiment", "start", *training, "--rounds", 1, "--promote", "--dry-run")
         assert "train without --promote" in refusal("ada", *start)
         run("ada", "round", "start", *training)
+        with pytest.MonkeyPatch.context() as patch:
+            for name, value in secured_broker.settings_of("people", "cleo").items():
+                patch.setenv(name, value)
+            notes = roost(
+                *start[:-2], "--dry-run", "--state", secured_broker.folder.paths.root.parent
+            )
+        assert "m_v0 instead of version 1, a proposal by analyst ada" in notes.out + notes.err
         run("cleo", "round", "start", *training)
         rows = run("cleo", "model", "list")
         lineage = [(row["parent"], row.get("proposed_by")) for row in rows]

@@ -178,6 +178,7 @@ export interface Experiment {
 
 export interface Version {
   privacy?: { epsilon: number } | null;
+  proposed_by?: string | null;
   version: number;
   topic: string;
   size: number;

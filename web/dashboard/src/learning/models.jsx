@@ -54,7 +54,7 @@ function VersionGraph({ model: { name, versions, latest, best, production, objec
     <div class="card family">
       <ol>
         {shown.map((node) => {
-          const { version, privacy } = node.version;
+          const { version, privacy, proposed_by: proposer } = node.version;
           return (
             <li key={version} class="version" style={{ paddingLeft: `${width * LANE_WIDTH + 22}px` }}>
               <GraphLines node={node} width={width} />
@@ -62,6 +62,7 @@ function VersionGraph({ model: { name, versions, latest, best, production, objec
               {version === latest && <span class="tag">newest</span>}
               {version === best && <span class="tag">best</span>}
               {version === production && <span class="tag">production</span>}
+              {proposer && <span class="tag">{`proposed by ${proposer}`}</span>}
               <p class="quiet">{[quality(node.version, objectiveMetric(objective)), privacy && epsilonText(privacy.epsilon), origin(node.version)].filter(Boolean).join(" · ")}</p>
             </li>
           );

@@ -67,7 +67,7 @@ function Layers({ shape: { layers, tensors, parameters }, size }) {
 }
 
 /** @param {{ model: Model, stored: Model["versions"][number] }} props */
-function Version({ model, stored: { version, topic, size } }) {
+function Version({ model, stored: { version, topic, size, proposed_by: proposer } }) {
   const { name, latest, best, production } = model;
   const path = versionPath(name, version);
   /** @type {Resource<VersionDetails>} */
@@ -84,6 +84,7 @@ function Version({ model, stored: { version, topic, size } }) {
         {version === best && <span class="tag">best</span>}
         {version === latest && <span class="tag">newest</span>}
       </p>
+      {proposer && <p class="quiet" data-testid="proposal">{`This version is a proposal by analyst ${proposer}. ${name} is protected, so the experiments of administrators and operators ignore the proposal until one of them promotes it.`}</p>}
       <div class="acts result">
         <Downloads name={name} version={version} />
         <StartButton like={experiment?.order} from={topic}>Continue training…</StartButton>

@@ -7,7 +7,13 @@ from typing import Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
-from roost.client.models import find_version, inherit_spend, promotion_history, publish_next_version
+from roost.client.models import (
+    find_newest_trusted_version,
+    find_version,
+    inherit_spend,
+    promotion_history,
+    publish_next_version,
+)
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.guest_compatibility import earlier_guest_images
 from roost.client.state.queries import experiment_states
@@ -50,7 +56,11 @@ def store_decision_rule(
     """
     if positive is None and threshold is None:
         raise UsageError("specify a threshold, a positive class or both")
-    source = find_version(connection, name, which)
+    source = (
+        find_newest_trusted_version(connection, name)
+        if which == "latest"
+        else find_version(connection, name, which)
+    )
     name = model_name(source.topic)
     model = open_for_inference(connection, source, timeout_s)
     model = with_decision_rule(model, positive, threshold)

@@ -4,7 +4,7 @@ from typing import Any, Final, Literal, TypeAlias
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
-from roost.client.models import find_version
+from roost.client.models import find_newest_trusted_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
@@ -89,7 +89,7 @@ def resolve_architecture(
 
 def _has_public_columns(wire: BrokerConnection, name: str) -> bool:
     """Return whether a model's author chose its columns, which a query would not reproduce."""
-    version = find_version(wire, name, "latest")
+    version = find_newest_trusted_version(wire, name)
     return COLUMNS_KEY in fetch_header(wire, version, _FETCH_TIMEOUT_S).metadata
 
 

@@ -35,6 +35,7 @@ from roost.protocol.round.messages import (
     Rollback,
 )
 from roost.protocol.round.objective import objective_hint
+from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.privacy import DEFAULT_DELTA, Spent
 from roost.protocol.round.promotion import PRODUCTION, Promotion
 from roost.protocol.round.protection import is_redundant_rollback
@@ -225,6 +226,18 @@ def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
         RoostError: If `best` is requested and no version has been evaluated yet.
     """
     return select_version(model_index(wire), name, which)
+
+
+def find_newest_trusted_version(wire: BrokerConnection, name: str) -> ModelVersion:
+    """Look up a model's latest version, skipping the proposals that this user ignores (MODEL-107).
+
+    Raises:
+        NotFound: If there is no such model.
+    """
+    index, which = model_index(wire), "latest"
+    if index is not None and (line := index.models.get(name)) is not None and line.protected:
+        which = select_base_topic(name, line, wire.requester, is_fresh=False, promote=False)
+    return select_version(index, name, which)
 
 
 def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVersion:

@@ -111,6 +111,13 @@ def _expire_pins(changes: PendingChanges, at: float) -> None:
             changes.put(_KIND, id_, None)
 
 
+def _newest_and_best(versions: list[Version]) -> list[Version]:
+    """Return the newest of these versions, the best, and the latest winner of an experiment."""
+    winners = [version for version in versions if version.rank and version.rank.is_best]
+    best = best_version(versions) if versions else None
+    return [*versions[-1:], *filter(None, [best]), *winners[-1:]]
+
+
 def versions_to_evict(
     versions: list[Version], limits: RetentionLimits, view: StateView
 ) -> list[Version]:
@@ -126,8 +133,9 @@ def versions_to_evict(
     newest = sorted(versions, key=lambda version: version.version, reverse=True)
     # The publisher may not have seen the version listed yet, and would publish it again.
     awaited = [version for version in versions if version.publish_id in in_use]
-    kept = [*newest[: min(limits.versions, MIN_NEWEST_VERSIONS)], best_version(versions)]
-    kept += [version for version in newest if version.rank and version.rank.is_best][:1]
+    kept = newest[: min(limits.versions, MIN_NEWEST_VERSIONS)] + _newest_and_best(versions)
+    if any(version.proposed_by for version in versions):  # Administrators ignore proposals.
+        kept += _newest_and_best([version for version in versions if not version.proposed_by])
     kept += [version for version in versions if production.is_current_or_previous(version, view)]
     cutoff = newest[0].version - ROLLBACK_RETENTION_VERSIONS
     awaited += [e for e in versions if e.version > cutoff and is_rollback_publish_id(e.publish_id)]

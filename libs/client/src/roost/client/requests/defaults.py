@@ -60,6 +60,7 @@ from roost.protocol.round.messages import (
     MAX_RESERVE,
     EvaluationStart,
     ExperimentStart,
+    ModelIndex,
     ModelVersion,
     RoundStart,
 )
@@ -68,6 +69,7 @@ from roost.protocol.round.planning.base_version import restarts_accounting, sele
 from roost.protocol.round.planning.device_speeds import find_step_budget_error
 from roost.protocol.round.planning.quorum import choose_quorum, exclude_spare_devices
 from roost.protocol.round.planning.row_count import RowCount
+from roost.protocol.round.protection import describe_skipped_proposal
 from roost.protocol.round.topics import quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
@@ -162,6 +164,7 @@ def complete_request(
     filled = request_objective_metric(fill_round_defaults(wire, chosen))
     base = find_base_version(wire, str(filled["model_uri"]))
     model_type = type_of_version(base)
+    _report_skipped_proposal(wire, base, filled, tell)
     if "task_wasm_image" not in given:
         cards = list_retained(wire, PRESENCE, Presence)
         filled = add_fallback_guest_images(
@@ -496,6 +499,16 @@ def check_image_reference(image: object) -> None:
         raise UsageError(
             f"{image!r} is not an image reference (blob:…, oci://…, file:… or program:…). {hint}"
         )
+
+
+def _report_skipped_proposal(
+    wire: BrokerConnection, base: ModelVersion | None, request: RequestFields, tell: Notify | None
+) -> None:
+    if base is None or tell is None or "measure_on" in request:
+        return
+    index = model_index(wire) or ModelIndex()
+    if text := describe_skipped_proposal(index, base.topic, wire.requester):
+        tell(text)
 
 
 def _find_base_topic(wire: BrokerConnection, name: str, *, is_fresh: bool, promote: bool) -> str:

@@ -9,6 +9,7 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import require_id
 from roost.client.models import (
     check_model_name,
+    find_newest_trusted_version,
     find_version,
     publish_new_model,
     require_unused_name,
@@ -155,7 +156,9 @@ def select_table_model(draft: Draft, mount: str) -> None:
     if draft.is_new:
         check_model_name(name)
         return
-    topic = unquantized_topic(name) if "/" in name else find_version(wire, name, "latest").topic
+    topic = (
+        unquantized_topic(name) if "/" in name else find_newest_trusted_version(wire, name).topic
+    )
     version = index.find(topic)
     if draft.options.get("task_wasm_image", default_image()) == default_image():
         if (checked := check_guest_can_train(wire, topic)) is not None:
@@ -192,7 +195,11 @@ def check_tables(draft: Draft, mount: str) -> None:
         RoostError: If no device's table fits.
     """
     context, wire, model = draft.context, draft.context.wire, draft.model
-    version = find_version(wire, model, model if "/" in model else "latest")
+    version = (
+        find_version(wire, model, model)
+        if "/" in model
+        else find_newest_trusted_version(wire, model)
+    )
     text = draft.read_metadata(version).get("schema")
     online = online_proplets(wire, draining=False)
     names = draft.participants or online

@@ -10,7 +10,12 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header, open_version
-from roost.client.models import find_version, inherit_spend, publish_next_version
+from roost.client.models import (
+    find_newest_trusted_version,
+    find_version,
+    inherit_spend,
+    publish_next_version,
+)
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import select_trainers
 from roost.client.requests.draft import Draft
@@ -208,7 +213,9 @@ def publish_extension(
         UsageError: If it is not a table model, or the arguments are invalid or change nothing.
     """
     chosen, index = which or _find_running_base(wire, name), model_index(wire) or ModelIndex()
-    named = [find_version(wire, name, chosen or "latest")]
+    named = [
+        find_version(wire, name, chosen) if chosen else find_newest_trusted_version(wire, name)
+    ]
     if chosen is None and (production := index.models[name].production):
         named.insert(0, production)  # The latest version's extension must remain the latest.
     sources = {

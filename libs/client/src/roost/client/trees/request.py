@@ -8,7 +8,7 @@ from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
-from roost.client.models import check_model_name, find_version
+from roost.client.models import check_model_name, find_newest_trusted_version, find_version
 from roost.client.mqtt.connection import list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import (
@@ -189,7 +189,11 @@ def _find_model(context: QueryContext, model: str) -> ModelVersion | None:
         return find_version(context.wire, model, model)
     check_model_name(model)
     index = model_index(context.wire)
-    return find_version(context.wire, model, "latest") if index and model in index.models else None
+    return (
+        find_newest_trusted_version(context.wire, model)
+        if index and model in index.models
+        else None
+    )
 
 
 def _require_schema(context: QueryContext, version: ModelVersion) -> Schema:

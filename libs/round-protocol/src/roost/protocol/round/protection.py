@@ -31,6 +31,23 @@ def list_trusted_versions(
     return tuple(version for version in line.versions if version.proposed_by is None)
 
 
+def describe_skipped_proposal(
+    index: ModelIndex, base_topic: str, requester: Requester | None
+) -> str | None:
+    """Explain why a user's newest version is not the model's latest; None for any other base."""
+    name = model_name(base_topic)
+    if (line := index.models.get(name)) is None:
+        return None
+    trusted = list_trusted_versions(line, requester)
+    if not trusted or trusted[-1].topic != base_topic or trusted[-1].version == line.latest:
+        return None
+    return (
+        f"{name} is protected, so this trains {base_topic} instead of version {line.latest}, a "
+        f"proposal by analyst {line.versions[-1].proposed_by}; to accept that proposal, run "
+        f"`roost model promote {name}@{line.latest}`"
+    )
+
+
 def is_redundant_rollback(
     line: ModelLine, latest: ModelVersion, old: ModelVersion, analyst: str | None
 ) -> bool:
