@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+import pytest
 from roost.chassis.heartbeats import HeartbeatWatcher
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.state.problems import read_problems
@@ -10,6 +11,7 @@ from roost.client.state.read_model import EntityChange, EntityKind, ReadModel
 from roost.dashboard.adapters.silent_servers import SilentServers
 from roost.dashboard.core.overview import build_overview
 from roost.doctor.open_problems import show_problems
+from roost.protocol.round.notices import DeviceFailure
 from roost.protocol.round.topics import COORDINATOR_PROBLEMS
 from roost.protocol.task.topics import HOST_PROBLEMS, PROBLEMS
 from roost.wire.problems import ProblemList
@@ -18,7 +20,7 @@ from roost.wire.service_messages import HEARTBEAT, Heartbeat
 
 from tests.support.problems import make_problem
 
-from .messages import presence, retained_message, round_outcome, task
+from .messages import experiment, presence, retained_message, round_outcome, task
 
 
 def publish(site, topic, *problems, **omitted):
@@ -86,6 +88,19 @@ def test_failures_repeat_the_open_problems_of_training_and_nothing_else():
         ("experiment_failed", "experiment"),
         ("publishing_stuck", "round"),
     ]
+
+
+@pytest.mark.parametrize(
+    ("status", "code"), [("failed", "experiment_failed"), ("running", "participants_failing")]
+)
+def test_a_failure_names_a_failed_task(status, code):
+    site = start_site()
+    failure = DeviceFailure(
+        device="p", round_id="e:0001", kind="failed", cause="exit_code", task_id="camera"
+    )
+    site.apply(experiment("e", status, device_failures=(failure,)), 1.0)
+    publish(site, COORDINATOR_PROBLEMS, make_problem("experiment", "e", code))
+    assert [f.task_id for f in build_overview(site, connected=True).failures] == ["camera"]
 
 
 def test_silent_servers_are_shown_when_no_service_is_left_to_report_them(harness):

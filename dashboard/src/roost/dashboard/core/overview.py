@@ -11,6 +11,7 @@ from roost.client.state.entity_summaries import EntitySummary, natural_sort_key
 from roost.client.state.problems import read_problems
 from roost.client.state.read_model import PROBLEM_SUBJECTS, EntityKind, ReadModel, format_topic
 from roost.client.state.time_left import estimate_round_time_left
+from roost.dashboard.core.failure_text import final_failures, summarize_failures
 from roost.dashboard.core.response_builders import build_entity_response, is_subtask
 from roost.dashboard.core.response_models import (
     ExperimentItem,
@@ -23,6 +24,8 @@ from roost.dashboard.core.round_progress_summary import (
     participant_progress,
     round_progress,
 )
+from roost.protocol.round.messages import ExperimentState
+from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
 from roost.protocol.task.topics import PRESENCE
@@ -59,7 +62,7 @@ class FailureAlert(ResponseModel):
     id: str
     what: str = Field(description="short summary")
     why: str = Field(description="the cause, if known")
-    task_id: str | None = Field(description="always null; an experiment lists its failed tasks")
+    task_id: str | None = Field(description="a failed task, whose state has any traceback")
 
 
 class Counts(ResponseModel):
@@ -132,7 +135,7 @@ def build_overview(
         },
         needs_a_hand=tuple(_alerts(site, published, connected=connected)),
         failures=tuple(
-            _as_failure(problem)
+            _as_failure(site, problem)
             for problem in reversed(published.problems)
             if problem.code in _FAILURE_CODES
         ),
@@ -189,7 +192,7 @@ def _as_alert(problem: Problem) -> Alert:
     )
 
 
-def _as_failure(problem: Problem) -> FailureAlert:
+def _as_failure(site: ReadModel, problem: Problem) -> FailureAlert:
     identity = f"{problem.code} {problem.subject} {problem.since}"
     return FailureAlert(
         key=hashlib.sha256(identity.encode()).hexdigest()[:16],
@@ -197,8 +200,18 @@ def _as_failure(problem: Problem) -> FailureAlert:
         id=problem.subject,
         what=_summarize(problem),
         why=problem.cause or "",
-        task_id=None,
+        task_id=_find_failed_task(site, problem),
     )
+
+
+def _find_failed_task(site: ReadModel, problem: Problem) -> str | None:
+    """Return a retained task that failed in a problem's experiment, or None."""
+    is_experiment = problem.kind == EntityKind.EXPERIMENT
+    state = site.read(EXPERIMENT_STATE, ExperimentState, problem.subject) if is_experiment else None
+    if state is None:
+        return None
+    failures = final_failures(site, state) if state.state.final else state.device_failures or ()
+    return next(filter(None, (item.task_id for item in summarize_failures(site, failures))), None)
 
 
 def _summarize(problem: Problem) -> str:
