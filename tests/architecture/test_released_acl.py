@@ -79,11 +79,13 @@ def roost(tmp_path, port):
 
 
 def test_training_works_and_the_doctor_names_the_missing_rules(roost):
-    """WIRE-073, WIRE-075."""
+    """WIRE-073, WIRE-075, WIRE-114."""
     assert "completed, 2 of 2 rounds" in roost("experiment start --dataset fruit --id e --rounds 2")
     roost("model promote latest --name fruit")
     report = " ".join(roost("doctor").split())
     assert "not let model-server write `fl/models/production/+` (read by every user)" in report
+    assert "`services/+/heartbeat` (read by people and services)" in report
+    assert re.search(r"problems +none", roost("status"))
     assert "`fl/experiments/+/results/+` (read by operator)" in report
     assert "lets devices read each other's output and metrics: p1 can read states" in report
 

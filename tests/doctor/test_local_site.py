@@ -21,6 +21,7 @@ from roost.client.errors import NoBroker
 from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.doctor import broker as broker_checks
 from roost.doctor import host_checks, service_health, service_logs
+from roost.doctor.finding import Finding
 from roost.doctor.suspended_processes import check_process_tree
 from roost.protocol.task import failure_remedies
 from roost.site.state_dir import StateDir
@@ -166,6 +167,14 @@ TROUBLES = {
         ["keeps exiting", "exited 2 times", "OSError: no port", "tail "],
     ),
 }  # fmt: skip
+
+
+def test_an_unsent_alert_is_not_reported_beside_its_open_problem(site: StateDir) -> None:
+    log(site, "beside", (500, START), (400, UNSENT))
+    problem = Finding("channel command", "warning", "has not accepted alerts")
+    with long_running(site):
+        assert len([*service_logs.check_site_logs(site, [])]) == 1
+        assert [*service_logs.check_site_logs(site, [problem])] == []
 
 
 @pytest.mark.parametrize("name", TROUBLES)

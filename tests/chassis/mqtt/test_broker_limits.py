@@ -237,6 +237,15 @@ def test_rejected_subscription_is_logged_with_topic_and_reason() -> None:
     assert (refused["topic"], refused["reason"]) == ("nor/this", "Not authorized")
 
 
+def test_a_heartbeat_subscription_that_an_older_acl_rejects_is_no_error() -> None:
+    """WIRE-111. The doctor fails on a logged error."""
+    with capture_logs() as log, connected(receive_maximum=2) as (session, peer):
+        session.subscribe(["services/+/heartbeat", "nor/this"], lambda *_: None)
+        peer.send(_SUBACK, peer.read()[1][:2] + bytes([0, _NOT_AUTHORIZED, _NOT_AUTHORIZED]))
+        assert session.wait_subscribed(DEADLINE_S)
+    assert [line["topic"] for line in log if line["log_level"] == "error"] == ["nor/this"]
+
+
 def expiry_of(publish: bytes) -> int:
     """Return the expiry of a QoS 1 PUBLISH that has no other property."""
     properties = publish[2 + int.from_bytes(publish[:2], "big") + 2 :]

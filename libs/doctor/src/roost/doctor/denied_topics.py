@@ -8,10 +8,10 @@ from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.acl import ANYONE
 from roost.wire.redaction import REDACTED_SUFFIX, copy_suffixes
-from roost.wire.service_messages import LogLevelNow
+from roost.wire.service_messages import OPTIONAL_TOPICS, LogLevelNow
 from roost.wire.topic import OBSERVER, matches
 
-_TOPICS: Final = (*TASK_TOPICS, *ROUND_TOPICS)
+_TOPICS: Final = (*TASK_TOPICS, *ROUND_TOPICS, *OPTIONAL_TOPICS)
 _ROLE_NAMES: Final = {ANYONE: "every user", OBSERVER: "people and services"}
 _READERS_BY_FILTER: Final = {
     **{t.filter: ", ".join(_ROLE_NAMES.get(role, role) for role in t.readers) for t in _TOPICS},

@@ -11,6 +11,7 @@ from itertools import islice, pairwise
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.alerts.channels import SUBJECT_KIND
 from roost.chassis.version import roost_version
 from roost.client.formatting.quantities import format_count
 from roost.client.formatting.timestamps import format_local_time
@@ -231,6 +232,8 @@ def check_unresolved_errors(
         ongoing = [
             entries for entries in ongoing if _event_prefix(entries[-1].event) != "broker"
         ]  # explained
+    if any(finding.what.startswith(f"{SUBJECT_KIND} ") for finding in reported):
+        ongoing = [entries for entries in ongoing if entries[-1].event != "alert.unsent"]
     new = (entries for entries in ongoing if not _is_reported(entries[-1].text, reported))
     for entries in islice(new, _MAX_FINDINGS):
         last = entries[-1]

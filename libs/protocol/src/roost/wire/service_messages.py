@@ -175,3 +175,5 @@ SERVICE_PROBLEMS: Final = Topic(
     about="The open problems that a server other than the manager tracks outside its store.",
 )
 TOPICS: Final = (LOG_LEVEL, LOG_LEVEL_NOW, TROUBLE, HEARTBEAT, SERVICE_PROBLEMS)
+OPTIONAL_TOPICS: Final = (HEARTBEAT, SERVICE_PROBLEMS)
+"""The topics that an ACL from before 0.6.0 denies. A site works without them."""

@@ -49,6 +49,7 @@ from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagno
 from roost.chassis.network.graceful_close import await_broker_close
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
+from roost.wire.service_messages import OPTIONAL_TOPICS
 from roost.wire.topic import Topic
 
 SESSION_EXPIRY_S: Final = 86_400
@@ -417,7 +418,9 @@ class Session(SessionBase):
                 self.on_forbidden(topic, str(reason))
                 failed.append(topic)
             elif reason.is_failure:
-                self._log.error("subscription.refused", topic=topic, reason=str(reason))
+                is_optional = any(topic == optional.filter for optional in OPTIONAL_TOPICS)
+                log = self._log.info if is_optional else self._log.error
+                log("subscription.refused", topic=topic, reason=str(reason))
                 self.on_forbidden(topic, str(reason))
                 refused.append(topic)
         self._initial_subscribes.discard(mid)
