@@ -55,3 +55,11 @@ def test_size_is_not_blamed_while_the_device_is_offline(world: World) -> None:
     world.presence("p", "offline")
     world.wait(18)
     assert world.state("t")["message"] == "proplet 'p' did not accept it within 20 s"
+
+
+def test_the_dispatched_state_precedes_the_start(world: World) -> None:
+    """TASK-012. Regression: a fast device's output arrived while its task still seemed queued."""
+    world.presence("p")
+    world.launch("t", proplet="p")
+    topics = [message.topic for message in world.take() if "tasks/t/" in message.topic]
+    assert topics[-2:] == ["tasks/t/state", "proplets/p/tasks/t/start"]

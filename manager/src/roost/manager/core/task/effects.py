@@ -76,7 +76,9 @@ def advance_task(
     after = result.task
     effects: list[Effect] = [*_proplet_requests(task, result, event.at)]
     if result.trigger in _PUBLISHED_TRIGGERS or after.message != task.message:
-        effects.append(state_message(after, event.at, steps))
+        # A fast device's output must not overtake the news that its task was dispatched.
+        position = 0 if result.trigger is TransitionTrigger.ASSIGNED else len(effects)
+        effects.insert(position, state_message(after, event.at, steps))
     effects += timer_effects(after, task.wake_at)
     effects.append(_log_event(after, result.trigger))
     return after, tuple(effects)
