@@ -28,6 +28,7 @@ from roost.model_server.core.effects import (
     Refresh,
     Refuse,
     Release,
+    SendInformation,
     Tidy,
 )
 from roost.model_server.core.events import (
@@ -171,7 +172,8 @@ def test_state_topics_are_subscribed_before_request_topics() -> None:
 
 
 def test_every_effect_has_a_lane_and_a_performer(bench: AdapterHarness) -> None:
-    assert set(bench.performers.table()) == set(SERVICE_EFFECTS) == set(ModelServerCore.effects)
+    performed = {*bench.performers.table(), SendInformation}  # The alert dispatcher performs that.
+    assert performed == set(SERVICE_EFFECTS) == set(ModelServerCore.effects)
     _, version = bench.version(JSON)
     effects = (
         FetchSubmission(Manifest(owner="a", sha256="ab" * 32, size=1)),

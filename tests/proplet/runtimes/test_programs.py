@@ -3,12 +3,10 @@
 import json
 import os
 import re
-import select
 import signal
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -35,7 +33,7 @@ from tests.proplet.programs import (
     sandboxed,
 )
 from tests.support.child_processes import children
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture
@@ -175,11 +173,7 @@ time.sleep(3600)
     outcome = run(python(tmp_path, code, user=_me()), tmp_path, kill)
     assert outcome.reason is FailureReason.INTERNAL
     assert outcome.message == "its supervisor process was killed"
-    for process in find_processes(mark):  # it was killed, and may still be ending
-        with suppress(ProcessLookupError):
-            handle = os.pidfd_open(int(process))
-            assert select.select([handle], [], [], DEADLINE_S)[0], "it still runs"
-            os.close(handle)
+    wait_until(lambda: not find_processes(mark))  # It was killed, and may still be ending.
 
 
 def _me() -> str | None:
