@@ -45,7 +45,8 @@ def _lost_datasets(id_: str, known: KnownProplet, at: float) -> Iterator[Fault]:
             f"is missing its dataset{'s' * (len(lost) > 1)} {', '.join(lost)}",
             "On that device, check that its disk is mounted (`lsblk`) and that ROOST_DATA_DIR "
             "contains the folder. `roost doctor` there gives details, and `roost data import` "
-            "creates a dataset. After an intended removal, this problem ends within an hour",
+            "creates a dataset. This problem ends after an hour even if the dataset is still "
+            "missing, because its removal may be intended",
             since=min(lost.values()),
         )
 
