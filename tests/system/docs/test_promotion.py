@@ -79,4 +79,4 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
             assert api.post("models/pumps/unprotect", json={}).status_code == 204
             assert api.get("models/pumps/versions/production/file").is_success
             assert api.get("experiments/bad").json()["promotion"]["outcome"] == "rejected"
-            assert "Experiment bad did not promote" in api.get("now").text
+            assert api.get("now").json()["failures"] == [], "a rejection is no open problem"
