@@ -89,9 +89,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 def test_demo_improves_accuracy_with_all_five_devices(site: Site) -> None:
-    told = re.findall(r"round +(\d) of 3 +5 of 5 updates .* accuracy ([\d.]+) ", site.said)
-    assert [number for number, _ in told] == ["1", "2", "3"]
-    assert float(told[-1][1]) > max(0.8, float(told[0][1]))
+    scores = re.findall(r"round +(\d) of 3 +5 of 5 updates .* accuracy ([\d.]+) ", site.said)
+    assert [number for number, _ in scores] == ["1", "2", "3"]
+    assert float(scores[-1][1]) > max(0.8, float(scores[0][1]))
 
 
 def test_the_demo_prints_one_line_about_the_broker(site: Site) -> None:
