@@ -27,6 +27,8 @@ _PERMANENT = {
 }
 _INTERRUPTED_LOGIN = ("Broker transport failure", "Timed out", "Disconnected")
 """librdkafka also reports an authentication error if a broker goes down during the login."""
+_DROPPED_CONNECTION = ("Disconnected", "Broken pipe", "Connection reset")
+"""The wordings of librdkafka, which depend on whether it was reading or writing."""
 
 
 @dataclass
@@ -104,7 +106,8 @@ class ErrorTranslator:
         if cause.code() == KafkaError._SSL:
             return LogUnavailableError(f"cannot use TLS with Kafka at {self.servers}: {reason}")
         # A SASL listener drops a client without a login, for which librdkafka reports no cause.
-        if not self.has_connected and (cause is timeout or "Disconnected" in reason):
+        is_dropped = any(words in reason for words in _DROPPED_CONNECTION)
+        if not self.has_connected and (cause is timeout or is_dropped):
             return LogUnavailableError(
                 f"Kafka at {self.servers} is not responding to this client, and may require TLS or "
                 f"a SASL login; check the address and security.protocol ({reason})"
