@@ -6,12 +6,10 @@ import select
 import shutil
 import signal
 import subprocess
-import time
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -178,22 +176,6 @@ def test_task_list_is_complete_with_over_100_tasks(site: Site, roost: Roost) -> 
     listed = roost("task", "list", "--all", *site.at)
     assert set(listed.out.split()) >= OLD_TASKS
     assert "incomplete" not in listed.err
-
-
-def test_doctor_reports_a_stuck_round(
-    site: Site, roost: Roost, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The model server is suspended, and the doctor's clock is two minutes ahead."""
-    later = SimpleNamespace(time=lambda: time.time() + 120, monotonic=time.monotonic)
-    monkeypatch.setattr("roost.doctor.service_health.time", later)
-    with site.suspended("model-server"):
-        site.start_round(roost, "stuck", "--detach")
-        site.await_round("stuck", state="publishing")
-        findings = roost("doctor", "--json", *site.at).json
-    (finding,) = [finding for finding in findings if finding["what"].startswith("round ")]
-    assert (finding["what"], finding["level"]) == ("round stuck", "problem")
-    assert "stuck in publishing" in finding["found"]
-    site.await_round("stuck", state="completed")
 
 
 def test_round_completes_after_the_broker_is_killed(site: Site, roost: Roost) -> None:

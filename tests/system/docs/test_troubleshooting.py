@@ -249,6 +249,22 @@ def _(case: Case) -> str:
     return said
 
 
+@says("the device has not answered the request")
+def _(case: Case) -> str:
+    said = ""
+    with board(case, "board-frozen") as process:
+        process.send_signal(signal.SIGSTOP)
+        try:
+            for time_s in (4, 20):  # On a busy machine, the start may not be overdue by then.
+                who = ("--participants", "board-frozen")
+                said = run_round(case.place, case.roost, *who, "--time", time_s)
+                if "has not answered" in said:
+                    break
+        finally:
+            process.send_signal(signal.SIGCONT)
+    return said
+
+
 @says("offline: …; the round cannot reach")
 def _(case: Case) -> str:
     with board(case, "board-gone"):

@@ -251,14 +251,14 @@ def test_a_device_owner_follows_the_manual(site, owner):
     join = re.sub(r"roost-join://[^']+", invitation, join)
     with operator, owner.running(join, "broker.connected") as log:
         operator.printed["join with pip"] = log.read_text()
-        hints = dict(re.findall(r"^Its (\w+): +(.*)$", log.read_text(), re.MULTILINE))
+        [hint] = re.findall(r"^Data for built-in training: (.*)$", log.read_text(), re.MULTILINE)
         owner.run("cat > FILE.csv", stdin=page("examples/fruit/attic.csv"))
-        owner.run(hints["data"].replace("COLUMN", "kind") + " --mount fruit --replace")
+        owner.run(hint.replace("COLUMN", "kind") + " --mount fruit --replace")
         [short] = re.findall(
             r"`(roost data import .*?)`", page("docs/guides/devices/macos-windows.md")
         )
         owner.run(short.replace("COLUMN", "kind") + " --mount apples")
-        owner.run(hints["programs"].replace("COMMAND", "true"))
+        owner.run("roost program allow NAME -- true")
         device.run("allow on the board")
         owner.run("roost program remove NAME")
         assert "disk" in owner.run("roost program list")
