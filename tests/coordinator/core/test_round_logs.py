@@ -102,9 +102,10 @@ def test_the_refusal_describes_a_request_that_is_too_long_to_print():
     assert "with experiment_id and rounds instead of round_id" in message
 
 
-def test_the_refusal_of_an_unknown_name_suggests_no_other_model():
+def test_the_refusal_of_an_unknown_name_lists_the_latest_versions():
     """ROUND-163."""
-    assert "latest version" not in send_start(with_two_versions(), model_uri="pumps@latest")
+    message = send_start(with_two_versions(), model_uri="pumps@latest")
+    assert "The latest versions are: fl/models/global_model_v1" in message
 
 
 def test_a_request_with_invalid_json_gets_no_advice():

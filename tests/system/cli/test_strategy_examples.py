@@ -137,10 +137,10 @@ def test_the_budget_per_device_covers_the_documented_rounds_and_no_later_experim
     (options,) = re.findall(r"roost experiment start (.*)", (EXAMPLE / "device-dp.md").read_text())
     outcomes, _ = train("private", "train.py", *options.split())
     assert len(outcomes) == 10
-    again = "experiment", "start", "--program", "private", "--rounds", 1, *site, "--strategy"
-    refused = roost(*again, "devicedp:epsilon=8,rounds=11")
-    assert "round 11 would bring epsilon to 8." in refused.out + refused.err
-    assert roost(*again, "devicedp:epsilon=9,rounds=11").code == 0
+    again = "experiment", "start", "--program", "private", *site
+    refused = roost(*again, "--rounds", 1, "--strategy", "devicedp:epsilon=8,rounds=11")
+    advice = re.search(r"new experiment with (.*?delta=1e-05)", refused.out + refused.err)[1]
+    assert roost(*again, *advice.split()).code == 0
 
 
 def test_output_of_a_strategy_stays_out_of_the_json_lines(tmp_path, monkeypatch):

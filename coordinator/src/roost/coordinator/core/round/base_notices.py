@@ -12,6 +12,7 @@ from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.topics import EXPERIMENT_START, model_name
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.json import InvalidJsonError, read_json
+from roost.wire.name_lists import abbreviate_names
 
 _ALIAS: Final = re.compile(r"(fl/models/)?(?P<name>.*?)[_@:/]?v?(latest|newest|last|current)?")
 _MAX_EXAMPLE_CHARS: Final = 600
@@ -49,7 +50,8 @@ def advise_model_uri(index: ModelIndex | None, payload: bytes) -> str:
     default = next(iter(index.models)) if len(index.models) == 1 else DEFAULT_MODEL_NAME
     name = (alias["name"] if alias else given) or default
     if name not in index.models:
-        return ""
+        topics = [line.versions[-1].topic for line in index.models.values() if line.versions]
+        return f". The latest versions are: {abbreviate_names(topics) or 'none'}"
     latest = select_base_topic(name, index.models[name], None, is_fresh=False, promote=False)
     request = {"experiment_id": fields.pop("round_id"), "rounds": _EXAMPLE_ROUNDS, **fields}
     example = json.dumps({**request, "model_uri": latest}, separators=(",", ":"))

@@ -58,7 +58,7 @@ ModelName = Annotated[str, StringConstraints(pattern=rf"^{MODEL_NAME_PATTERN}$")
 _VERSION: Final = rf"{MODEL_NAME_PATTERN}_v[0-9]{{1,9}}"
 MODEL_URI_PATTERN: Final = explain_pattern(
     rf"^fl/models/(I8/)?{_VERSION}$",
-    "Name the topic of one model version, such as fl/models/global_model_v3",
+    "Name the topic of one model version, as in fl/models/NAME_vNUMBER",
 )
 ModelUri = Annotated[str, StringConstraints(pattern=MODEL_URI_PATTERN)]
 """The topic of a model version or of its quantized copy."""
