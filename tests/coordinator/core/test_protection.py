@@ -138,3 +138,10 @@ def test_a_skipped_proposal_is_explained_only_to_those_who_skip_it():
     assert "a proposal by analyst ada" in describe_skipped_proposal(index, base, CLEO)
     for topic, user in ((base, ADA), (proposal, ADA), (proposal, CLEO), ("fl/models/x_v0", CLEO)):
         assert describe_skipped_proposal(index, topic, user) is None
+
+
+def test_an_analyst_is_not_told_to_stop_the_schedule_of_another_user():
+    site = start(_Protected(requester=CLEO))
+    site.requester = ADA
+    site.start_experiment(experiment_id="mine")
+    assert "To train a copy" in site.experiment("mine").message

@@ -55,6 +55,8 @@ def test_an_analysts_version_reaches_production_only_through_an_administrator(
         assert lineage == [(None, None), (0, "ada"), (0, None)]
         assert "ask an administrator" in refusal("ada", "model", "promote", "m@1")
 
+        run("ada", "model", "pull", "m", "-o", "copy.safetensors")
+        run("ada", "model", "push", "copy.safetensors", "--model", "copy")
         run("ada", "model", "rollback", "m@0")
         assert "promote m@3`" in refusal("cleo", "model", "promote", "m@latest")
         run("cleo", "model", "promote", "m@3")

@@ -17,7 +17,7 @@ from roost.coordinator.core.round.reports import start_request_fields
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
 from roost.protocol.round.topics import EXPERIMENT_STATE, model_name, unquantized_topic
 from roost.protocol.task.cron import format_time
-from roost.wire.requester import name_of
+from roost.wire.requester import analyst_name, name_of
 
 
 def published_status(experiment: Experiment) -> ExperimentStatus:
@@ -51,6 +51,12 @@ def find_model_conflict(experiment: Experiment, running: Iterable[Experiment]) -
         return None
     id_, total = other.experiment_id, other.rounds - other.replaced
     number = min(other.rounds_ended + 1 - other.replaced, total)
+    if analyst_name(experiment.requester) not in (None, name_of(other.requester)):
+        return (
+            f"experiment {id_} is already training {name}, and only its owner or an administrator "
+            f"can stop it. To train a copy, run `roost model pull {name} -o copy.safetensors` and "
+            "`roost model push copy.safetensors --model COPY`, and start again with --model COPY"
+        )
     if isinstance(other.phase, Preparing):
         return (
             f"experiment {id_} is already waiting to train {name}; withdraw it with "
