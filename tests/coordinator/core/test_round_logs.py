@@ -1,4 +1,4 @@
-"""What someone who reads only the coordinator's log and a round's state learns."""
+"""The coordinator's log of a round, and its advice about the latest model version."""
 
 import json
 from pathlib import Path

@@ -251,18 +251,18 @@ def _(case: Case) -> str:
 
 @says("the device has not answered the request")
 def _(case: Case) -> str:
-    said = ""
+    output = ""
     with board(case, "board-frozen") as process:
         process.send_signal(signal.SIGSTOP)
         try:
             for time_s in (4, 20):  # On a busy machine, the start may not be overdue by then.
                 who = ("--participants", "board-frozen")
-                said = run_round(case.place, case.roost, *who, "--time", time_s)
-                if "has not answered" in said:
+                output = run_round(case.place, case.roost, *who, "--time", time_s)
+                if "has not answered" in output:
                     break
         finally:
             process.send_signal(signal.SIGCONT)
-    return said
+    return output
 
 
 @says("offline: …; the round cannot reach")
