@@ -9,7 +9,8 @@ from roost.cli.commands import try_script
 from roost.cli.commands.devices.device import _format_steps_after_join
 from roost.cli.options import CommandContext
 from roost.cli.rounds import only_experiment
-from roost.client.projects.folder import is_project_folder
+from roost.client.errors import UsageError
+from roost.client.projects.folder import is_project_folder, read_project
 from roost.client.state.waiting import has_wait_news
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
 from roost.protocol.round.preparation import Waiting
@@ -58,6 +59,22 @@ def test_try_defaults_to_the_current_project(roost: Roost, monkeypatch, line, sc
     monkeypatch.setattr(try_script, "_run_all", lambda *given, **_: runs.extend(given[2].values()))
     assert roost("try", *line.split()).code == 0
     assert (runs[0].script, runs[0].args) == (Path(script), args)
+
+
+def test_project_named_from_inside_its_folder_suggests_a_dot(tmp_path, monkeypatch) -> None:
+    """`roost try proj` prints `experiment start proj`, and the user may then enter the folder."""
+    write_files(tmp_path / "proj", PROJECT)
+    monkeypatch.chdir(tmp_path / "proj")
+    with pytest.raises(UsageError, match=r"you are already in proj, so use `\.` instead"):
+        read_project(Path("proj"))
+    with pytest.raises(UsageError, match="specify the project's folder"):
+        read_project(Path("other"))
+
+
+def test_sensor_user_gets_no_instructions_for_phones(roost: Roost, tmp_path: Path) -> None:
+    BrokerFolder(tmp_path / "broker").setup(make_site(tmp_path), NOW)
+    result = roost("user", "add", "plug", "--role", "sensor", "--folder", tmp_path / "broker")
+    assert (result.code, "OwnTracks" in result.out) == (0, False), result
 
 
 def test_up_suggests_the_step_that_the_site_needs(tmp_path: Path) -> None:

@@ -287,11 +287,14 @@ class World:
         reason: str | None = None,
         start: str | None = None,
         detail: str | None = None,
+        message_code: str | None = None,
     ) -> list[Any]:
         """Deliver a task's state."""
         round_ = self.states.get("round", round_id)
         sha256 = start or (round_.start_sha256 if round_ else "other")
-        task = TaskInfo(f"{round_id}:{who}", status, sha256, reason, detail)
+        task = TaskInfo(
+            f"{round_id}:{who}", status, sha256, reason, detail, message_code=message_code
+        )
         return self.handle(TaskStateChanged(self.now, round_id, who, task))
 
     # Looking

@@ -224,7 +224,7 @@ def test_awaited_offline_devices_are_reported_in_state_and_outcome() -> None:
     assert world.state().offline == ("b", "c")
     assert world.outcome().verdicts == {
         "a": "missing: its task is running",
-        "b": "missing: it is offline, its task is running",
+        "b": "missing: it is offline, so its task did not finish",
         "c": "missing: it is offline, no task was launched for it; is the manager running?",
         "d": "accepted",
     }

@@ -131,6 +131,11 @@ FORWARD = '[[forward]]\nfrom = "power/+"\nto = "tele/all/SENSOR"'
         (binding(task=output("out/{$1}"), topic="z#"), "launch topic 'z#'"),
         (binding(task=output("{$topic}/x"), topic="z/#/y"), "launch topic 'z/#/y'"),
         (binding(topic="#"), "reserved for Roost"),
+        (binding(topic="+/status/switch:0"), "overlaps 'ios/#', which is reserved for Roost"),
+        (binding(topic="+/status/switch:0"), "start it with a literal level"),
+        (binding(topic="tasks/x"), "'tasks/' is reserved for Roost; use another first level"),
+        (binding(task='env.A = "{params.switch:0.apower}"'), "pass {$payload}"),
+        (binding(task='env.A = "{aenergy.by_minute.0}"'), "must start with a letter or _"),
     ],
 )
 def test_invalid_rule_is_rejected_with_the_fix(text, problem):
@@ -174,6 +179,14 @@ def test_only_the_redelivery_of_a_committed_message_is_dropped(second, launches)
     world.connect()
     world.receive(**{"topic": TOPIC, "payload": READING, **second})
     assert len(requests(world)) == launches
+
+
+def test_clearing_a_retained_reading_launches_nothing():
+    """BIND-063."""
+    world = make_world(binding())
+    world.receive(TOPIC, READING)
+    world.receive(TOPIC, b"")
+    assert (launch_count(world), world.logged_reasons("order.refused")) == (1, [])
 
 
 def test_receipt_expires_only_after_an_uninterrupted_connection():

@@ -42,6 +42,7 @@ def test_expired_task_keeps_the_cause(world: World) -> None:
     message = world.state("t")["message"]
     assert message.startswith("proplet 'p' did not accept it within 20 s; the device has not")
     assert message.endswith(CAUSE)
+    assert world.state("t")["message_code"] == "start_unanswered"
 
 
 def test_cancelled_task_keeps_the_cause(world: World) -> None:

@@ -43,7 +43,12 @@ def group() -> None:
 @broker_folder_option
 @with_local_options
 def add(call: CommandContext, name: str, role: str, folder: Path | None) -> None:
-    """Add user NAME, and write a file with its connection settings."""
+    """Add user NAME, and write a file with its connection settings.
+
+    To report a phone's battery level, enter a sensor's user and password in the OwnTracks app, with
+    the topic owntracks/NAME/PHONE after the site's topic prefix. PHONE is the phone's name in
+    `roost device phone list`. Start the bridge with ROOST_OWNTRACKS=true.
+    """
     broker = BrokerFolder(folder or call.state.broker)
     kind, password = Role(role), new_password()
     broker.add_user(name, kind, password)
@@ -61,10 +66,7 @@ def add(call: CommandContext, name: str, role: str, folder: Path | None) -> None
     if kind is Role.SENSOR:
         text += (
             ". It may publish on the topics that the streams of workload bindings read, and on "
-            "launch topics whose binding sets `sensor`. In the "
-            f"OwnTracks app, set the user, password and topic {site.prefix}owntracks/{name}/PHONE, "
-            "where PHONE is the phone's name in `roost device phone list`, and start the bridge "
-            "with ROOST_OWNTRACKS=true"
+            "launch topics whose binding sets `sensor`"
         )
     call.out.result({"user": name, "role": role, "settings": str(file)}, text)
 

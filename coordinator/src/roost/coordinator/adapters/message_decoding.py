@@ -527,6 +527,7 @@ def _task_state(
         if state.message_code == MessageCode.AWAITING_RETRY_DECISION
         else None,
         provenance=_provenance(state),
+        message_code=state.message_code,
         is_job_queued=state.state is TaskStatus.RUNNING and bool(describe_queueing(state.progress)),
         # Exceed each limit by one, so that the notices show what was truncated.
         warnings=tuple(

@@ -109,6 +109,7 @@ class TaskInfo:
         warnings: The first warnings in its progress.
         held_attempt: The attempt whose failure awaits a retry decision, or None.
         is_job_queued: Whether it runs through a wrapper, and its job waits in a queue.
+        message_code: The `MessageCode` of its state's message, if it has one.
     """
 
     task_id: str
@@ -123,6 +124,7 @@ class TaskInfo:
     warnings: tuple[str, ...] = ()
     held_attempt: int | None = None
     is_job_queued: bool = False
+    message_code: str | None = None
 
     @property
     def activity(self) -> str:

@@ -116,7 +116,8 @@ def _describe(received: ReceivedMessage) -> AuditEntry:
 
 def _request_entries(received: ReceivedMessage, decision: Decision) -> Iterator[AuditEntry]:
     """Yield the entry of a request that launched nothing, unless it is a repeat or routine."""
-    if has_note(decision, "launch.repeated", "launch.held", "cancel.ignored", "order.ignored"):
+    routine = ("launch.repeated", "launch.skipped", "launch.held", "cancel.ignored")
+    if has_note(decision, *routine, "order.ignored"):
         return
     entry = _describe(received)
     if has_note(decision, "launch.declined"):

@@ -13,6 +13,7 @@ FAILED_FOR_S: Final = 7 * 86_400.0
 """How long a failed experiment remains a problem if nobody responds to it."""
 _ROUND_REFUSALS: Final = (
     refusals.UNREACHABLE_QUORUM,
+    refusals.TIMED_OUT,
     refusals.NOT_LAUNCHED,
     refusals.NO_SUM,
     refusals.FIT_FAILED,

@@ -18,6 +18,7 @@ from roost.coordinator.core.round.reports import (
     participants_with_masked_updates,
 )
 from roost.coordinator.core.round.secure_aggregation import SecureSum
+from roost.coordinator.core.round.timeout_advice import choose_advice, is_near_timeout
 from roost.coordinator.core.round.unfit_participants import find_unfit_devices
 from roost.protocol.round.messages import ModelVersion, RoundStatus
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
@@ -45,8 +46,6 @@ PRESENCE_WAIT_S: Final = 2.0
 INDEX_WAIT_S: Final = 10.0
 GRACE_S: Final = 2.0
 REJECTION_GRACE_S: Final = 3.0
-_TASK_MARGIN_S: Final = 3.0
-"""Devices stop a task shortly before its deadline, to have time for their report."""
 _MAX_NAMES_SHOWN: Final = 20
 _MAX_PROBLEMS_SHOWN: Final = 3
 
@@ -110,11 +109,15 @@ TRANSITIONS: Final[Mapping[RoundStatus, Mapping[TransitionTrigger, RoundStatus]]
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """A status change: its trigger and, for a failure, the reason and message."""
+    """A status change: its trigger and, for a failure, the reason and message.
+
+    `advice` replaces the refusal's general fix, unless it is None.
+    """
 
     trigger: TransitionTrigger
     refusal: Refusal | None = None
     message: str | None = None
+    advice: str | None = None
 
 
 def _not_launched(context: RoundContext) -> Transition | None:
@@ -337,9 +340,9 @@ def _check_quorum_reachable(context: RoundContext) -> Transition | None:
 
 def _timeout_hint(context: RoundContext) -> str:
     """Name the timeout's option if the round's tasks ran out of time, or else return ""."""
-    limit_s = context.round.time_limit_s
-    if context.at < context.round.started_at + limit_s - min(_TASK_MARGIN_S, limit_s / 10):
+    if not is_near_timeout(context, context.at):
         return ""
+    limit_s = context.round.time_limit_s
     return f". The round timed out after {limit_s:g} s; allow more with --round-time (`timeout_s`)"
 
 
@@ -391,7 +394,7 @@ def _timeout_transition(context: RoundContext, awaited: list[str]) -> Transition
         head += f" and {round_.timing.extension_s:.0f} s more for transfers"
     more = [round_.outcome.message] if round_.outcome.message else []
     message = "; ".join([head, *more, *awaited]) + _dropout_hint(context)
-    return Transition(TransitionTrigger.TIME_UP, TIMED_OUT, message)
+    return Transition(TransitionTrigger.TIME_UP, TIMED_OUT, message, choose_advice(context))
 
 
 def _guard_aggregating(context: RoundContext) -> Transition | None:

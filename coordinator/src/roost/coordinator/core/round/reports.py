@@ -35,6 +35,7 @@ from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.refusals import LATE, NO_SUM, TIMED_OUT, UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE, quantized_topic
 from roost.protocol.task.cron import format_time
+from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import INLINE_LIMIT
@@ -474,19 +475,24 @@ def _absence_reason(context: RoundContext, proplet_id: str, *, in_full: bool) ->
         return f"{MISSING}: the fit did not finish{offline}"
     if (total := context.secure_sum) and proplet_id in total.excluded:
         return _EXCLUDED + (f": {total.exclusion}" if in_full else "")
-    away = "it is offline, " if context.is_offline(proplet_id) else ""
-    if context.task(proplet_id) is None and context.changes.get(
-        kinds.UNBOUND, ROUND_START.template
-    ):
+    task = context.task(proplet_id)
+    is_marked_offline = task is not None and task.message_code == MessageCode.PROPLET_OFFLINE
+    away = "it is offline, " if context.is_offline(proplet_id) or is_marked_offline else ""
+    if task is None and context.changes.get(kinds.UNBOUND, ROUND_START.template):
         return f"{MISSING}: {away}no binding handles {ROUND_START.template}; run `roost doctor`"
     if transfer := transfers.describe_unfinished_transfer(context, proplet_id):
         return f"{MISSING}: {away}{transfer}"
-    return f"{MISSING}: {away}{_describe_task(context.task(proplet_id), in_full=in_full)}"
+    # The message of a task that is marked as offline would only repeat `away`.
+    status = _describe_task(task, is_offline=bool(away), in_full=in_full and not is_marked_offline)
+    return f"{MISSING}: {away}{status}"
 
 
-def _describe_task(task: TaskInfo | None, *, in_full: bool) -> str:
+def _describe_task(task: TaskInfo | None, *, is_offline: bool, in_full: bool) -> str:
     if task is None:
         return "no task was launched for it; is the manager running?"
     if task.status is TaskStatus.SUCCEEDED:
         return "its task succeeded, but no update arrived"
-    return f"its task is {task.activity}" + (f": {task.detail}" if in_full and task.detail else "")
+    detail = f": {task.detail}" if in_full and task.detail else ""
+    if is_offline and task.status is TaskStatus.RUNNING:  # The device's last report is stale.
+        return f"so its task did not finish{detail}"
+    return f"its task is {task.activity}{detail}"

@@ -421,6 +421,7 @@ def apply_transition(context: RoundContext, transition: Transition) -> None:
         )
     context.update_round(status=target)
     if transition.refusal is not None:
-        message = f"{(transition.message or '').rstrip('.')}. {transition.refusal.cure}"
+        advice = transition.advice or transition.refusal.cure
+        message = f"{(transition.message or '').rstrip('.')}. {advice}"
         context.update_group("outcome", reason=transition.refusal.name, message=message)
     ENTRY_ACTIONS[target](context)

@@ -153,6 +153,13 @@ def is_project_folder(folder: Path) -> bool:
     return False
 
 
+def _missing_folder_hint(folder: Path) -> str:
+    here = Path.cwd()
+    if folder.name == here.name and is_project_folder(here):
+        return f"you are already in {here.name}, so use `.` instead"
+    return "specify the project's folder"
+
+
 def read_project(folder: Path, settings_file: Path | None = None) -> ProjectFolder:
     """Select a project's files and find its entry point.
 
@@ -164,7 +171,7 @@ def read_project(folder: Path, settings_file: Path | None = None) -> ProjectFold
     """
     path = folder.expanduser().resolve()
     if not path.is_dir():
-        raise UsageError(f"{folder} is not a folder; specify the project's folder")
+        raise UsageError(f"{folder} is not a folder; {_missing_folder_hint(folder)}")
     config = path / "pyproject.toml"
     if not config.is_file() and not (path / "requirements.txt").is_file():
         if (path / "setup.py").is_file():

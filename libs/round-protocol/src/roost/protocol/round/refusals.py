@@ -17,7 +17,7 @@ UNREACHABLE_QUORUM: Final = Refusal(
     305, "quorum_unreachable", "Fix the errors in the verdicts, then start a new round."
 )
 TIMED_OUT: Final = Refusal(
-    306, "timed_out", "Allow more time with --round-time (`timeout_s`), or require fewer updates."
+    306, "timed_out", "Fix the cause of the missing updates, then start a new round."
 )
 BAD_EXPERIMENT: Final = Refusal(
     307, "bad_experiment", "Fix the request and use a new experiment_id."

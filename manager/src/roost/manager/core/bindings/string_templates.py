@@ -140,8 +140,9 @@ def _parse_placeholder(token: str) -> FieldPlaceholder:
         return FieldPlaceholder(first, tuple(fallbacks))
     if not any(is_valid_field_name(name.removesuffix(suffix)) for suffix in (_OF_EACH, _COUNT)):
         raise TemplateError(
-            f"'{token}' is not a valid field name; use letters, digits, _ and - as in {{a.b}}, "
-            f"or {VARIABLES_HINT}"
+            f"'{token}' is not a valid field name; each part of {{a.b}} must start with a letter "
+            "or _, and contain only letters, digits, _ and -. To read another key or a list item, "
+            f"pass {{$payload}} to the program. You can use {VARIABLES_HINT}"
         )
     return FieldPlaceholder(name)
 

@@ -70,8 +70,8 @@ def _problem(where: str, text: str) -> BindingProblem:
 def _launch_problems(rule: LaunchRule) -> Iterator[BindingProblem]:
     for text in _filter_problems(rule.topic):
         yield _problem(rule.where, f"launch topic '{rule.topic}': {text}")
-    if is_control_topic(rule.topic) or any(overlaps(rule.topic, own) for own in CONTROL_FILTERS):
-        yield _problem(rule.where, f"launch topic '{rule.topic}' is reserved for Roost")
+    if reserved := _describe_reserved_overlap(rule.topic):
+        yield _problem(rule.where, f"launch topic '{rule.topic}' {reserved}")
     if not (rule.key.fields or rule.every_message):
         text = "the key has no {field}, so only the first message would launch a task"
         yield _problem(rule.key.where, f"{text}; {NO_ID_HINT}")
@@ -89,6 +89,18 @@ def _launch_problems(rule: LaunchRule) -> Iterator[BindingProblem]:
         yield from _every_message_problems(rule)
     yield from _variable_problems(rule)
     yield from _task_problems(rule)
+
+
+def _describe_reserved_overlap(topic: str) -> str | None:
+    """Return how a launch topic overlaps Roost's own topics and the fix, or None if it does not."""
+    if is_control_topic(topic):
+        level = topic.partition("/")[0]
+        return f"is not allowed, because '{level}/' is reserved for Roost; use another first level"
+    own = next((own for own in CONTROL_FILTERS if overlaps(topic, own)), None)
+    return own and (
+        f"overlaps '{own}', which is reserved for Roost; start it with a literal level, such as "
+        "one device's name, or give the devices a common topic prefix, as in 'sensors/+/status'"
+    )
 
 
 def _every_message_problems(rule: LaunchRule) -> Iterator[BindingProblem]:

@@ -235,6 +235,9 @@ def _run_schedule(changes: ManagerChanges, order: RequestReceived, schedule: Sch
 
 def _launch_numbered(changes: ManagerChanges, order: RequestReceived, rule: LaunchRule) -> None:
     """Launch a message that has no id. Its key cannot recur, so no launch record is stored."""
+    if not order.payload:  # An empty message clears a retained reading.
+        changes.emit(note("launch.skipped", "info", "empty_message", topic=order.topic))
+        return
     if numbered_launches.was_launched(changes, order):
         changes.emit(note("launch.repeated", "info", "redelivered", topic=order.topic))
         return

@@ -401,7 +401,8 @@ def _replaced(task: Task, event: ServiceVersionReplaced) -> Task:
 
 def _expired(task: Task, _event: DeadlinePassed) -> Task:
     message = _with_unanswered_cause(task, _why_expired(task))
-    return replace(task, reason=TaskStatus.EXPIRED.value, message=message, message_code=None)
+    code = MessageCode.START_UNANSWERED if _is_unanswered(task) else None
+    return replace(task, reason=TaskStatus.EXPIRED.value, message=message, message_code=code)
 
 
 def _why_expired(task: Task) -> str:

@@ -196,11 +196,20 @@ def _check_numbers(name: str, value: Any, depth: int) -> None:
         for item in value:
             _check_numbers(name, item, depth + 1)
     elif isinstance(value, bool) or not isinstance(value, int | float):
-        # Show only the type of a container, which may be nested too deeply for repr().
-        shown = repr(value[:40]) if isinstance(value, str) else type(value).__name__
-        raise RejectedError(BAD_MODEL, f"'{name}' contains {shown}, which is not a number")
+        hint = "; JavaScript writes NaN and Infinity as null" if value is None else ""
+        text = f"'{name}' contains {_describe_value(value)}, which is not a number{hint}"
+        raise RejectedError(BAD_MODEL, text)
     elif not is_finite(value):
         raise RejectedError(NOT_FINITE, f"'{name}' contains {value!r:.40}")
+
+
+def _describe_value(value: object) -> str:
+    """Describe a value in JSON's terms. An object is not shown, as it may be nested too deeply."""
+    if value is None or isinstance(value, bool):
+        return json.dumps(value)
+    if isinstance(value, str):
+        return repr(value[:40])
+    return "an object" if isinstance(value, dict) else type(value).__name__
 
 
 def is_finite(value: float) -> bool:
