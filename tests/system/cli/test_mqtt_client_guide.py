@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import paho.mqtt.client as mqtt
 import pytest
 from paho.mqtt.publish import single
+from roost.protocol.round.formats.model import parse_model
 from roost.site.broker_config.mosquitto import find_mosquitto
 
 from tests.support.cli import SLEEPER, Roost, RunningRoost, wasm
@@ -147,6 +148,22 @@ def test_example_joins_a_round_with_the_messages_shown(
     for topic, text in shown:
         sent = [json.loads(body) for name, body in messages if name == topic]
         assert any(is_excerpt(json.loads(text), each) for each in sent), (text, sent)
+
+
+def test_larger_models_have_the_tensors_shown(
+    roost: Roost, running: RunningRoost, messages: Messages
+) -> None:
+    text = GUIDE.read_text()
+    for command in re.findall(r"`roost (model init .*?)`", text):
+        assert roost(*command.split(), *running.at).code == 0
+    pair, net = (
+        wait_until(lambda name=name: dict(messages).get(f"fl/models/{name}_v0"), f"{name} arrives")
+        for name in ("pair", "net")
+    )
+    [shown] = re.findall(r'^{"w": \[\[.*', text, re.MULTILINE)
+    assert is_excerpt(json.loads(shown), json.loads(pair))
+    shapes = {name: str(list(array.shape)) for name, array in parse_model(net).tensors.items()}
+    assert dict(re.findall(r"\| `(layers\.\S+)` \| `(.*?)`", text)) == shapes
 
 
 def test_packet_size_is_named_when_the_broker_drops_the_task(
