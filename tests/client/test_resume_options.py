@@ -160,6 +160,10 @@ class EarlierResume(ExperimentResume):
         ({"k_of_n": 3}, "continues without c"),
         ({"k_of_n": 2, "participants_per_round": 2}, "continues without c; if its current round"),
         ({"participants": ("a",), "k_of_n": 1, "test_on": "c"}, "continues without c, and so"),
+        (
+            {"participants": ("a",), "k_of_n": 1, "test_on": "c", "promote": True},
+            "continues without c, and so without test scores; it can no longer promote a version",
+        ),
         (BY_LABEL, "now waits for another device; to continue with fewer, run"),
         ({"participants": ("a",), "k_of_n": 1}, None),
     ],

@@ -13,16 +13,18 @@ from roost.protocol.task.state import TaskStatus
 from roost.wire.requester import Requester
 
 from tests.coordinator.fleet import Fleet
+from tests.support.audit import ADA, CLEO
 from tests.support.problems import last_list
 
 from .test_problems import DAY, SETTINGS
+from .test_protection import _Protected
 from .test_resume import SCORE, play, resume, stop, time_out
 
 REQUEST = {"participants": ("a", "b"), "k_of_n": 2, "at_least": None, "timeout_s": 30.0}
 
 
-def start(**fields):
-    fleet = Fleet()
+def start(fleet=None, **fields):
+    fleet = fleet or Fleet()
     fleet.core = ProblemReportingCore(fleet.core, experiment_problems(SETTINGS))
     fleet.connect_and_sync("a", "b").start_experiment(**REQUEST | fields)
     return fleet
@@ -96,6 +98,49 @@ def test_only_an_accepted_experiment_on_the_same_model_clears_the_problem():
     assert "e" in failed(fleet)
     fleet.start_experiment(**REQUEST, experiment_id="next")
     assert "e" not in failed(fleet)
+
+
+def follow_failure(owner, follower, *, is_protected):
+    """Fail an experiment of `owner`, and start one of `follower` on the same model."""
+    site = time_out(start(_Protected(requester=owner, is_protected=is_protected)))
+    assert failed(site) == ["e"]
+    site.requester = follower
+    site.start_experiment(**REQUEST, experiment_id="next", rounds=1)
+    return site
+
+
+@pytest.mark.parametrize(
+    ("owner", "follower", "is_protected", "expected"),
+    [
+        (CLEO, ADA, True, ["e"]),
+        (None, ADA, True, ["e"]),
+        (CLEO, ADA, False, []),
+        (ADA, ADA, True, []),
+        (ADA, CLEO, True, []),
+    ],
+)
+def test_proposals_do_not_clear_an_administrators_failure(owner, follower, is_protected, expected):
+    """EXP-095. A restart, after which the model index is unknown at first, changes nothing."""
+    site = follow_failure(owner, follower, is_protected=is_protected)
+    assert failed(site) == expected
+    sent = alerts(site)
+    site.restart()
+    site.connect()
+    assert (failed(site), alerts(site)) == (expected, sent)
+
+
+@pytest.mark.parametrize(("has_proposed", "expected"), [(True, ["e"]), (False, [])])
+def test_a_change_of_protection_does_not_affect_a_finished_follower(has_proposed, expected):
+    """EXP-095."""
+    site = follow_failure(CLEO, ADA, is_protected=has_proposed)
+    site.train("next:0001")
+    proposed_by = "ada" if has_proposed else None
+    index = site.current_index()
+    line = index.models["global_model"]
+    versions = (line.versions[0], line.versions[1].model_copy(update={"proposed_by": proposed_by}))
+    line = line.model_copy(update={"protected": not has_proposed, "versions": versions})
+    site.deliver_index(index.model_copy(update={"models": {"global_model": line}}))
+    assert (site.experiment("next").state, failed(site)) == ("completed", expected)
 
 
 @pytest.mark.parametrize("now", [False, True])

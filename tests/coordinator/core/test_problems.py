@@ -124,7 +124,9 @@ def test_a_device_that_fails_in_every_round_is_a_problem_until_it_contributes(st
     assert listed(fleet) == []
 
 
-def test_a_contributor_that_loses_its_dataset_is_a_problem_until_it_is_back():
+@pytest.mark.parametrize(("minutes", "alerts"), [(60, 0), (62, 2)])
+def test_a_contributor_that_loses_its_dataset_is_a_problem_until_it_is_back(minutes, alerts):
+    """WIRE-102: it is alerted only once the manager's `dataset_missing` has expired."""
     fleet = Fleet()
     fleet.core = ProblemReportingCore(fleet.core, experiment_problems(SETTINGS))
     fleet.connect_and_sync("a", "b", mounts=("train",)).set_clock("2026-01-10T01:00+01:00")
@@ -132,8 +134,9 @@ def test_a_contributor_that_loses_its_dataset_is_a_problem_until_it_is_back():
     run_night(fleet, 10, "trains")
     fleet.bring_online("b", "newcomer")
     assert listed(fleet) == ["participants_failing: gets no updates from b"]
+    fleet.advance_time(minutes * 60)
     fleet.bring_online("b", mounts=("train",))
-    assert listed(fleet) == []
+    assert (listed(fleet), len(fleet.effects_of(SendAlert))) == ([], alerts)
 
 
 def test_a_model_without_a_known_history_is_a_problem_until_it_is_adopted():

@@ -153,7 +153,7 @@ def test_only_a_bad_candidate_is_rolled_back_not_a_bad_incumbent():
 )
 def test_a_missing_score_promotes_nothing(earlier_rounds, reports):
     """EXP-071."""
-    site = start_site()
+    site = start_site(rounds=1)
     for _ in range(earlier_rounds):
         site.step()
     site.step(**reports)

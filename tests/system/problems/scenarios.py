@@ -18,9 +18,11 @@ from tests.coordinator.core.test_failed_experiments import REQUEST
 from tests.coordinator.core.test_model_ownership import adopt, world_without_state
 from tests.coordinator.core.test_outcome_warnings import BAD, GOOD
 from tests.coordinator.core.test_outcome_warnings import run as run_round
+from tests.coordinator.core.test_promotion import _Site as PromotingFleet
 from tests.coordinator.core.test_resume import play, resume, stop, time_out
 from tests.coordinator.core.test_round_problems import SlowAggregator, fail_round
 from tests.coordinator.core.test_scheduled_rounds import run_night
+from tests.coordinator.core.test_unscored_candidates import run_without_samples, start_promoting
 from tests.coordinator.world import sha
 from tests.manager.core.test_problems import crash, end_run
 from tests.manager.core.test_schedules import AT
@@ -404,6 +406,17 @@ def device_that_fails_in_every_round(site):
     fleet.advance_time(70)
     yield
     fleet.train("e:0003", "b")
+    fleet.advance_time(5)
+
+
+@scenario("candidates_unscored", "experiment e")
+def scheduled_runs_without_evaluation_samples(site):
+    fleet = start_promoting(site.use_coordinator(PromotingFleet()))
+    for _ in range(2):
+        run_without_samples(fleet)
+        fleet.advance_time(5)
+    yield
+    assert fleet.night() == "promoted"
     fleet.advance_time(5)
 
 

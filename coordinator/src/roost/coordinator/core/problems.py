@@ -6,14 +6,16 @@ from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
+from roost.chassis.problems.reporting_core import MAX_INTERVAL_S
 from roost.coordinator.core import kinds
-from roost.coordinator.core.experiment import failures
+from roost.coordinator.core.experiment import failures, unscored_candidates
 from roost.coordinator.core.experiment.state import Experiment, Waiting
 from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round.fit.state import FIT
 from roost.coordinator.core.round_problems import find_round_faults
 from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
+from roost.protocol.task.problem_codes import DATASET_MISSING_FOR_S
 from roost.wire.name_lists import abbreviate_names
 
 SCANNED_KINDS: Final = (kinds.EXPERIMENT, kinds.ROUND)
@@ -45,6 +47,7 @@ class ExperimentProblemCode(StrEnum):
     PARTICIPANTS_FAILING = "participants_failing"
     MODEL_UNADOPTED = "model_unadopted"
     CLASS_UNKNOWN = "class_unknown"
+    CANDIDATES_UNSCORED = "candidates_unscored"
 
 
 def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
@@ -54,8 +57,10 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
         fault = fault or _long_round(state, experiment) or _failing_devices(state, experiment)
         if fault := fault or _lost_datasets(state, experiment) or _skipped_rows(experiment):
             yield fault
+        if fault := _unscored_candidates(experiment):  # No other fault may interrupt it.
+            yield fault
     yield from find_round_faults(state, at)
-    for experiment, age_s in failures.list_open_failures(state, at):
+    for experiment, age_s, is_unproven in failures.list_open_failures(state, at):
         yield Fault(
             ExperimentProblemCode.EXPERIMENT_FAILED,
             "experiment",
@@ -64,6 +69,7 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
             _add_class_advice(experiment, failures.suggest_remedy(experiment)),
             failures.describe_cause(experiment),
             at - age_s,
+            is_unproven=is_unproven,
             has_own_alert=experiment.failure is None,
             is_urgent=True,
         )
@@ -79,6 +85,21 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
             "the coordinator has no record of its versions: it lost its state, or another "
             "coordinator created them",
         )
+
+
+def _unscored_candidates(experiment: Experiment) -> Fault | None:
+    """Return the fault of a scheduled experiment that could not score its last candidate."""
+    if (explanation := unscored_candidates.explain_open_problem(experiment)) is None:
+        return None
+    return Fault(
+        ExperimentProblemCode.CANDIDATES_UNSCORED,
+        "experiment",
+        experiment.experiment_id,
+        "cannot score its new versions for promotion",
+        explanation.remedy,
+        explanation.cause,
+        is_urgent=True,
+    )
 
 
 def _failing_devices(state: TypedChanges, experiment: Experiment) -> Fault | None:
@@ -126,7 +147,11 @@ def _add_class_advice(experiment: Experiment, fix: str) -> str:
 
 
 def _lost_datasets(state: TypedChanges, experiment: Experiment) -> Fault | None:
-    """Return the fault of an experiment that leaves out earlier contributors for lack of data."""
+    """Return the fault of an experiment that leaves out earlier contributors for lack of data.
+
+    The manager alerts about the same loss first. This fault alerts only after the manager's problem
+    has expired, so that the last alert does not suggest that the data is back.
+    """
     among = None if experiment.status.final else experiment.request.among
     if among is None or among.mount is None:
         return None
@@ -145,6 +170,7 @@ def _lost_datasets(state: TypedChanges, experiment: Experiment) -> Fault | None:
         f"gets no updates from {abbreviate_names(names, _MAX_NAMES_SHOWN)}",
         "Run `roost doctor` there, or start the experiment again if the data was withdrawn",
         f"the dataset '{among.mount}' is missing there",
+        min_alert_delay_s=DATASET_MISSING_FOR_S + MAX_INTERVAL_S,
     )
 
 

@@ -35,6 +35,7 @@ from roost.protocol.round.objective import applicable_objective, metric_of, obje
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
 from roost.protocol.round.promotion import PromotionDecision, PromotionOutcome
 from roost.protocol.round.topics import EXPERIMENT_STATE
+from roost.wire.redaction import HIDDEN
 
 _HEADLINES: Final = {
     "early": "Too early to tell",
@@ -371,7 +372,16 @@ def _progress_text(state: ExperimentState, left: TimeEstimate | None) -> str:
         current += f" ({progress})"
     if state.state is ExperimentStatus.STOPPING:
         return f"stopping after {current}"
-    return f"{current} {state.message}" if state.waits else append_time_left(current, left) + reason
+    return current + _wait_text(state) if state.waits else append_time_left(current, left) + reason
+
+
+def _wait_text(state: ExperimentState) -> str:
+    """Return what a round waits for, after a space. It is empty during a table check."""
+    if state.message == HIDDEN:
+        return (
+            f" waiting until {state.next_round_at}" if state.next_round_at else " waiting to start"
+        )
+    return f" {state.message}" if state.message else ""
 
 
 def _preferred_metrics(step: VersionRecord) -> Metrics:

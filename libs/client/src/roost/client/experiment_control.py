@@ -201,6 +201,11 @@ def _describe_caveat(
         caveat += f" from its next fit; the running fit fails if {device} takes part"
     elif request.participants_per_round and request.at_least is None:
         caveat += f"; if its current round fails, run `roost experiment resume {name}`"
+    if device == request.test_on and request.promote:
+        caveat += (
+            f"; it can no longer promote a version, so run `roost experiment stop {name}`, and "
+            "start a new experiment with another `--test-on` device"
+        )
     return caveat
 
 

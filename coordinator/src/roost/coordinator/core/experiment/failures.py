@@ -1,13 +1,15 @@
 """Failed experiments, which are open problems until someone responds to them (EXP-095 ff.)."""
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.state import Experiment
 from roost.protocol.round import refusals
+from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.topics import model_name
+from roost.wire.requester import analyst_name
 
 FAILED_FOR_S: Final = 7 * 86_400.0
 """How long a failed experiment remains a problem if nobody responds to it."""
@@ -21,16 +23,50 @@ _ROUND_REFUSALS: Final = (
 """The refusals whose own remedy says how to continue, and would compete with the problem's."""
 
 
-def list_open_failures(state: TypedChanges, at: float) -> Iterator[tuple[Experiment, float]]:
-    """Yield each failed experiment that needs attention, with the seconds since it failed."""
+class OpenFailure(NamedTuple):
+    """A failed experiment that needs attention.
+
+    Attributes:
+        experiment: The experiment.
+        age_s: The seconds since it failed.
+        is_unproven: Whether that depends on the model index, which has not arrived yet.
+    """
+
+    experiment: Experiment
+    age_s: float
+    is_unproven: bool
+
+
+def list_open_failures(state: TypedChanges, at: float) -> Iterator[OpenFailure]:
+    """Yield each failed experiment that needs attention."""
     experiments = [e for e in state.all(kinds.EXPERIMENT).values() if not e.is_rejected]
+    index = state.get(kinds.MODEL_INDEX, "")
     for experiment in experiments:
         ended_at = experiment.results.ended_at  # Releases before 0.5.0 did not store it.
         if not experiment.is_dismissible or ended_at is None:
             continue
         age_s = state.clock_steps.wall_time(at) - ended_at
-        if age_s < FAILED_FOR_S and not any(_follows(other, experiment) for other in experiments):
-            yield experiment, age_s
+        if age_s >= FAILED_FOR_S:
+            continue
+        followers = [other for other in experiments if _follows(other, experiment)]
+        if not any(_supersedes(other, experiment, index) for other in followers):
+            yield OpenFailure(experiment, age_s, is_unproven=index is None and bool(followers))
+
+
+def _supersedes(follower: Experiment, failed: Experiment, index: ModelIndex | None) -> bool:
+    """Return whether a later experiment is known to replace a failed one.
+
+    An analyst's proposals do not replace the work of an administrator or an operator, whose
+    experiments ignore proposals (MODEL-107).
+    """
+    if analyst_name(follower.requester) is None or analyst_name(failed.requester) is not None:
+        return True
+    if index is None:
+        return False
+    if follower.status.final and follower.completed and (last := index.find(follower.model_uri)):
+        return last.proposed_by is None  # The protection may have changed since.
+    line = index.models.get(model_name(follower.model_uri))
+    return not (line and line.protected)
 
 
 def _follows(other: Experiment, failed: Experiment) -> bool:

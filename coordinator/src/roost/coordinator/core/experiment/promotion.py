@@ -16,6 +16,7 @@ from roost.coordinator.core.experiment import (
     lifecycle,
     phases,
     promotion_scoring,
+    unscored_candidates,
 )
 from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.promotion_state import Comparison, PromotionProgress
@@ -33,7 +34,7 @@ from roost.coordinator.core.round.privacy_accounting import add_spend, total_spe
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ModelAction, ModelIndex, ModelLine, ModelRequest
 from roost.protocol.round.notices import Notice, NoticeCode
-from roost.protocol.round.objective import Split, metric_of, sign_of
+from roost.protocol.round.objective import Split, sign_of
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.planning.resumed_base import is_in_lineage
 from roost.protocol.round.privacy import subtract_mechanisms
@@ -74,7 +75,7 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
         fedbuff.last_training_round(changes, experiment, at),
     )
     if training is None or not line.versions:
-        reason = "its training round or the model index is unavailable"
+        reason = "its training round or the model index is unavailable; run `roost status`"
         return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
     if objection := _find_objection(experiment, training, line):
         return _decide(changes, experiment, at, *objection)
@@ -132,10 +133,7 @@ def _record_score(
         return _decide(changes, experiment, at, PromotionOutcome.SUPERSEDED, reason)
     objective = comparison.new.objective if comparison.new else experiment.results.objective
     if not is_ours or (measured := promotion_scoring.measure(context, objective)) is None:
-        reason = (
-            f"not every device reported {metric_of(objective or 'accuracy or loss')} for "
-            f"{round_.model_uri}; run `roost round show {round_.round_id}`"
-        )
+        reason = unscored_candidates.describe_missing_score(experiment, context, objective)
         return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
     training, line = (
         fedbuff.last_training_round(changes, experiment, at),
@@ -259,8 +257,7 @@ def _decide(
     classes = comparison.new.classes if comparison.new else None
     if outcome is PromotionOutcome.PROMOTED and len(classes or ()) == 1:
         after = add_notices(after, [Notice.of(NoticeCode.PROMOTION, _ONE_TEST_CLASS)])
-    is_last = after.rounds_ended == after.rounds or comparison.reached is not None
-    if not (after.is_stopping or is_last):
+    if unscored_candidates.has_more_candidates(after):
         after = continue_from_incumbent(changes, after)
     fleet, last = FleetSnapshot.of(changes), conclusion.summarize_training(training)
     return lifecycle.finish_or_continue(after, comparison.reached, at, fleet, last)
@@ -277,13 +274,19 @@ def _report(
     changes.emit(
         note("promotion.rejected", "warning", decision.outcome, experiment_id=name, why=text)
     )
-    earlier = experiment.promotion.decision
-    # A machine may run for months without a fault, so one alert suffices.
-    if not (
-        earlier and earlier.outcome == decision.outcome and earlier.outcome in _LASTING_OUTCOMES
-    ):
+    if _needs_own_alert(experiment, decision):
         changes.emit(SendAlert(f"experiment {name}: {text}{mark}", decision.is_within_noise))
     return add_notices(experiment, [Notice.of(NoticeCode.PROMOTION, text)])
+
+
+def _needs_own_alert(experiment: Experiment, decision: PromotionDecision) -> bool:
+    """Return whether neither an earlier alert nor an open problem reports a decision."""
+    earlier = experiment.promotion.decision
+    is_repeated = earlier is not None and earlier.outcome == decision.outcome
+    if decision.outcome == PromotionOutcome.UNSCORED and experiment.request.cron is not None:
+        return not (is_repeated or unscored_candidates.has_more_candidates(experiment))
+    # A machine may run for months without a fault, so one alert suffices.
+    return not (is_repeated and decision.outcome in _LASTING_OUTCOMES)
 
 
 def continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> Experiment:

@@ -23,6 +23,8 @@ class Fault:
         is_urgent: Whether its alert is sent at once, instead of after the usual delay.
         is_unproven: Whether it is only too early to tell that the fault has ended. That keeps an
             open problem as it is, and opens none.
+        min_alert_delay_s: How long it must last before its alert, even if the usual delay is
+            shorter, because another service alerts about its cause until then.
     """
 
     code: str
@@ -36,6 +38,7 @@ class Fault:
     has_own_alert: bool = False
     is_unproven: bool = False
     is_urgent: bool = False
+    min_alert_delay_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

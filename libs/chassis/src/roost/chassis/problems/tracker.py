@@ -51,7 +51,9 @@ def track(
 
     def add(entry: OpenProblem, fault: Fault) -> None:
         after_s = None if entry.is_alerted or fault.has_own_alert else times.alert_after_s
-        if after_s is not None and (fault.is_urgent or times.at - entry.began_at >= after_s):
+        if after_s is not None and (
+            fault.is_urgent or times.at - entry.began_at >= max(after_s, fault.min_alert_delay_s)
+        ):
             entry = replace(entry, is_alerted=True)
             alerts.append(_opening_alert(entry.problem))
         entries.append(entry)

@@ -1,8 +1,12 @@
 """The codes of the problems that the manager publishes. Readers must accept other codes."""
 
 from enum import StrEnum
+from typing import Final
 
 from roost.wire import problems
+
+DATASET_MISSING_FOR_S: Final = 3600.0
+"""How long a lost dataset remains a problem, because its owner may have removed it on purpose."""
 
 
 class ProblemCode(StrEnum):

@@ -8,10 +8,8 @@ from roost.chassis.problems.records import Fault
 from roost.manager.core.fleet.proplet_records import MAX_SKEW_S
 from roost.manager.core.states import KNOWN_PROPLET, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
-from roost.protocol.task.problem_codes import ProblemCode
+from roost.protocol.task.problem_codes import DATASET_MISSING_FOR_S, ProblemCode
 
-MISSING_FOR_S: Final = 3600.0
-"""How long a lost dataset remains a problem, because its owner may have removed it on purpose."""
 SKEW_GRACE_S: Final = 120.0
 """Time for a new heartbeat, because one that waited at the broker resembles a slow clock."""
 _SET_CLOCK: Final = "set the clock with `sudo timedatectl set-ntp true`, or with `sudo date -s`"
@@ -35,7 +33,7 @@ def _lost_datasets(id_: str, known: KnownProplet, at: float) -> Iterator[Fault]:
     lost = {
         item.removeprefix("mount "): since
         for item, since in known.lost
-        if item.startswith("mount ") and at - since < MISSING_FOR_S
+        if item.startswith("mount ") and at - since < DATASET_MISSING_FOR_S
     }
     if lost:
         yield Fault(
