@@ -5,10 +5,11 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from roost.chassis.early_exits import EarlyExitCounter
 from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.storage.disk_status import read_disk_status
-from roost.wire.service_messages import HEARTBEAT, DiskStatus, Heartbeat
+from roost.wire.service_messages import HEARTBEAT, DiskStatus, EarlyExits, Heartbeat
 
 ROOMY = DiskStatus(id="here")
 
@@ -86,6 +87,38 @@ def test_a_server_that_returns_gets_a_minute_to_catch_up():
     history += [manager.run(45, store=None).watcher.was_silent("store") for _ in range(2)]
     assert history == [False, True, True, False]
     assert not manager.watcher.was_silent("unknown")
+
+
+@pytest.mark.parametrize(
+    ("count", "for_s", "expected"), [(5, 60, "store"), (4, 200, "store?"), (9, 59, "store?")]
+)
+def test_a_crash_loop_needs_five_early_exits_over_a_minute(count, for_s, expected):
+    """WIRE-115. Fewer keep an open problem open, and so does a retained heartbeat."""
+    manager, exits = _Manager(), EarlyExits(count=count, for_s=for_s)
+    manager.receive("store", retain=True, early_exits=exits)
+    assert manager.silent() == ["store?"]
+    manager.receive("store", early_exits=exits)
+    assert (manager.silent(), manager.watcher.was_silent("store")) == ([expected], True)
+    assert manager.run(3, store=None).silent() == []
+
+
+def test_early_exits_are_counted_until_the_server_stays_up(tmp_path):
+    """WIRE-115. A start long after the last one begins a new count."""
+    clock = Mock()
+
+    def start(at, folder=tmp_path):
+        clock.return_value = at
+        return EarlyExitCounter(folder, clock)
+
+    assert start(0).check() is None
+    start(30)
+    counter = start(70)
+    assert counter.check() == EarlyExits(count=2, for_s=70)
+    clock.return_value = 130
+    assert counter.check() is None
+    assert [start(at).check() for at in (140, 2000, 1000)] == [None] * 3
+    (tmp_path / "file").touch()
+    assert start(1001, tmp_path / "file").check() is None
 
 
 def test_a_disk_is_one_problem_however_many_servers_share_it():

@@ -287,6 +287,48 @@ def restarted_server(site):
     yield
 
 
+def _crash_repeatedly(site, name, times):
+    """Let a server run for 6 s of every 36 s."""
+    for _ in range(times):
+        site.servers[name].freeze()
+        site.pass_time(30)
+        site.servers[name].restart()
+        site.pass_time(6)
+
+
+def _crash_loop(site, name, watcher):
+    """The watcher's restart in the middle of the loop neither clears nor repeats the problem."""
+    _crash_repeatedly(site, name, 6)
+    site.servers[watcher].restart()
+    _crash_repeatedly(site, name, 1)
+    yield
+    site.pass_time(60)
+
+
+@scenario("server_down", "server model-server")
+def crash_looping_model_server(site):
+    yield from _crash_loop(site, "model-server", "manager")
+
+
+@scenario("server_down", "server manager")
+def crash_looping_manager(site):
+    yield from _crash_loop(site, "manager", "coordinator")
+
+
+@scenario("server_down", "server coordinator")
+def crash_looping_coordinator(site):
+    yield from _crash_loop(site, "coordinator", "manager")
+
+
+@scenario(None)
+def server_that_an_operator_kills_and_restarts(site):
+    _crash_repeatedly(site, "model-server", 3)
+    for _ in range(6):
+        site.servers["model-server"].restart(is_requested=True)
+        site.pass_time(12)
+    yield
+
+
 @scenario("disk_full", "server disk")
 def full_disk_that_the_servers_share(site):
     for name in ("coordinator", "model-server"):

@@ -98,19 +98,36 @@ class _Server:
 
     def __init__(self, name, settings, build, clock):
         self.name, self.is_frozen, self.write_error = name, False, None
-        self.problems, self.outbox, self.metrics = OpenProblems(), {}, Metrics()
-        rng = random.Random(1)
-        self.session = Session(settings, name, rng=rng, clean=True)
+        self.problems, self.outbox = OpenProblems(), {}
+        self._settings, self._build, self._clock = settings, build, clock
+        settings.state_dir.mkdir()
+        self._create_process()
+
+    def _create_process(self):
+        settings, clock, rng = self._settings, self._clock, random.Random(1)
+        self.session = Session(settings, self.name, rng=rng, clean=True)
+        self.metrics = Metrics()
         state = SimpleNamespace(entities=self._read, retained_payloads=lambda _filter: ())
         context = ServiceContext(
             self.session, RetainedFetcher(self.session), self.metrics, clock, rng, Mock(), Mock(),
             threading.Event(), lambda: self.write_error, state=state,
+            is_stop_requested=lambda: True, state_dir=settings.state_dir,
         )  # fmt: skip
-        settings.state_dir.mkdir()
-        self.parts = build(settings, context)
+        self.parts = self._build(settings, context)
         self.session.redacted_topics = topics_with_copies(self.parts.topics)
         self.session.subscribe("services/none/heartbeat", Mock())  # A round trip needs one.
         self.thaw()
+
+    def restart(self, *, is_requested=False):
+        """Replace the process after a crash or a requested stop. Only the state folder remains."""
+        for sender in self.components(HeartbeatSender) if is_requested else ():
+            sender.stop()
+        self.session.stop()
+        self._create_process()
+        for sender in self.components(HeartbeatSender):
+            sender.count_start()
+        self.session.start()
+        wait_until(lambda: self.session.connected, "connected")
 
     def _read(self, kind):
         body = TypeAdapter(OpenProblems).dump_json(self.problems)
@@ -156,7 +173,7 @@ class Site:
         self.servers = {server.name: server for server in self._create_servers()}
         for server in self.servers.values():
             server.session.start()
-            stack.callback(server.session.stop)
+            stack.callback(lambda server=server: server.session.stop())
         self._people = {
             name: stack.enter_context(
                 BrokerConnection.connect_as(

@@ -8,6 +8,7 @@ from math import inf
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.early_exits import EarlyExitCounter
 from roost.chassis.effects import Publish
 from roost.chassis.ports import AckToken
 from roost.chassis.problems.records import RECONNECT_S, Fault
@@ -27,6 +28,9 @@ from roost.wire.service_messages import (
 MAX_SILENCE_S: Final = RECONNECT_S
 """Longer than a restart, an upgrade or a standby's takeover."""
 SILENT_SERVER_FIX: Final = "Run `roost doctor` on its machine"
+CRASH_LOOP_EXITS: Final = 5
+"""The number of early exits that make a crash loop, once they span `MAX_SILENCE_S`."""
+_CRASH_LOOP_FIX: Final = "Read its log, and check whether its machine runs out of memory"
 _GAP_S: Final = 5 * HEARTBEAT_INTERVAL_S
 
 
@@ -57,10 +61,17 @@ class HeartbeatSender(PeriodicTask):
         self._context, self._topic = context, HEARTBEAT.format(service=name)
         self._state_dir, self._is_optional = state_dir, is_optional
         self._site_services, self._failing_channels = site_services, failing_channels
+        self._exits: EarlyExitCounter | None = None
         self._lock = threading.Lock()
+
+    def count_start(self) -> None:
+        """Record that the server starts, so that its next run can report a crash of this one."""
+        if (folder := self._context.state_dir) is not None:
+            self._exits = EarlyExitCounter(folder, self._context.clock)
 
     def start(self) -> None:
         """Queue a heartbeat for the first connection, and start the thread."""
+        self.count_start()
         self._publish()
         super().start()
 
@@ -68,11 +79,15 @@ class HeartbeatSender(PeriodicTask):
         """Publish a heartbeat. None is queued during an outage, because it would be outdated."""
         if self._context.session.connected:
             self._publish()
+        elif self._exits:
+            self._exits.check()  # A server also stays up during an outage.
 
     def stop(self) -> None:
         """Stop the heartbeat, and announce the removal of an optional server."""
         with self._lock:
             super().stop()
+        if self._exits and self._context.is_stop_requested():
+            self._exits.reset()
         if self._is_optional and self._context.is_stop_requested():
             publish_final_message(self._context.session, self._message(Heartbeat(removed=True)))
 
@@ -83,6 +98,7 @@ class HeartbeatSender(PeriodicTask):
             disk=disk,
             site_services=self._site_services,
             failing_channels=self._failing_channels() or None,
+            early_exits=self._exits.check() if self._exits else None,
         )
         with self._lock:  # No heartbeat may follow the removal.
             if not self._ended.is_set():
@@ -164,17 +180,36 @@ class HeartbeatWatcher:
             return self._heartbeats.get(name, Heartbeat())
 
     def was_silent(self, name: str) -> bool:
-        """Return whether a watched server is silent, or has had no time to catch up since."""
+        """Return whether a watched server is silent or crashed, or has had no time to catch up."""
+        if self.last_heartbeat(name).early_exits:
+            return True
         with self._lock:
             is_catching_up = self._listened_s - self._returned_s.get(name, -inf) < MAX_SILENCE_S
             return is_catching_up or self._silences_s().get(name, 0.0) >= _GAP_S
 
     def find_silent_servers(self, at: float, fix: str = SILENT_SERVER_FIX) -> Iterator[Fault]:
-        """Yield a fault with the remedy `fix` for each server that has been silent for too long."""
+        """Yield a fault for each server that keeps crashing, or has been silent for too long.
+
+        Args:
+            at: The time on the watcher's clock.
+            fix: The remedy for a silent server.
+        """
         with self._lock:
             silences_s, seen = self._silences_s(), {*self._last_seen_s}
         for name, silence_s in silences_s.items():
-            if silence_s >= MAX_SILENCE_S or name not in seen:
+            if silence_s < MAX_SILENCE_S and (exits := self.last_heartbeat(name).early_exits):
+                is_loop = exits.count >= CRASH_LOOP_EXITS and exits.for_s >= MAX_SILENCE_S
+                yield Fault(
+                    SERVER_DOWN,
+                    "server",
+                    name,
+                    "has been crashing",
+                    _CRASH_LOOP_FIX,
+                    f"it exited within a minute of each of its last {exits.count} starts",
+                    since=at - silence_s - exits.for_s,
+                    is_unproven=not is_loop or name not in seen,
+                )
+            elif silence_s >= MAX_SILENCE_S or name not in seen:
                 yield Fault(
                     SERVER_DOWN,
                     "server",

@@ -102,6 +102,7 @@ class ServiceContext:
         subscribe_states: Subscribes to more retained topics, whose messages go to ``decode``.
         is_stop_requested: Returns whether SIGTERM or SIGINT is the cause of the shutdown.
         subscribe_live: Subscribes to more filters like ``ServiceComponents.live_filters``.
+        state_dir: The service's state folder, or None if it has none.
     """
 
     session: Session
@@ -125,6 +126,7 @@ class ServiceContext:
     subscribe_states: Callable[[Sequence[str]], None] = lambda _names: None
     is_stop_requested: Callable[[], bool] = lambda: False
     subscribe_live: Callable[[Sequence[str]], None] = lambda _names: None
+    state_dir: Path | None = None
 
     @cached_property
     def blob_server(self) -> BlobServer:
@@ -449,6 +451,7 @@ class _Process:
             state=backend.reader,
             files=self._files.files,
             is_stop_requested=lambda: self._is_stop_requested,
+            state_dir=self._settings.state_dir,
         )
 
     def _download_failed(self, error: Exception) -> None:

@@ -23,6 +23,7 @@ MAX_FAULT_CHARS: Final = 4096
 MAX_DENIED_TOPICS: Final = 64
 MAX_FAILING_CHANNELS: Final = 64
 MAX_FAILING_S: Final = 604_800.0
+MAX_EARLY_EXITS: Final = 1_000_000
 HEARTBEAT_INTERVAL_S: Final = 3.0
 _PLAIN_TOPIC: Final = r"^[a-z]{1,32}(/[a-z]{1,32}){0,3}$"
 
@@ -117,6 +118,15 @@ class FailingChannel(MessagePart):
     )
 
 
+class EarlyExits(MessagePart):
+    """A server's consecutive runs that ended within a minute, without a request to stop."""
+
+    count: Annotated[int, Field(ge=1, le=MAX_EARLY_EXITS)] = Field(description="number of runs")
+    for_s: Annotated[float, Field(ge=0, le=MAX_FAILING_S)] = Field(
+        description="seconds from the first run's start to the current run's, at most a week"
+    )
+
+
 class Heartbeat(Message):
     """Evidence that a server is running, unless it is the broker's retained copy."""
 
@@ -131,6 +141,9 @@ class Heartbeat(Message):
         default=None,
         max_length=MAX_FAILING_CHANNELS,
         description="alert channels that fail; the manager reports them as problems",
+    )
+    early_exits: EarlyExits | None = Field(
+        default=None, description="the crashes before this run; absent once it has lasted a minute"
     )
     removed: bool | None = Field(
         default=None, description="true in the last message of an optional server that was stopped"
