@@ -1,6 +1,7 @@
-"""The permissions that 0.4.0 generated, with which devices read each other's states."""
+"""The permissions that earlier releases generated. With 0.4.0's, devices read all states."""
 
 import os
+import re
 import subprocess
 import sys
 from datetime import UTC, datetime
@@ -9,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 from roost.doctor.broker import check_permissions
+from roost.doctor.finding import PROBLEM, WARNING
 from roost.site.broker_folder import BrokerFolder
 from roost.site.state_dir import StateDir
 
@@ -45,12 +47,35 @@ for folder in folders.values():
 LAYOUTS = ("listed", "patterns", "team", "cluster")
 
 
+def set_up_sites(root: Path, release: str, script: str) -> Path:
+    env = os.environ | {"PYTHONPATH": export_release(root, release=release)}
+    subprocess.run([sys.executable, "-c", script % (LAYOUTS,)], cwd=root, env=env, check=True)
+    return root
+
+
 @pytest.fixture(scope="module")
 def sites(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    root = tmp_path_factory.mktemp("sites")
-    env = os.environ | {"PYTHONPATH": export_release(root, release="30ccddfa")}
-    subprocess.run([sys.executable, "-c", SET_UP_SITES % (LAYOUTS,)], cwd=root, env=env, check=True)
-    return root
+    return set_up_sites(tmp_path_factory.mktemp("sites"), "30ccddfa", SET_UP_SITES)
+
+
+@pytest.fixture(scope="module")
+def sites_without_heartbeats(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    script = re.sub(r"site\.(team|users) import", r"site.accounts.\1 import", SET_UP_SITES)
+    return set_up_sites(tmp_path_factory.mktemp("sites"), "f58996fd", script)
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_missing_heartbeat_rules_are_only_a_warning(
+    sites_without_heartbeats: Path, layout: str
+) -> None:
+    """A site of 0.5.0 is healthy after the package's upgrade, unless its rules were edited."""
+    call = SimpleNamespace(state=StateDir.at(sites_without_heartbeats / layout))
+    (finding,) = check_permissions(call)
+    assert (finding.level, "heartbeats" in finding.found) == (WARNING, True)
+    paths = BrokerFolder(call.state.broker).paths
+    file = paths.accounts if layout == "cluster" else paths.acl
+    file.write_text(file.read_text().replace("fl/rounds/start", "services/manager/heartbeat"))
+    assert [finding.level for finding in check_permissions(call)] == [PROBLEM]
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)

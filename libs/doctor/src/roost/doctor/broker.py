@@ -26,6 +26,7 @@ from roost.doctor.finding import (
     modified_at,
     passed_finding,
 )
+from roost.doctor.optional_rules import lacks_only_optional_rules
 from roost.site.accounts.users import Role
 from roost.site.broker import parse_broker_url
 from roost.site.broker_config.mosquitto import (
@@ -122,7 +123,8 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
     """Check that the broker's password and ACL files match its users and workloads."""
     folder = BrokerFolder(call.state.broker)
     try:
-        changed = folder.modified_auth_files() if folder.exists else []
+        modified = folder.modified_auth_files() if folder.exists else []
+        changed = [file for file in modified if not lacks_only_optional_rules(folder, file)]
         texts = [file.read_text(errors="replace") for file in changed if file.exists()]
     except OSError:
         return  # They belong to another user.
@@ -130,13 +132,22 @@ def check_permissions(call: SiteContext) -> Iterator[Finding]:
         yield from _check_per_device_rules(folder)
     outdated = [*check_generated_permissions(folder, call.state.option)] if folder.exists else []
     yield from outdated
+    command = "cluster" if folder.has_cluster else "setup"
+    if modified and not changed:
+        yield fault_finding(
+            "broker ACL",
+            "has no rules for the services' heartbeats",
+            f"Restart `roost up`, or run `roost broker {command}{call.state.option}` if you run "
+            "the services yourself",
+            why="an earlier release generated it",
+            level=WARNING,
+        )
     if changed and not outdated:
         # An ACL with patterns admits devices that it does not name.
         listings = [text for text in texts or [""] if "\npattern " not in text]
         mentioned = [set(re.findall(r"[\w.-]+", text)) for text in listings]
         devices = folder.users().names_with_role(Role.DEVICE)
         names = [name for name in devices if any(name not in words for words in mentioned)]
-        command = "cluster" if folder.has_cluster else "setup"
         locked_out = f", and locks out {abbreviate_names(names, _MAX_NAMES_SHOWN)}" if names else ""
         yield fault_finding(
             "broker",
