@@ -101,7 +101,7 @@ def test_operator_can_probe_broker_features_and_viewer_gets_a_role_error(
     monkeypatch.setenv("ROOST_BROKER", shared_broker.site.url)
     monkeypatch.setenv("ROOST_USERNAME", "eye")
     monkeypatch.setenv("ROOST_PASSWORD", shared_broker.passwords["eye"])
-    with pytest.raises(RoostError, match="Only operators can send requests"):
+    with pytest.raises(RoostError, match="Only analysts, operators and administrators can send"):
         find_missing_features(broker_settings())
     with BrokerConnection.connect(shared_broker.site.url) as connection:
         for topic in ("stats/start", "stats/score"):

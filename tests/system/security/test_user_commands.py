@@ -48,7 +48,7 @@ def test_listing_with_device_credentials_names_the_required_roles(
     """BROKER-004."""
     with (
         BrokerConnection.connect_as(settings(shared_broker, "p1")) as wire,
-        pytest.raises(RoostError, match="only operators and viewers can list"),
+        pytest.raises(RoostError, match="only they and viewers can list"),
     ):
         wire.collect("proplets/+/presence")
 

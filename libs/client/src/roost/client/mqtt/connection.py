@@ -306,10 +306,10 @@ class BrokerConnection:
                 "user's settings, including ROOST_REQUESTER"
             )
         return (
-            f"{self.client} may not publish {topic}. Only operators can send requests, and only "
-            "operators and viewers can list: use the credentials of such a user (create one with "
-            "`roost user add` on the broker's machine). Analysts and administrators also need "
-            "ROOST_REQUESTER from their settings file"
+            f"{self.client} may not publish {topic}. Only analysts, operators and administrators "
+            "can send requests, and only they and viewers can list: use the credentials of such a "
+            "user (create one with `roost user add` on the broker's machine). Analysts and "
+            "administrators also need ROOST_REQUESTER from their settings file"
         )
 
     def raise_unless_owner(self, owner: str | None, action: str) -> None:
