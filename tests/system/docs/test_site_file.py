@@ -5,7 +5,8 @@ import shlex
 from pathlib import Path
 
 import pytest
-from roost.site.process_info import has_exited, sample_process_tree
+from roost.site.process_info import command_line, has_exited, sample_process_tree
+from roost.site.site_file import read_options
 from roost.site.state_dir import StateDir
 
 from tests.support.ports import free_port, wait_open
@@ -20,10 +21,18 @@ def test_a_detached_site_remembers_its_options(roost, monkeypatch: pytest.Monkey
     port, state = free_port(others=2), StateDir.at(".roost")
     block = re.search(r"run: background -->\n```sh\n(.*?)```", GUIDE.read_text(), re.DOTALL)[1]
     block = block.replace("0.0.0.0", f"127.0.0.1:{port} --port {free_port()} --proplets 1")
+    url, command = f"http://127.0.0.1:{free_port()}/SECRET", "true SECRET"
+    block = block.replace(
+        "--proplets 1", f"--proplets 1 --alert-url {url} --alert-command '{command}'"
+    )
     try:
         for line in block.splitlines():
             result = roost(*shlex.split(line, comments=True)[1:])
             assert result.code == 0, result
+            if pid := state.running_pid():
+                assert "SECRET" not in " ".join(command_line(pid))
+        options = read_options(state.site_file)
+        assert (url in options["alert_url"], options["alert_command"]) == (True, command)
         assert "roost.toml: listen, backups" in result.out
         assert wait_open("127.0.0.1", port, 1)
         processes = [process.pid for process in sample_process_tree(state.running_pid())]

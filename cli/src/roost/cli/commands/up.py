@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 from roost.cli.help_sections import SectionedCommand
@@ -16,12 +16,20 @@ from roost.site import site_file
 from roost.site.broker_folder import BrokerFolder
 from roost.site.lockout import phones_use_https
 from roost.supervisor.alert_options import describe_missing_extra
-from roost.supervisor.detach import READY_OPTION, DetachedConsole, start_detached
+from roost.supervisor.detach import (
+    READY_OPTION,
+    DetachedConsole,
+    read_secret_options,
+    start_detached,
+)
 from roost.supervisor.local_roost import LocalRoost
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
 from roost.supervisor.public_port import parse_public_options
 from roost.supervisor.startup import Startup
 from roost.supervisor.stored_options import MergedOptions, merge_options
+
+_SECRET_OPTIONS: Final = ("alert_command", "alert_url", "broker", "upstream")
+"""The options that can contain a token or a password, and so must not appear in `ps`."""
 
 
 @click.command(
@@ -182,7 +190,10 @@ def up(
         raise ModuleNotFoundError(name="msgpack")
     state = call.state
     if detach:
-        return start_detached([sys.executable, "-m", "roost.cli", "up", *_arguments()], state.logs)
+        argv = [sys.executable, "-m", "roost.cli", "up", *_arguments()]
+        return start_detached(argv, state.logs, {name: options[name] for name in _SECRET_OPTIONS})
+    if ready_fd is not None:
+        options |= read_secret_options()
     if not (no_site_file or os.path.lexists(state.site_file)) and is_always_shared(state.root):
         no_site_file = True
         call.out.note(
@@ -249,12 +260,13 @@ def _plan(
 
 
 def _arguments() -> Iterator[str]:
-    """Yield the options of this command line, except `--detach`."""
+    """Yield the options of this command line, except `--detach` and the secret ones."""
     context = click.get_current_context()
     for option in context.command.params:
         name = option.name or ""
         source = context.get_parameter_source(name)
-        if source is not click.core.ParameterSource.COMMANDLINE or name in ("detach", "forked"):
+        is_omitted = name in ("detach", "forked", *_SECRET_OPTIONS)
+        if source is not click.core.ParameterSource.COMMANDLINE or is_omitted:
             continue
         value = context.params[name]
         if isinstance(value, bool):

@@ -1,14 +1,15 @@
 """`roost up --detach`: a supervisor in its own session, which reports until it is ready."""
 
+import json
 import os
 import select
 import subprocess
 import sys
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from roost.client.errors import RoostError, WaitTimeoutError
 from roost.site.process_info import StartupTimeout
@@ -23,11 +24,18 @@ _TAIL_LINES: Final = 4
 _OUTPUTS: Final = (1, 2)
 
 
-def start_detached(argv: Sequence[str], logs: Path) -> int:
+def start_detached(
+    argv: Sequence[str], logs: Path, secret_options: Mapping[str, object] | None = None
+) -> int:
     """Run a `roost up` command in a new session, and return 0 as soon as it is ready.
 
     Until then it prints to this terminal. If it fails, return its exit code; if this process is
     interrupted, stop it.
+
+    Args:
+        argv: The command line, which every user of the machine can read.
+        logs: The folder of the logs.
+        secret_options: Further options, which the command gets from `read_secret_options`.
 
     Raises:
         WaitTimeoutError: If its startup stalls.
@@ -36,12 +44,15 @@ def start_detached(argv: Sequence[str], logs: Path) -> int:
     read_end, write_end = os.pipe()
     process = subprocess.Popen(  # noqa: S603 - our own program
         [*argv, READY_OPTION, str(write_end)],
-        stdin=subprocess.DEVNULL,
+        stdin=subprocess.PIPE,
         pass_fds=(write_end,),
         start_new_session=True,
     )
     os.close(write_end)
     try:
+        assert process.stdin is not None
+        with suppress(BrokenPipeError), process.stdin as pipe:  # Its exit code reports a failure.
+            pipe.write(json.dumps(secret_options or {}).encode())
         return _wait_until_ready(process, read_end, logs)
     except BaseException:
         process.terminate()
@@ -49,6 +60,11 @@ def start_detached(argv: Sequence[str], logs: Path) -> int:
         raise
     finally:
         os.close(read_end)
+
+
+def read_secret_options() -> dict[str, Any]:
+    """Return the options that `start_detached` passed to this process on its standard input."""
+    return dict(json.loads(sys.stdin.read() or "{}"))
 
 
 def _wait_until_ready(process: "subprocess.Popen[bytes]", pipe: int, logs: Path) -> int:
