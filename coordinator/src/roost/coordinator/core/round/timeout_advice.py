@@ -35,7 +35,7 @@ def is_near_timeout(context: RoundContext, at: float) -> bool:
 def choose_advice(context: RoundContext) -> str | None:
     """Return the settings that could have completed a round, or None if there are none."""
     round_, policy = context.round, context.round.policy
-    # A secure sum has a minimum of its own, for which the message suggests --at-least.
+    # A secure sum has a separate minimum, for which the message suggests --at-least.
     would_fewer_do = not policy.is_summed and round_.tally.updates >= max(1, policy.strategy_needs)
     ending = ", or require fewer updates." if would_fewer_do else "."
     if _could_more_time_help(context):
