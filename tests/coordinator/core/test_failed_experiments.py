@@ -55,6 +55,26 @@ def test_a_failure_alerts_at_once_with_one_remedy_and_ends_after_a_week():
     assert ("new round" in alert, alert.count("roost experiment resume e")) == (False, 1)
     fleet.now += DAY
     assert failed(fleet) == []
+    assert alerts(fleet)[-1].endswith(": nobody responded to the failure for a week")
+
+
+@pytest.mark.parametrize(
+    ("respond", "reason"),
+    [
+        (resume, "it was resumed"),
+        (stop, "the failure was dismissed"),
+        (
+            lambda f: f.start_experiment(**REQUEST, experiment_id="n"),
+            "experiment n has replaced it",
+        ),
+    ],
+)
+def test_the_closing_alert_names_the_response_to_a_failure(respond, reason):
+    """WIRE-102."""
+    fleet = time_out(start())
+    assert failed(fleet) == ["e"]
+    respond(fleet)
+    assert (failed(fleet), alerts(fleet)[-1].rpartition(": ")[2]) == ([], reason)
 
 
 @pytest.mark.parametrize("now", [False, True])
@@ -127,6 +147,18 @@ def test_proposals_do_not_clear_an_administrators_failure(owner, follower, is_pr
     site.restart()
     site.connect()
     assert (failed(site), alerts(site)) == (expected, sent)
+
+
+def test_the_closing_alert_does_not_credit_a_proposal():
+    """WIRE-102."""
+    site = follow_failure(CLEO, ADA, is_protected=True)
+    site.train("next:0001")
+    site.versions[1] = site.versions[1].model_copy(update={"proposed_by": "ada"})
+    site.index()
+    assert failed(site) == ["e"]
+    site.now += 7 * DAY
+    assert failed(site) == []
+    assert alerts(site)[-1].endswith("for a week")
 
 
 @pytest.mark.parametrize(("has_proposed", "expected"), [(True, ["e"]), (False, [])])

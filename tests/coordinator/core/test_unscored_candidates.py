@@ -68,7 +68,7 @@ def test_a_removed_test_device_is_named_until_the_experiment_is_stopped():
     site.advance_time(5)
     assert "the test device lab was removed" in only_problem(site).cause
     stop(site, now=False)
-    assert listed(site) == []
+    assert (listed(site), alerts(site)[-1].endswith(": the experiment has ended")) == ([], True)
 
 
 @pytest.mark.parametrize(("cron", "rounds"), [(None, 1), ("* * * * *", 1), ("* * * * *", 2)])

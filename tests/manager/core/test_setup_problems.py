@@ -33,12 +33,14 @@ def run_task(site, task_id, status="failed", reason="exit_code"):
 @pytest.mark.parametrize("returns", [True, False])
 def test_a_lost_dataset_is_a_problem_until_it_returns_or_for_an_hour(site, returns):
     announce(site, "a", room="hall", mounts=[])
-    site.run(10)
+    site.run(610)
     assert site.listed == ["dataset_missing a: is missing its dataset train"]
     if returns:
         announce(site, "a", mounts=["train"])
-    site.run(10 if returns else 3600)
+    site.run(10 if returns else 3000)
     assert site.listed == []
+    _, closing = site.alerts
+    assert ("it still lacks train" in closing) != returns
 
 
 def test_a_wrong_clock_is_a_problem_until_it_is_nearly_right(site):

@@ -38,6 +38,7 @@ def experiment_problems(
         problems.SCANNED_KINDS,
         lambda line: SendAlert(" ".join(line)),
         settings.alert_after_s,
+        problems.explain_end,
     )
 
 

@@ -5,8 +5,7 @@ from enum import StrEnum
 from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
-from roost.chassis.problems.records import Fault
-from roost.chassis.problems.reporting_core import MAX_INTERVAL_S
+from roost.chassis.problems.records import MAX_INTERVAL_S, Fault
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import failures, unscored_candidates
 from roost.coordinator.core.experiment.state import Experiment, Waiting
@@ -17,6 +16,7 @@ from roost.coordinator.core.status import STATUS
 from roost.protocol.round.messages import ExperimentStatus
 from roost.protocol.task.problem_codes import DATASET_MISSING_FOR_S
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.problems import Problem
 
 SCANNED_KINDS: Final = (kinds.EXPERIMENT, kinds.ROUND)
 MIN_WAIT_S: Final = 3600.0
@@ -85,6 +85,17 @@ def find_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
             "the coordinator has no record of its versions: it lost its state, or another "
             "coordinator created them",
         )
+
+
+def explain_end(state: TypedChanges, problem: Problem) -> str | None:
+    """Return why an experiment's problem has ended, or None if the experiment has recovered."""
+    is_experiment = problem.kind == "experiment"
+    experiment = state.get(kinds.EXPERIMENT, problem.subject) if is_experiment else None
+    if experiment is None:
+        return None
+    if problem.code == ExperimentProblemCode.EXPERIMENT_FAILED:
+        return failures.explain_end(state, experiment)
+    return "the experiment has ended" if experiment.status.final else None
 
 
 def _unscored_candidates(experiment: Experiment) -> Fault | None:

@@ -17,7 +17,7 @@ from roost.chassis.storage.disk_status import read_disk_status
 from roost.manager.adapters import host_faults
 from roost.manager.adapters.channel_faults import find_channel_faults
 from roost.manager.core.effects import Alert
-from roost.manager.core.problems import detection
+from roost.manager.core.problems import detection, device_setup
 from roost.manager.settings import ManagerSettings
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.topics import HOST_PROBLEMS, MANAGER, PROBLEMS
@@ -35,6 +35,7 @@ def work_problems(alert_after_s: float | None) -> ProblemSource:
         detection.SCANNED_KINDS,
         lambda line: Alert(line.subject, line.predicate),
         alert_after_s,
+        device_setup.explain_end,
     )
 
 

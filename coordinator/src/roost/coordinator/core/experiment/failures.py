@@ -7,7 +7,7 @@ from roost.chassis.pending_changes import TypedChanges
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment.state import Experiment
 from roost.protocol.round import refusals
-from roost.protocol.round.messages import ModelIndex
+from roost.protocol.round.messages import ExperimentStatus, ModelIndex
 from roost.protocol.round.topics import model_name
 from roost.wire.requester import analyst_name
 
@@ -39,18 +39,35 @@ class OpenFailure(NamedTuple):
 
 def list_open_failures(state: TypedChanges, at: float) -> Iterator[OpenFailure]:
     """Yield each failed experiment that needs attention."""
-    experiments = [e for e in state.all(kinds.EXPERIMENT).values() if not e.is_rejected]
     index = state.get(kinds.MODEL_INDEX, "")
-    for experiment in experiments:
+    for experiment in state.all(kinds.EXPERIMENT).values():
         ended_at = experiment.results.ended_at  # Releases before 0.5.0 did not store it.
         if not experiment.is_dismissible or ended_at is None:
             continue
         age_s = state.clock_steps.wall_time(at) - ended_at
         if age_s >= FAILED_FOR_S:
             continue
-        followers = [other for other in experiments if _follows(other, experiment)]
+        followers = _list_followers(state, experiment)
         if not any(_supersedes(other, experiment, index) for other in followers):
             yield OpenFailure(experiment, age_s, is_unproven=index is None and bool(followers))
+
+
+def explain_end(state: TypedChanges, experiment: Experiment) -> str:
+    """Return why an experiment's failure no longer needs attention."""
+    if experiment.status is not ExperimentStatus.FAILED:
+        return "it was resumed"
+    if not experiment.is_dismissible:
+        return "the failure was dismissed"
+    index = state.get(kinds.MODEL_INDEX, "")
+    for other in _list_followers(state, experiment):
+        if _supersedes(other, experiment, index):
+            return f"experiment {other.experiment_id} has replaced it"
+    return "nobody responded to the failure for a week"
+
+
+def _list_followers(state: TypedChanges, failed: Experiment) -> list[Experiment]:
+    experiments = state.all(kinds.EXPERIMENT).values()
+    return [other for other in experiments if not other.is_rejected and _follows(other, failed)]
 
 
 def _supersedes(follower: Experiment, failed: Experiment, index: ModelIndex | None) -> bool:

@@ -8,6 +8,8 @@ from typing import Final
 from roost.chassis.pending_changes import Kind
 from roost.wire.problems import Problem, ProblemList
 
+MAX_INTERVAL_S: Final = 60.0
+"""The longest time between two checks of a service's faults."""
 RECONNECT_S: Final = 60.0
 """The time that devices get to reconnect before a fault with a grace period opens a problem."""
 

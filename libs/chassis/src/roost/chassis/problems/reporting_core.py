@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 from roost.chassis.core import (
@@ -17,13 +18,13 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer
 from roost.chassis.pending_changes import Kind, TypedChanges
-from roost.chassis.problems.records import OPEN_PROBLEMS, Fault, OpenProblems
+from roost.chassis.problems.records import MAX_INTERVAL_S, OPEN_PROBLEMS, Fault, OpenProblems
 from roost.chassis.problems.tracker import AlertLine, CheckTimes, track
+from roost.wire.problems import Problem
 from roost.wire.topic import Topic
 
 TIMER: Final = "open problems"
 MIN_INTERVAL_S: Final = 5.0
-MAX_INTERVAL_S: Final = 60.0
 _ENTITIES_PER_S: Final = 1000
 """The rate of scanning, which lengthens the interval between checks at a large site."""
 _CONNECTED_AT: Final[Kind[float]] = Kind("problems_connected_at")
@@ -39,6 +40,7 @@ class ProblemSource:
         scanned_kinds: The kinds of entities that `find_faults` iterates over.
         make_alert: Builds the service's effect that sends an alert.
         alert_after_s: How long a problem lasts before its alert; None disables alerts.
+        explain_end: Returns why a problem has ended, or None if its subject has simply recovered.
     """
 
     topic: Topic
@@ -46,6 +48,7 @@ class ProblemSource:
     scanned_kinds: tuple[str, ...]
     make_alert: Callable[[AlertLine], Effect]
     alert_after_s: float | None
+    explain_end: Callable[[TypedChanges, Problem], str | None] = lambda _state, _problem: None
 
 
 class ProblemReportingCore:
@@ -84,7 +87,8 @@ class ProblemReportingCore:
             changes.clock_steps.wall_time,
             changes.require(_CONNECTED_AT, ""),
         )
-        after, alerts = track(before, source.find_faults(changes, at), times)
+        faults = source.find_faults(changes, at)
+        after, alerts = track(before, faults, times, partial(source.explain_end, changes))
         if after != before:
             changes.put(OPEN_PROBLEMS, "", after)
         if after.message() != before.message():

@@ -36,11 +36,15 @@ class CheckTimes:
 
 
 def track(
-    before: OpenProblems, faults: Iterable[Fault], times: CheckTimes
+    before: OpenProblems,
+    faults: Iterable[Fault],
+    times: CheckTimes,
+    explain_end: Callable[[Problem], str | None] = lambda _problem: None,
 ) -> tuple[OpenProblems, list[AlertLine]]:
     """Open, update and clear problems to match the current faults.
 
     An open problem keeps its start time, and its place when there are too many to list.
+    `explain_end` returns why a problem has ended, or None if its subject has simply recovered.
 
     Returns:
         The open problems, and the alerts to send.
@@ -67,7 +71,9 @@ def track(
             ended.append(entry.problem)
     # A subject whose problem has become an urgent one has not recovered.
     escalated = {(fault.kind, fault.subject) for fault in current.values() if fault.is_urgent}
-    alerts += (_closing_alert(p) for p in ended if (p.kind, p.subject) not in escalated)
+    alerts += (
+        _closing_alert(p, explain_end(p)) for p in ended if (p.kind, p.subject) not in escalated
+    )
     for fault in current.values():
         began_at = times.at if fault.since is None else min(fault.since, times.at)
         is_reconnecting = times.at - times.connected_at < min(fault.grace_s, RECONNECT_S)
@@ -108,6 +114,6 @@ def _opening_alert(problem: Problem) -> AlertLine:
     return AlertLine(problem.title, predicate)
 
 
-def _closing_alert(problem: Problem) -> AlertLine:
+def _closing_alert(problem: Problem, reason: str | None) -> AlertLine:
     predicate = f"no longer has the problem {problem.code}, which began {_local_start(problem)}"
-    return AlertLine(problem.title, predicate)
+    return AlertLine(problem.title, f"{predicate}: {reason}" if reason else predicate)

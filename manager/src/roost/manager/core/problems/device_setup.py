@@ -9,6 +9,7 @@ from roost.manager.core.fleet.proplet_records import MAX_SKEW_S
 from roost.manager.core.states import KNOWN_PROPLET, KnownProplet
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import DATASET_MISSING_FOR_S, ProblemCode
+from roost.wire.problems import Problem
 
 SKEW_GRACE_S: Final = 120.0
 """Time for a new heartbeat, because one that waited at the broker resembles a slow clock."""
@@ -29,11 +30,28 @@ def find_setup_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
     yield from _wrong_clocks(online)
 
 
-def _lost_datasets(id_: str, known: KnownProplet, at: float) -> Iterator[Fault]:
-    lost = {
+def explain_end(state: TypedChanges, problem: Problem) -> str | None:
+    """Return a caveat if `dataset_missing` has ended although a dataset has not returned."""
+    is_dataset = problem.code == ProblemCode.DATASET_MISSING
+    known = state.get(KNOWN_PROPLET, problem.subject) if is_dataset else None
+    lost = _find_lost_mounts(known) if known else {}
+    return f"it still lacks {', '.join(lost)}, which is no longer reported" if lost else None
+
+
+def _find_lost_mounts(known: KnownProplet) -> dict[str, float]:
+    """Return the time at which a device lost each of its datasets, by name."""
+    return {
         item.removeprefix("mount "): since
         for item, since in known.lost
-        if item.startswith("mount ") and at - since < DATASET_MISSING_FOR_S
+        if item.startswith("mount ")
+    }
+
+
+def _lost_datasets(id_: str, known: KnownProplet, at: float) -> Iterator[Fault]:
+    lost = {
+        name: since
+        for name, since in _find_lost_mounts(known).items()
+        if at - since < DATASET_MISSING_FOR_S
     }
     if lost:
         yield Fault(
