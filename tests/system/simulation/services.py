@@ -102,6 +102,7 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
         "refresh_ca": lambda: None,
         "subscribe_states": lambda _topics: None,
         "is_stop_requested": lambda: False,
+        "state_dir": None,
     }
     return ServiceContext(**{field.name: known[field.name] for field in fields(ServiceContext)})
 
