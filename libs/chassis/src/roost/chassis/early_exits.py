@@ -1,4 +1,4 @@
-"""A server's count of its own crashes, which reveals a crash loop (WIRE-115)."""
+"""A server's count of its crashes, which reveals a crash loop (WIRE-115)."""
 
 from contextlib import suppress
 from dataclasses import dataclass
