@@ -5,7 +5,6 @@ from runpy import run_path
 
 import numpy as np
 import pytest
-from roost.coordinator.core.strategies import Block
 
 EXAMPLE = run_path(str(Path(__file__).parents[2] / "examples/strategies/server/devicedp.py"))
 DeviceDp = EXAMPLE["DeviceDp"]
@@ -39,16 +38,6 @@ def test_the_noise_is_normal_with_the_calibrated_deviation():
     moments = [np.mean(noise**power) for power in (1, 2, 3, 4)]
     assert moments == pytest.approx([0, 1, 0, 3], abs=0.05)
     assert abs(np.corrcoef(first, second)[0, 1]) < 0.01
-
-
-def test_random_bytes_differ_between_draws_blocks_and_secrets_and_can_be_replayed():
-    def draw_twice(secret, offset=0):
-        block = Block(1, list, list, [1], secret=secret)
-        block.offset = offset
-        return block.random_bytes(16), block.random_bytes(16)
-
-    assert draw_twice("a") == draw_twice("a")
-    assert len({*draw_twice("a"), *draw_twice("a", 1), *draw_twice("b")}) == 6
 
 
 @pytest.mark.parametrize(("epsilon", "rounds"), [(10.0, 20), (12.0, 30)])

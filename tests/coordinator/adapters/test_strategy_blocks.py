@@ -5,7 +5,7 @@ import pytest
 from roost.coordinator.adapters.aggregation import AggregationPlan, aggregate_updates
 from roost.coordinator.adapters.tensor_files import file_layout
 from roost.coordinator.core.errors import StrategyError
-from roost.coordinator.core.strategies import Strategy
+from roost.coordinator.core.strategies import Block, Strategy
 from safetensors.numpy import load_file, save_file
 
 TENSORS = {"a": np.ones((1500, 1000)), "b": np.ones(3), "c": np.ones(3)}
@@ -84,3 +84,13 @@ def test_disk_error_is_not_blamed_on_the_strategy(aggregate):
 
     with pytest.raises(OSError, match="I/O error"):
         aggregate(Unreadable())
+
+
+def test_random_bytes_differ_between_draws_blocks_and_secrets_and_can_be_replayed():
+    def draw_twice(secret, offset=0):
+        block = Block(1, list, list, [1], secret=secret)
+        block.offset = offset
+        return block.random_bytes(16), block.random_bytes(16)
+
+    assert draw_twice("a") == draw_twice("a")
+    assert len({*draw_twice("a"), *draw_twice("a", 1), *draw_twice("b")}) == 6

@@ -244,3 +244,14 @@ def test_audit_trail_omits_only_routine_readings(text, prefix, entries):
     records = audit(event, message, world.core.handle(event, world), world)
     subjects = [record.subject for record in records if isinstance(record, AuditEntry)]
     assert subjects == ["power-plug_1:1000000000"] * entries
+
+
+@pytest.mark.parametrize(
+    ("sensor", "granted", "user"),
+    [("{$1}", "tele/%u/SENSOR", None), ("gateway", "tele/+/SENSOR", "gateway")],
+)
+def test_sensor_opens_its_own_level_or_the_whole_topic(sensor, granted, user):
+    """BIND-054."""
+    bindings = bindings_of(binding(f'{EVERY}\nsensor = "{sensor}"'))
+    (launch,) = topics_of(bindings).sensor_launches
+    assert (launch.granted, launch.user) == (granted, user)

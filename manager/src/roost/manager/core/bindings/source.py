@@ -61,8 +61,6 @@ class BindingSource:
             return self._with(extend(bases[str(self.extends)], self.document))
         except ExtensionError as error:
             raise self._error(str(error), error.path) from None
-        except RecursionError:
-            raise self._error("nested too deeply") from None
 
     def upgraded(self, histories: Iterable[Sequence[Table]]) -> Self:
         """Merge a valid file with the current version of each built-in file that it copies."""
