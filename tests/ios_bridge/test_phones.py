@@ -239,7 +239,7 @@ def test_unconfirmed_assignment_is_reported_with_its_size_until_the_phone_confir
     made.core = replace(made.core, topic_prefix="p" * 300 + "/")
     made.do(phone_status(1.0))
     made.run_until_ready("phone", "t", 1.0)
-    order = [each for each in made.published if each.topic.endswith(ORDER)][-1]
+    order = [message for message in made.published if message.topic.endswith(ORDER)][-1]
     made.take_published("/report")
     made.do(Tick(2.9))
     assert made.take_published("/report") == []

@@ -147,7 +147,7 @@ def test_example_joins_a_round_with_the_messages_shown(
     wait_until(lambda: "fl/rounds/r1/complete" in dict(messages), "the outcome has arrived")
     for topic, text in shown:
         sent = [json.loads(body) for name, body in messages if name == topic]
-        assert any(is_excerpt(json.loads(text), each) for each in sent), (text, sent)
+        assert any(is_excerpt(json.loads(text), payload) for payload in sent), (text, sent)
 
 
 def test_larger_models_have_the_tensors_shown(
