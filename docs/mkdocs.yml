@@ -184,6 +184,7 @@ nav:
       - repository/specs/public-url.md
       - repository/specs/api.md
       - repository/specs/audit.md
+      - repository/specs/data-owner.md
       - repository/specs/boards.md
       - repository/specs/broker.md
       - repository/specs/budgets.md

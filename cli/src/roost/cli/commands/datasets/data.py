@@ -12,6 +12,7 @@ from roost.cli.commands.datasets.data_budget import budget
 from roost.cli.commands.datasets.data_collect import collect
 from roost.cli.commands.datasets.data_dictionary import dictionary
 from roost.cli.commands.datasets.data_fingerprint import fingerprint
+from roost.cli.commands.datasets.data_history import history
 from roost.cli.commands.datasets.data_import import import_, refuse_data_overwrite, replace_option
 from roost.cli.commands.datasets.data_list import list_, show
 from roost.cli.commands.datasets.data_local_broker import local_broker
@@ -31,6 +32,7 @@ from roost.cli.commands.datasets.policy_options import (
     split_names,
 )
 from roost.cli.commands.datasets.stats_allow import StatisticsTerms
+from roost.cli.device.decision_note import note_option
 from roost.cli.device.policy_descriptions import (
     describe_budget,
     describe_partners,
@@ -53,7 +55,9 @@ TRAINING_TOPICS = ("fl/#", "outputs/sum-server/+", "blobs/#")
 
 
 @click.group(
-    name="data", cls=SectionedGroup, sections={"Access policies": "allow policy budget sent"}
+    name="data",
+    cls=SectionedGroup,
+    sections={"Access policies": "allow policy budget sent history"},
 )
 def group() -> None:
     """Import private data and manage its access policies."""
@@ -65,6 +69,7 @@ group.add_command(dictionary)
 group.add_command(list_)
 group.add_command(show)
 group.add_command(sent)
+group.add_command(history)
 group.add_command(budget)
 group.add_command(policy)
 group.add_command(fingerprint)
@@ -177,6 +182,7 @@ def digits(
     help="Copy the topics and limits of the training guests that may already read the data, for "
     "example after an upgrade.",
 )
+@note_option
 @file_option
 @with_local_options
 def allow(  # noqa: PLR0913, PLR0917 - one for each option

@@ -5,6 +5,7 @@ from typing import Any, TextIO
 
 import click
 from roost.cli.commands.datasets.policy_options import file_option, select_rules_file
+from roost.cli.device.decision_note import note_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.client.errors import UsageError
@@ -75,6 +76,7 @@ _MAX_PASSWORD_CHARS = 16_000
     type=click.Path(exists=True, dir_okay=False, resolve_path=True),
     help="CA certificate of an mqtts:// broker.",
 )
+@note_option
 @with_local_options
 def local_broker(
     call: CommandContext,

@@ -20,6 +20,7 @@ from roost.cli.commands.datasets.policy_options import (
     split_names,
 )
 from roost.cli.device.combined_terms import CombinedTerms
+from roost.cli.device.decision_note import note_option
 from roost.cli.device.policy_descriptions import (
     STATISTICS_TOPICS,
     describe_budget,
@@ -132,6 +133,7 @@ class StatisticsTerms:
 @epsilon_option
 @delta_option
 @click.option("--reset", is_flag=True, help="Discard the earlier terms, including the partners.")
+@note_option
 @with_local_options
 def allow(  # noqa: PLR0913 - one for each option
     call: CommandContext,

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import click
+from roost.cli.device.decision_note import note_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
@@ -14,6 +15,7 @@ from roost.site.device.local_proplets import require_enrolled_device
 @click.command("allow-http")
 @click.argument("subject", required=False)
 @dir_option
+@note_option
 @with_local_options
 def allow_http(call: CommandContext, subject: str | None, folder: Path | None) -> None:
     """Let a component send HTTP requests from this machine.

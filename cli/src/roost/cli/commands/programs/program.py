@@ -11,6 +11,7 @@ from roost.chassis.secret_arguments import has_secret
 from roost.cli import platform_guards
 from roost.cli.commands.programs import program_extend, program_files, program_review
 from roost.cli.details import print_details, select_rows
+from roost.cli.device.decision_note import note_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import Option, OptionSpec, field_options
 from roost.cli.options import (
@@ -129,6 +130,7 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
 @combine_options(*field_options(ProgramEntry, _ENTRY_OPTIONS))
 @program_review.public_seeds_option
 @no_sandbox_option
+@note_option
 @_scope_options
 @device_dir_option("device_dir")
 @with_local_options
@@ -401,6 +403,7 @@ def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
 
 @group.command("remove")
 @click.argument("name")
+@note_option
 @_scope_options
 @dir_option
 @with_local_options

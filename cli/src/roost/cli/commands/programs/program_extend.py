@@ -4,6 +4,7 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.programs import program_review
+from roost.cli.device.decision_note import note_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.client.ids import require_id
 from roost.site.device import project_approvals
@@ -19,6 +20,7 @@ from roost.site.device import project_approvals
     metavar="NAME",
     help="Dataset that the project may also read. Can be repeated.",
 )
+@note_option
 @program_review.scope_options
 @with_local_options
 def extend(

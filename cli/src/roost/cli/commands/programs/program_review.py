@@ -2,15 +2,14 @@
 
 import re
 import shlex
-import shutil
 import sys
-import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 import click
 from roost.cli import platform_guards
+from roost.cli.device.decision_note import note_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, no_sandbox_option, with_local_options
 from roost.cli.spellings import dir_option, on_option
@@ -19,7 +18,6 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.client.projects.folder import calls_data_folder
 from roost.proplet.adapters.data.mounts import find_mounts
-from roost.proplet.runtimes.program.package_plans import PackagePlan
 from roost.proplet.runtimes.program.project_records import (
     NO_PLAN,
     SITE_SIGNER,
@@ -27,19 +25,12 @@ from roost.proplet.runtimes.program.project_records import (
     Proposal,
     TrustedSigner,
 )
-from roost.proplet.runtimes.project.environments import PYTHON
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
-from roost.site.device import project_approvals
+from roost.site.device import project_approvals, project_decisions
 from roost.site.device.allowed_programs import require_consent_if_unsandboxed
 from roost.site.device.mount_rules import copy_grants, read_rules
-from roost.site.device.project_approvals import DeviceProjects, Version
-from roost.site.device.project_ranks import choose_runner
-from roost.site.device.project_review import (
-    describe_changes,
-    describe_plan,
-    describe_requests,
-    reveal,
-)
+from roost.site.device.project_approvals import WITHDRAWN, DeviceProjects, Version
+from roost.site.device.project_decisions import ApprovalOptions, describe_proposal
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 
 _proxy_password_option = click.option(
@@ -82,7 +73,9 @@ _wrapper_option = click.option(
     help="Run each task through this command prefix, such as 'srun --gres=gpu:1' for Slurm, or "
     "'apptainer exec --nv IMAGE' or 'podman run IMAGE' for a container. `none` turns that off.",
 )
-_approval_options = combine_options(_wrapper_option, _package_options, no_sandbox_option)
+_approval_options = combine_options(
+    _wrapper_option, _package_options, no_sandbox_option, note_option
+)
 
 
 @click.command(
@@ -130,26 +123,23 @@ def review(
     if not versions:
         raise UsageError(f"unknown project {project!r}; `roost program list` shows all projects")
     version = (pending or versions)[-1]
-    lines = list(_format_review(version, None if full else version.find_last_approved()))
+    lines = list(project_decisions.describe_review(version, full=full))
     summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
-    plans, missing, has_failed = dict[DeviceProjects, PackagePlan](), set[str](), False
+    proposals, missing, has_failed = dict[DeviceProjects, Proposal | None](), set[str](), False
     copies = [copy for copy in versions if copy.digest == version.digest]
     for copy in copies:
         if copy.read().manifest.requirements:
             name = copy.device.proplet.name
             call.out.status(f"planning the packages on {name}")
-            proposal = _plan_packages(copy, options)
-            lines += ["", *_format_proposal(copy, proposal, full=full)]
+            proposal = project_decisions.plan_packages(copy, ApprovalOptions(**options))
+            lines += ["", *describe_proposal(copy, proposal, full=full)]
             missing.update(proposal.missing_wheels if proposal else ())
             has_failed |= bool(proposal and proposal.failure)
-            if proposal and proposal.plan:
-                plans[copy.device] = proposal.plan
-    packages = {device.proplet.name: plan.requirements for device, plan in plans.items()}
+            proposals[copy.device] = proposal
+    packages = {d.proplet.name: p.plan.requirements for d, p in proposals.items() if p and p.plan}
     call.out.result({**summary, "review": lines, "packages": packages}, "\n".join(lines))
     for copy in copies:
-        copy.device.mark_reviewed(copy.digest)
-    for device, plan in plans.items():
-        device.mark_plan_shown(version.digest, plan.digest)
+        project_decisions.mark_shown(copy, proposals.get(copy.device))
     target = _format_target(version, proplet, folder)
     decision = f"Run `roost program approve {target}`, or `roost program remove {target}`."
     if has_failed:
@@ -191,25 +181,6 @@ def _note_pending(call: CommandContext, title: str, versions: list[Version]) -> 
         call.out.note(f"Superseded (review only if the author asks): {', '.join(sorted(older))}")
 
 
-def _plan_packages(version: Version, options: dict[str, Any]) -> Proposal | None:
-    """Return a version's installed packages, or the plan that an approval would follow."""
-    request = _build_approval(version.find_last_options(), **options)
-    if version.state is ProjectState.READY and not any(options.values()):
-        request = version.record.attempted or request
-        if version.record.plan and version.digest not in version.device.decisions().plan_requests:
-            return Proposal(request=request, plan=version.record.plan)
-    return version.device.request_plan(version.digest, request)
-
-
-def _format_proposal(version: Version, proposal: Proposal | None, *, full: bool) -> Iterator[str]:
-    name, last = version.device.proplet.name, None if full else version.find_last_approved()
-    if proposal and proposal.plan:
-        yield from describe_plan(name, proposal.plan, last.record.plan if last else None)
-    else:
-        reason = proposal.failure if proposal else "the proplet is stopped or busy"
-        yield reveal(f"=== cannot plan the packages on {name}: {reason}")
-
-
 def _show_plan(call: CommandContext, version: Version, approval: Approval) -> str:
     """Print the plan that an approval installs, and return its digest or `NO_PLAN` (PROJ-024).
 
@@ -232,7 +203,7 @@ def _show_plan(call: CommandContext, version: Version, approval: Approval) -> st
         )
     if not (proposal and proposal.plan):  # The installation reports a failure, also to the author.
         return NO_PLAN
-    call.out.note("\n".join(_format_proposal(version, proposal, full=proposal is not reviewed)))
+    call.out.note("\n".join(describe_proposal(version, proposal, full=proposal is not reviewed)))
     device.mark_plan_shown(version.digest, proposal.plan.digest)
     is_new = any(package.requirement not in seen for package in proposal.plan.packages)
     if is_new and version.digest in device.decisions().reviewed:
@@ -249,23 +220,6 @@ def _confirm_plan(call: CommandContext, version: Version) -> None:
             f"{version.digest[:SHORT_DIGITS]}`, which uses these options now, and approve again"
         )
     click.confirm(f"{problem[0].upper()}{problem[1:]}. Approve?", abort=True, err=True)
-
-
-def _format_review(version: Version, approved: Version | None) -> Iterator[str]:
-    record, bundle, before = version.record, version.read(), approved.read() if approved else None
-    signers = ", ".join(record.signers) if record.signatures else ""
-    yield f"Project {version} ({version.state})"
-    yield f"  Digest:       sha256:{version.digest}"
-    yield f"  Requested by: {record.requested_by or 'unknown (sent without a personal credential)'}"
-    yield f"  Signed by:    {signers or 'no known signer'}"
-    yield from describe_requests(bundle.manifest, before.manifest if before else None)
-    if (decisions := version.device.decisions()).wrappers:
-        approval = decisions.approval_of(version.digest, record)
-        wrapper = approval.wrapper if approval else version.find_inherited_wrapper()
-        text = "not chosen; approve with --wrapper" if wrapper is None else shlex.join(wrapper)
-        yield f"  Wrapper:      {text or 'none, so it runs on the device itself'}"
-    yield f"  Compared to:  {f'approved version {approved}' if approved else 'nothing'}"
-    yield from describe_changes(bundle, before)
 
 
 @click.command(
@@ -310,15 +264,12 @@ def approve(
     devices, same_policy = select_devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     _require_consent(call, options)
-    approvals, prefix = [], options.pop("wrapper")
+    approvals, prefix = [], _require_wrapper_support(options.pop("wrapper"))
     for version in versions:
-        earlier = version.find_last_options()
-        approval = _build_approval(earlier, **options)
-        runner = choose_runner(version, ranks, earlier.runner)
-        wrapper = _choose_wrapper(prefix, _inherit_wrapper(version) if prefix is None else ())
-        plan = _show_plan(call, version, approval)
-        changes = {"runner": runner, "wrapper": wrapper, "plan": plan}
-        approvals.append(approval.model_copy(update=changes))
+        approval = project_decisions.prepare_approval(
+            version, ApprovalOptions(**options), ranks, prefix
+        )
+        approvals.append(approval.model_copy(update={"plan": _show_plan(call, version, approval)}))
     for version, approval in zip(versions, approvals, strict=True):
         last, rules = version.find_last_approved(), version.device.proplet.rules
         if same_policy and last is not None:
@@ -397,13 +348,15 @@ def trust(
     name, key = (signer, None) if is_site else project_approvals.read_signer_key(Path(signer))
     devices = select_devices(call, proplet, folder)
     _require_consent(call, options)
-    wrapper = _choose_wrapper(options.pop("wrapper"), ())
+    wrapper = parse_wrapper(_require_wrapper_support(options.pop("wrapper")), ())
     trusted = TrustedSigner(
         key=key,
         datasets=tuple(require_id("dataset", name) for name in options.pop("datasets")) or None,
         network=options.pop("network"),
         gpu=options.pop("gpu"),
-        approval=_build_approval(Approval(), **options).model_copy(update={"wrapper": wrapper}),
+        approval=ApprovalOptions(**options)
+        .apply(Approval())
+        .model_copy(update={"wrapper": wrapper}),
     )
     for device in devices:
         device.set_signer(name, trusted)
@@ -412,22 +365,10 @@ def trust(
     _note_wrapper(call, wrapper)
 
 
-def _inherit_wrapper(version: Version) -> tuple[str, ...]:
-    """Return a project's earlier wrapper. Raise `UsageError` if the owner must choose one."""
-    if (wrapper := version.find_inherited_wrapper()) is None:
-        known = ", ".join(repr(shlex.join(other)) for other in version.device.decisions().wrappers)
-        raise UsageError(
-            f"cannot approve {version}: you have approved no project of this name on "
-            f"{version.device.proplet.name}, where others run through {known}; specify --wrapper "
-            "COMMAND, or --wrapper none"
-        )
-    return wrapper
-
-
-def _choose_wrapper(text: str | None, earlier: tuple[str, ...]) -> tuple[str, ...]:
+def _require_wrapper_support(text: str | None) -> str | None:
     if text not in (None, "none") and not platform_guards.is_linux():
         raise UsageError("--wrapper needs Linux; run the project without it on this device")
-    return parse_wrapper(text, earlier)
+    return text
 
 
 def _note_wrapper(call: CommandContext, wrapper: tuple[str, ...]) -> None:
@@ -437,6 +378,7 @@ def _note_wrapper(call: CommandContext, wrapper: tuple[str, ...]) -> None:
 
 @click.command("distrust")
 @click.argument("signer")
+@note_option
 @scope_options
 @with_local_options
 def distrust(call: CommandContext, signer: str, proplet: str | None, folder: Path | None) -> None:
@@ -462,7 +404,8 @@ def project_rows(call: CommandContext, versions: Iterable[Version]) -> list[dict
             "project": version.record.name,
             "digest": version.digest if call.out.as_json else version.digest[:SHORT_DIGITS],
             "proplet": version.device.proplet.name,
-            "state": version.state.value,
+            "state": version.state.value if call.out.as_json else version.status,
+            **({"withdrawn": True} if version.status == WITHDRAWN and call.out.as_json else {}),
             "requested_by": version.record.requested_by,
             "message": version.record.failure or _describe_approval(version),
         }
@@ -497,7 +440,7 @@ def forbid_project(call: CommandContext, devices: list[DeviceProjects], project:
     """Reject the versions with a name or a digest, and return whether there were any."""
     versions = project_approvals.find_versions(devices, project)
     for version in versions:
-        version.device.reject(version.digest)
+        project_decisions.reject_project(version.device, version.digest)
         name = version.device.proplet.name
         summary = {"digest": f"sha256:{version.digest}", "proplet": name}
         call.out.result(summary, f"{version} may not run on {name}")
@@ -523,44 +466,6 @@ def _require_consent(call: CommandContext, options: dict[str, Any]) -> None:
     require_consent_if_unsandboxed(call.out, is_given=is_given)
 
 
-def _build_approval(
-    earlier: Approval,
-    python: str | None,
-    index: tuple[str, ...],
-    *,
-    add_missing: bool,
-    proxy_password: bool = False,
-    public_seeds: bool = False,
-    build: tuple[str, ...] = (),
-) -> Approval:
-    """Apply the command's options to a project's earlier approval."""
-    if python is None:
-        python, add_missing = earlier.python, add_missing or earlier.add_missing
-    elif python == "none":
-        python = None
-    elif found := shutil.which(str(Path(python, PYTHON))) or shutil.which(python):
-        python = str(Path(found).absolute())
-    else:
-        raise UsageError(f"--python {python} is neither an environment nor an interpreter")
-    if add_missing and python is None:
-        raise UsageError("--add-missing needs --python, the environment to add packages to")
-    if any("@" in url or not url.startswith(("http://", "https://", "file:")) for url in index):
-        raise UsageError(
-            "--index must be a URL without a password; for one with a password, set the proplet's "
-            "ROOST_PACKAGE_INDEX"
-        )
-    return Approval(
-        at=time.time(),
-        python=python,
-        add_missing=add_missing,
-        index=index[-1] if index else earlier.index,
-        extra_indexes=index[:-1] if index else earlier.extra_indexes,
-        proxy_password=proxy_password,
-        public_seeds=public_seeds,
-        build=build,
-    )
-
-
 def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path | None) -> None:
     """Point out the requested datasets that a device lacks, with the command that adds each."""
     proplet = version.device.proplet
@@ -582,18 +487,5 @@ def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path 
 
 def note_data_policy(call: CommandContext, version: Version) -> None:
     """Point out the requested datasets that the owner's data policy withholds from a version."""
-    grants = read_rules(version.device.proplet.rules)
-    for dataset in version.record.datasets:
-        own = [grant for grant in grants if grant.mount == dataset]
-        if own and version.record.network:
-            call.out.note(
-                f"warning: with network access, this version can send '{dataset}' anywhere, "
-                "whatever limits the data policy sets"
-            )
-        if own and not any(grant.admits(version.digest) for grant in own):
-            call.out.note(
-                f"The data policy of {version.device.proplet.name} does not let this version read "
-                f"'{dataset}'. To allow it, run `roost data allow --dataset {dataset} --image "
-                f"sha256:{version.digest}` with the limits that you want, or approve an update "
-                "with --same-data-policy."
-            )
+    for note in project_decisions.describe_data_policy(version):
+        call.out.note(note)

@@ -30,6 +30,7 @@ from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets
+from roost.site.device.decision_history import Setting, Settings, noting, record_change
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.machine_report import require_usable_folder
 from roost.site.device.private_files import write_private
@@ -58,7 +59,7 @@ _TRAIN = "roost.train"
 _INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' )?\"?(?P<python>/[^\n\"]*/python[0-9.]*)[ \"\n]")
 
 
-def require_consent_if_unsandboxed(out: Reporter, *, is_given: bool) -> None:
+def require_consent_if_unsandboxed(out: Reporter | None, *, is_given: bool) -> None:
     """Require the owner's consent before allowing a program on a machine without a sandbox.
 
     Raises:
@@ -73,7 +74,8 @@ def require_consent_if_unsandboxed(out: Reporter, *, is_given: bool) -> None:
     )
     if not is_given:
         raise UsageError(f"{warning}. If you trust it, pass --no-sandbox")
-    out.note(warning)
+    if out is not None:
+        out.note(warning)
 
 
 def shared_program_files(state: StateDir) -> dict[Path, str]:
@@ -231,7 +233,7 @@ def allow_program(file: Path, name: str, entry: ProgramEntry, *, is_private: boo
     _edit(file, change, is_private=is_private)
 
 
-def forbid_program(file: Path, name: str) -> bool:
+def forbid_program(file: Path, name: str, note: str | None = None) -> bool:
     """Remove a program from an allowed-programs file, and return whether it was there.
 
     Raises:
@@ -239,8 +241,24 @@ def forbid_program(file: Path, name: str) -> bool:
     """
     if name not in read_programs(file):
         return False
-    _edit(file, lambda document: document["program"].pop(name, None))
+    with noting(note):
+        _edit(file, lambda document: document["program"].pop(name, None))
     return True
+
+
+def read_settings(file: Path) -> Settings:
+    """Return the allowed programs, for the history. Raise `UsageError` if the file is invalid."""
+    return _describe_programs(read_programs(file))
+
+
+def _describe_programs(programs: Mapping[str, ProgramEntry]) -> Settings:
+    settings = {}
+    for name, entry in programs.items():
+        values = entry.without_secrets().model_dump(mode="json", exclude_defaults=True)
+        if entry.env:  # Any value may be a secret, and the history is permanent.
+            values["env"] = sorted(entry.env)
+        settings[name] = Setting("program", "allowed", name, values)
+    return settings
 
 
 @contextmanager
@@ -268,10 +286,12 @@ def _is_public(file: Path) -> bool:
 
 def _edit(file: Path, change: Callable[[Table], None], *, is_private: bool = False) -> None:
     with lock_for_edit(file) as target:
-        read_programs(target)
+        before = read_settings(target)
         content = edit_toml(target, change)
         try:
-            entries = parse_programs_file(str(file), content).values()
+            programs = parse_programs_file(str(file), content)
+            record_change(target, before, _describe_programs(programs))
+            entries = programs.values()
             was_private = target.exists() and not target.stat().st_mode & stat.S_IRWXO
             if is_private or was_private or any(entry.holds_secret() for entry in entries):
                 write_private(target, content)

@@ -8,6 +8,7 @@ from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
 from roost.images.wasm_inspection import is_component
 from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME, HttpGrants, read_http_grants
+from roost.site.device.decision_history import Setting, Settings, record_change
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.project_approvals import read_signer_key
 
@@ -41,8 +42,24 @@ def set_http_grant(programs_file: Path, subject: str, *, is_granted: bool) -> bo
         else:
             grants.signers.pop(subject, None)
         if grants != before:
+            record_change(file, _describe_grants(before), _describe_grants(grants))
             write_atomic(file, grants.model_dump_json(indent=2).encode(), mode=0o644)
     return grants != before
+
+
+def read_settings(file: Path) -> Settings:
+    """Return the grants, for the history. Raise `UsageError` if the file is invalid."""
+    return _describe_grants(_read(file))
+
+
+def _describe_grants(grants: HttpGrants) -> Settings:
+    return {
+        **{key: Setting("http", "allowed", "component", {}, key) for key in grants.digests},
+        **{
+            name: Setting("http", "allowed", name, {"key": key})
+            for name, key in grants.signers.items()
+        },
+    }
 
 
 def _find_digest(subject: str) -> str | None:

@@ -11,6 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from roost.chassis.files import write_atomic
+from roost.chassis.toml import parse_toml
 from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
 from roost.client_wasm import guest_digest, released_guests
@@ -25,6 +26,7 @@ from roost.proplet.core.data_grants import (
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.site.device.decision_history import Setting, Settings, record_change
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.toml_editing import Table, append_table, edit_toml, format_toml, set_table
 
@@ -195,11 +197,26 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
 
         new = edit_toml(file, change)
         if _parse(str(file), new) != grants:  # The entry may conflict with others.
+            record_change(target, read_settings(target), _describe_terms(new))
             try:
                 write_atomic(target, new)
             except OSError as error:
                 raise UsageError(f"cannot write {file}: {error.strerror}") from error
     return None if stored in grants else entry
+
+
+def read_settings(file: Path) -> Settings:
+    """Return each dataset's terms, for the history. Raise `UsageError` if the file is invalid."""
+    return _describe_terms(file.read_bytes()) if read_rules(file) else {}
+
+
+def _describe_terms(content: bytes) -> Settings:
+    terms: dict[str, dict[str, list[object]]] = {}
+    for section, tables in parse_toml(content.decode("utf-8-sig")).items():
+        for table in tables:
+            values = {key: value for key, value in table.items() if key != "mount"}
+            terms.setdefault(table["mount"], {}).setdefault(section, []).append(values)
+    return {name: Setting("terms", "set", name, values) for name, values in terms.items()}
 
 
 def _parse(name: str, content: bytes) -> tuple[DataAccessGrant, ...]:

@@ -5,8 +5,8 @@ import math
 import re
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
@@ -26,11 +26,13 @@ from roost.proplet.runtimes.program.project_records import (
 )
 from roost.proplet.runtimes.program.project_store import MAX_PENDING, ProjectStore
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState, format_project
+from roost.site.device.decision_history import Setting, Settings, read_history, record_change
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet, find_local_proplets
 from roost.site.device.machine_report import require_usable_folder
 from roost.site.state_dir import StateDir, lock_holder_pid
 
+WITHDRAWN: Final = "withdrawn"
 _MAX_DECISIONS: Final = 1000
 _PLAN_TIMEOUT_S: Final = 300
 _RESPONSE_TIMEOUT_S: Final = 30
@@ -52,6 +54,14 @@ class Version:
     def __str__(self) -> str:
         """Return the name and the abbreviated digest."""
         return format_project(self.record.name, self.digest)
+
+    @property
+    def status(self) -> str:
+        """The state for the owner, which is `WITHDRAWN` if a rejected version could once run."""
+        is_withdrawn = self.state is ProjectState.REJECTED and (
+            self.record.attempted is not None or self.digest in self.device.find_once_allowed()
+        )
+        return WITHDRAWN if is_withdrawn else self.state.value
 
     def read(self) -> Bundle:
         """Read the bundle into memory, verifying its digest."""
@@ -149,6 +159,52 @@ class DeviceProjects:
         return [
             Version(self, d, record, decisions.state_of(d, record)) for d, record in records.items()
         ]
+
+    def find_once_allowed(self) -> set[str]:
+        """Return the digests that the history shows as approved or withdrawn, if it is readable."""
+        with suppress(UsageError):
+            entries = read_history(self.store.decisions_file)
+            return {entry.key for entry in entries if entry.action in ("approved", WITHDRAWN)}
+        return set()
+
+    def describe(self, decisions: Decisions, before: Decisions | None = None) -> Settings:
+        """Return decisions as settings for the history; `before` is what they replace, if known."""
+        with _as_usage_error():
+            records = self.store.records()
+        allowed = self.find_once_allowed() | {
+            digest
+            for digest, record in records.items()
+            if record.attempted or (before and before.approval_of(digest, record))
+        }
+
+        def describe(digest: str, action: str, values: dict[str, object], at: float = 0) -> Setting:
+            record = records.get(digest, ProjectRecord(name="(no longer stored)"))
+            asked = {"requested_by", "datasets", "network", "gpu"}
+            context = record.model_dump(mode="json", include=asked, exclude_defaults=True)
+            return Setting(
+                "project", action, record.name, values, f"sha256:{digest}", at or None, context
+            )
+
+        settings = {}
+        for digest, approval in decisions.approved.items():
+            options = approval.model_dump(mode="json", exclude={"at"}, exclude_defaults=True)
+            settings[digest] = describe(digest, "approved", options, approval.at)
+        for digest in decisions.rejected:
+            action = WITHDRAWN if digest in allowed else "rejected"
+            settings[digest] = describe(digest, action, {"may_run": False})
+        for digest, extension in decisions.extensions.items():
+            values: dict[str, object] = {"datasets": extension.datasets}
+            settings[f"extension {digest}"] = replace(
+                describe(digest, "set", values), kind="extension"
+            )
+        for name, signer in decisions.signers.items():
+            grants = signer.model_dump(
+                mode="json", exclude={"key": True, "approval": {"at"}}, exclude_defaults=True
+            )
+            settings[f"signer {name}"] = Setting(
+                "signer", "trusted", name, grants, at=signer.approval.at or None
+            )
+        return settings
 
     def find_last_reviewed(self, name: str | None) -> str | None:
         """Return the digest reviewed last, if any. With a name, skip those of other projects."""
@@ -264,7 +320,9 @@ class DeviceProjects:
         require_usable_folder(self.store.decisions_file)
         with lock_for_edit(self.store.decisions_file) as file, _as_usage_error():
             old = self.store.decisions()
-            write_atomic(file, old.model_copy(update=changes(old)).encode(), mode=0o644)
+            new = old.model_copy(update=changes(old))
+            record_change(file, self.describe(old), self.describe(new, old))
+            write_atomic(file, new.encode(), mode=0o644)
 
 
 def find_devices(state: StateDir, name: str | None, folder: Path | None) -> list[DeviceProjects]:

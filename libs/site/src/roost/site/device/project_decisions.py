@@ -1,0 +1,250 @@
+"""Reviewing, approving and rejecting a delivered project, for commands and for the owner's page."""
+
+import shlex
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from roost.client.errors import UsageError
+from roost.proplet.runtimes.program.project_records import NO_PLAN, Approval, Proposal
+from roost.proplet.runtimes.project.environments import PYTHON
+from roost.protocol.task.projects import ProjectState
+from roost.site.device.allowed_programs import require_consent_if_unsandboxed
+from roost.site.device.decision_history import noting
+from roost.site.device.mount_rules import read_rules
+from roost.site.device.project_approvals import DeviceProjects, Version
+from roost.site.device.project_ranks import choose_runner
+from roost.site.device.project_review import (
+    describe_changes,
+    describe_plan,
+    describe_requests,
+    reveal,
+)
+from roost.site.device.project_wrappers import parse_wrapper
+
+
+@dataclass(frozen=True)
+class ApprovalOptions:
+    """The owner's changes to a project's earlier approval. See `Approval` for the fields."""
+
+    python: str | None = None
+    index: tuple[str, ...] = ()
+    add_missing: bool = False
+    proxy_password: bool = False
+    public_seeds: bool = False
+    build: tuple[str, ...] = ()
+
+    def apply(self, earlier: Approval) -> Approval:
+        """Return a new approval. Raise `UsageError` if an option is invalid."""
+        python, add_missing, index = self.python, self.add_missing, self.index
+        if python is None:
+            python, add_missing = earlier.python, add_missing or earlier.add_missing
+        elif python == "none":
+            python = None
+        elif found := shutil.which(str(Path(python, PYTHON))) or shutil.which(python):
+            python = str(Path(found).absolute())
+        else:
+            raise UsageError(f"--python {python} is neither an environment nor an interpreter")
+        if add_missing and python is None:
+            raise UsageError("--add-missing needs --python, the environment to add packages to")
+        if any("@" in url or not url.startswith(("http://", "https://", "file:")) for url in index):
+            raise UsageError(
+                "--index must be a URL without a password; for one with a password, set the "
+                "proplet's ROOST_PACKAGE_INDEX"
+            )
+        return Approval(
+            at=time.time(),
+            python=python,
+            add_missing=add_missing,
+            index=index[-1] if index else earlier.index,
+            extra_indexes=index[:-1] if index else earlier.extra_indexes,
+            proxy_password=self.proxy_password,
+            public_seeds=self.public_seeds,
+            build=self.build,
+        )
+
+
+@dataclass(frozen=True)
+class Review:
+    """What the owner is shown before deciding about a version.
+
+    Attributes:
+        version: The version.
+        lines: The request, the diff and the packages, with invisible characters revealed.
+        plan: The digest of the plan that `lines` show, or `NO_PLAN`.
+        problem: Why the packages could not be planned, or None.
+    """
+
+    version: Version
+    lines: tuple[str, ...]
+    plan: str
+    problem: str | None
+
+
+def review_project(version: Version, *, full: bool = False) -> Review:
+    """Review a version with its earlier options, and record that the owner is shown the result.
+
+    Args:
+        version: The version. If it has dependencies, the call waits while the proplet plans them.
+        full: Whether to show all files, instead of the changes since the last approved version.
+    """
+    lines, proposal, problem = list(describe_review(version, full=full)), None, None
+    if version.read().manifest.requirements:
+        proposal = plan_packages(version, ApprovalOptions())
+        lines += ["", *describe_proposal(version, proposal, full=full)]
+        problem = None if proposal and proposal.plan else lines[-1].removeprefix("=== ")
+    mark_shown(version, proposal)
+    plan = proposal.plan.digest if proposal and proposal.plan else NO_PLAN
+    return Review(version, tuple(lines), plan, problem)
+
+
+def approve_reviewed(
+    device: DeviceProjects,
+    digest: str,
+    plan: str,
+    *,
+    note: str | None = None,
+    no_sandbox: bool = False,
+) -> Version:
+    """Approve exactly the digest and plan of a `Review`, without waiting for the installation.
+
+    Raises:
+        UsageError: If the owner was not shown them, or the approval needs another choice.
+    """
+    version = _get_version(device, digest)
+    if version.digest not in device.decisions().reviewed:
+        raise UsageError(f"cannot approve {version}: review it first")
+    proposal = version.find_reviewed_plan()
+    shown = proposal.plan if proposal else version.record.plan
+    if not version.read().manifest.requirements:
+        expected = NO_PLAN
+    elif shown and device.decisions().shown_plans.get(version.digest) == shown.digest:
+        expected = shown.digest
+    else:
+        expected = None
+    if plan != expected:
+        raise UsageError(
+            f"cannot approve {version}: its packages are not those that the review showed; start "
+            f"{device.proplet.name} if it is stopped, and review the project again"
+        )
+    require_consent_if_unsandboxed(None, is_given=no_sandbox or sys.platform == "linux")
+    approval = prepare_approval(version, ApprovalOptions())
+    with noting(note):
+        device.approve(version.digest, approval.model_copy(update={"plan": plan}))
+    return _get_version(device, digest)
+
+
+def reject_project(device: DeviceProjects, digest: str, *, note: str | None = None) -> Version:
+    """Reject a waiting version, or withdraw an approved one and so stop its processes."""
+    with noting(note):
+        device.reject(_get_version(device, digest).digest)
+    return _get_version(device, digest)
+
+
+def prepare_approval(
+    version: Version, options: ApprovalOptions, ranks: int | None = None, wrapper: str | None = None
+) -> Approval:
+    """Return a version's approval without a plan. With None, it retains its ranks and wrapper.
+
+    Raises:
+        UsageError: If an option is invalid, or the owner must choose a wrapper.
+    """
+    earlier = version.find_last_options()
+    approval, runner = options.apply(earlier), choose_runner(version, ranks, earlier.runner)
+    prefix = parse_wrapper(wrapper, _inherit_wrapper(version) if wrapper is None else ())
+    return approval.model_copy(update={"runner": runner, "wrapper": prefix})
+
+
+def plan_packages(version: Version, options: ApprovalOptions) -> Proposal | None:
+    """Return a version's installed packages, or the plan that an approval would follow.
+
+    Returns:
+        None if the proplet is stopped or busy.
+    """
+    request = options.apply(version.find_last_options())
+    if version.state is ProjectState.READY and options == ApprovalOptions():
+        request = version.record.attempted or request
+        if version.record.plan and version.digest not in version.device.decisions().plan_requests:
+            return Proposal(request=request, plan=version.record.plan)
+    return version.device.request_plan(version.digest, request)
+
+
+def mark_shown(version: Version, proposal: Proposal | None) -> None:
+    """Record that the owner was shown a version, and the plan of its packages if it has one."""
+    version.device.mark_reviewed(version.digest)
+    if proposal and proposal.plan:
+        version.device.mark_plan_shown(version.digest, proposal.plan.digest)
+
+
+def describe_review(version: Version, *, full: bool) -> Iterator[str]:
+    """Yield a version's request, and its files: all of them, or a diff against the last one."""
+    approved = None if full else version.find_last_approved()
+    record, bundle, before = version.record, version.read(), approved.read() if approved else None
+    signers = ", ".join(record.signers) if record.signatures else ""
+    requester = record.requested_by or "unknown (sent without a personal credential)"
+    yield reveal(f"Project {version} ({version.status})")
+    yield f"  Digest:       sha256:{version.digest}"
+    yield reveal(f"  Requested by: {requester}")
+    yield f"  Signed by:    {signers or 'no known signer'}"
+    yield from describe_requests(bundle.manifest, before.manifest if before else None)
+    if (decisions := version.device.decisions()).wrappers:
+        approval = decisions.approval_of(version.digest, record)
+        wrapper = approval.wrapper if approval else version.find_inherited_wrapper()
+        text = "not chosen; approve with --wrapper" if wrapper is None else shlex.join(wrapper)
+        yield f"  Wrapper:      {text or 'none, so it runs on the device itself'}"
+    yield f"  Compared to:  {f'approved version {approved}' if approved else 'nothing'}"
+    yield from describe_changes(bundle, before)
+
+
+def describe_proposal(version: Version, proposal: Proposal | None, *, full: bool) -> Iterator[str]:
+    """Yield the packages that an approval installs, or the reason why they are unknown."""
+    name, last = version.device.proplet.name, None if full else version.find_last_approved()
+    if proposal and proposal.plan:
+        yield from describe_plan(name, proposal.plan, last.record.plan if last else None)
+    else:
+        reason = proposal.failure if proposal else "the proplet is stopped or busy"
+        yield reveal(f"=== cannot plan the packages on {name}: {reason}")
+
+
+def describe_data_policy(version: Version) -> Iterator[str]:
+    """Yield a note on each requested dataset whose terms exclude a version, or cannot bind it."""
+    grants = read_rules(version.device.proplet.rules)
+    for dataset in version.record.datasets:
+        own = [grant for grant in grants if grant.mount == dataset]
+        if own and version.record.network:
+            yield (
+                f"warning: with network access, this version can send '{dataset}' anywhere, "
+                "whatever limits the data policy sets"
+            )
+        if own and not any(grant.admits(version.digest) for grant in own):
+            yield (
+                f"The data policy of {version.device.proplet.name} does not let this version read "
+                f"'{dataset}'. To allow it, run `roost data allow --dataset {dataset} --image "
+                f"sha256:{version.digest}` with the limits that you want, or approve an update "
+                "with --same-data-policy."
+            )
+
+
+def _inherit_wrapper(version: Version) -> tuple[str, ...]:
+    """Return a project's earlier wrapper. Raise `UsageError` if the owner must choose one."""
+    if (wrapper := version.find_inherited_wrapper()) is None:
+        known = ", ".join(repr(shlex.join(other)) for other in version.device.decisions().wrappers)
+        raise UsageError(
+            f"cannot approve {version}: you have approved no project of this name on "
+            f"{version.device.proplet.name}, where others run through {known}; specify --wrapper "
+            "COMMAND, or --wrapper none"
+        )
+    return wrapper
+
+
+def _get_version(device: DeviceProjects, digest: str) -> Version:
+    for version in device.versions():
+        if version.digest == digest.removeprefix("sha256:"):
+            return version
+    raise UsageError(
+        f"{device.proplet.name} has no project with the digest {digest!r:.80}; `roost program "
+        "list` shows all projects"
+    )
