@@ -11,7 +11,18 @@ from roost.cli.app import main
 from tests.support.uv import ROOT
 
 #: `tests/system/install/test_install.py` runs their subcommands from the installed package.
-OWNER_COMMANDS = ("doctor", "data", "program", "device", "guest", "work", "image", "stats")
+OWNER_COMMANDS = (
+    "doctor",
+    "data",
+    "program",
+    "device",
+    "guest",
+    "work",
+    "image",
+    "stats",
+    "model list",
+    "model pull",
+)
 #: The other commands that must keep starting there.
 OTHER_COMMANDS = (
     "examples", "up", "workload", "kafka", "phone", "top", "energy", "log", "record", "user",
@@ -50,11 +61,11 @@ def dependencies(folder: str) -> set[str]:
 
 @pytest.mark.system
 def test_owner_commands_import_no_server_dependency() -> None:
-    """`roost model` needs NumPy, which shows that the packages are really hidden."""
+    """`roost model export` needs NumPy, which shows that the packages are really hidden."""
     missing = " ".join(dependencies(".") - dependencies("deploy/board"))
-    argv = [sys.executable, "-c", SCRIPT, missing, *OWNER_COMMANDS, *OTHER_COMMANDS, "model"]
+    argv = [sys.executable, "-c", SCRIPT, missing, *OWNER_COMMANDS, *OTHER_COMMANDS, "model export"]
     result = subprocess.run(argv, capture_output=True, text=True, check=True)
-    assert result.stdout.splitlines()[-1] == "failed: model", result.stderr
+    assert result.stdout.splitlines()[-1] == "failed: model export", result.stderr
 
 
 @pytest.mark.system

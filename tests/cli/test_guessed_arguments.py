@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from roost.cli.commands.models import model
+from roost.cli.commands.models import model, model_reading
 from roost.cli.commands.tasks import schedule
 from roost.client.errors import NotFound
 from roost.modeling.dense_layers import ScriptModelError
@@ -36,8 +36,7 @@ def test_predict_takes_the_model_first(roost: Roost, monkeypatch, arguments, exp
     def select(_index: None, name: str, which: str) -> None:
         raise NotFound(f"<{name} {which}>")
 
-    monkeypatch.setattr(model, "select_version", select)
-    monkeypatch.setattr(model.site_mapping.SiteSelection, "read_index", lambda *_: None)
+    monkeypatch.setattr(model_reading, "select_version", select)
     Path("new.csv").write_text("a\n1\n")
     Path("photos").mkdir()
     assert expected in roost("model", "predict", *arguments.split()).err
@@ -48,9 +47,11 @@ def test_export_of_a_scripts_model_saves_only_safetensors(roost: Roost, monkeypa
         raise ScriptModelError.for_model()
 
     saved = []
-    monkeypatch.setattr(model, "select_version", lambda *_: SimpleNamespace(topic="models/w_v3"))
+    monkeypatch.setattr(
+        model_reading, "select_version", lambda *_: SimpleNamespace(topic="models/w_v3")
+    )
     monkeypatch.setattr(model, "open_for_inference", refuse)
-    monkeypatch.setattr(model, "_download", lambda *arguments: saved.append(arguments[-1]))
+    monkeypatch.setattr(model, "download", lambda *arguments: saved.append(arguments[-1]))
     assert "`roost model pull models/w_v3 -o " in roost("model", "export", "w", "-o", "w.onnx").err
     assert roost("model", "export", "w", "-o", "w.safetensors").code == 0
     assert saved == ["w.safetensors"]

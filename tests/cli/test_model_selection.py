@@ -7,9 +7,14 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-from roost.cli.commands.models import model, model_promotion, model_serve, model_storage
+from roost.cli.commands.models import (
+    model,
+    model_promotion,
+    model_reading,
+    model_serve,
+    model_storage,
+)
 from roost.cli.options import CommandContext
-from roost.cli.tabular import site_mapping
 from roost.client import models, streaming_inference
 from roost.client.errors import RoostError
 from roost.client.requests.idempotency import reject_conflicting_request
@@ -41,9 +46,10 @@ def run(roost, monkeypatch, tmp_path):
         raise RoostError(f"selected {getattr(version, 'topic', version)} {_args[:1]}")
 
     for module, names in {
-        model: ("open_for_inference", "resumable_download", "latest_with_content",
+        model: ("open_for_inference", "latest_with_content",
                 "delegate_versioning_to_coordinator"),
         model_promotion: ("promote_version", "promotion_history"),
+        model_reading: ("pull_version",),
         model_serve: ("serving_request",),
         model_storage: ("retain_version", "delete_model"),
         streaming_inference: ("open_for_inference",),
@@ -56,7 +62,7 @@ def run(roost, monkeypatch, tmp_path):
 
     def run(line, stored=("global_model", "job", "best")):
         index = ModelIndex.decode(json.dumps({"models": {n: history(n) for n in stored}}).encode())
-        for module in (model, model_promotion, model_storage, models, site_mapping):
+        for module in (model, model_promotion, model_reading, model_storage, models):
             monkeypatch.setattr(module, "model_index", lambda _connection: index)
         return roost("model", *shlex.split(line))
 

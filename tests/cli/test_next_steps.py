@@ -98,9 +98,13 @@ def test_join_outside_a_project_covers_a_project_and_a_table(tmp_path, monkeypat
     monkeypatch.chdir(tmp_path)
     stopped = _format_steps_after_join(DeviceFolder(tmp_path), is_running=False)
     assert ("data add" in stopped, "data import" in stopped) == (True, True)
-    assert stopped.splitlines()[-2].startswith("Run it:")
+    assert [line[:9] for line in stopped.splitlines() if line[0].isdigit()] == [
+        "1. Import",
+        "2. Start ",
+        "3. Review",
+    ]
     running = _format_steps_after_join(DeviceFolder(tmp_path), is_running=True)
-    assert running.splitlines()[-1].startswith("Data for")
+    assert running.splitlines()[-1].startswith("2. Review")
 
 
 @pytest.mark.parametrize(("word", "command"), [("attic", "invite"), ("roost-join://h/t", "join")])

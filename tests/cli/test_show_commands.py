@@ -7,7 +7,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from roost.cli.commands.models import model
+from roost.cli.commands.models import model, model_reading
 from roost.cli.commands.tasks import workload
 from roost.cli.details import select_rows
 from roost.cli.options import CommandContext
@@ -63,7 +63,8 @@ def publish(monkeypatch: pytest.MonkeyPatch) -> Publish:
 
     def publish(*names: str) -> None:
         index = ModelIndex.decode(json.dumps({"models": {n: line(n) for n in names}}).encode())
-        monkeypatch.setattr(model, "model_index", lambda _connection: index)
+        for module in (model, model_reading):
+            monkeypatch.setattr(module, "model_index", lambda _connection: index)
         monkeypatch.setattr(dictionaries, "fetch_model_catalog", lambda *_: index)
 
     schema = Schema((InputColumn("weight"), InputColumn("size")), OutputColumn("kind", ("a", "b")))

@@ -1,7 +1,8 @@
 """Of two processes with one client id, the one that came later ends."""
 
 from roost.chassis.mqtt.broker_faults import DuplicateClientDetector
-from roost.client.mqtt.device_login import connect_as_device
+from roost.site.device.device_connection import connect_as_device
+from roost.site.device.local_proplets import require_enrolled_device
 
 
 def lives(watch: DuplicateClientDetector, *seconds: float, taken_over: bool = False) -> list[bool]:
@@ -45,8 +46,9 @@ def test_new_leader_reclaims_its_client_id() -> None:
     assert lives(leader, *[0.5] * 8, taken_over=True) == [False] * 7 + [True]
 
 
-def test_a_command_with_the_devices_login_does_not_make_its_proplet_exit(broker) -> None:
+def test_a_command_with_the_devices_login_does_not_make_its_proplet_exit(broker, tmp_path) -> None:
     """Each of the proplet's connections lasts until the command reconnects."""
-    with connect_as_device({"broker": broker.url}) as command:
+    (tmp_path / "proplet.env").write_text(f"ROOST_BROKER={broker.url}")
+    with connect_as_device(require_enrolled_device(tmp_path)) as command:
         delay_s = command.session.reconnect_delay_s()
     assert not any(lives(DuplicateClientDetector(), *[delay_s] * 20))

@@ -23,7 +23,8 @@ def server(roost: Roost) -> Roost:
 def test_invitation_prints_a_command_that_0_4_0_accepts(server: Roost, line: str) -> None:
     printed = server(*line.split(), "--no-qr").out
     assert "which becomes attic" in printed
-    assert "\n  roost proplet join 'roost-join://" in printed
+    assert "\n  roost device join 'roost-join://" in printed
+    assert "0.4.0 or earlier, give it to `roost proplet join`" in printed
 
 
 def test_invite_rejects_two_different_names(server: Roost) -> None:

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 from roost.cli.commands import experiment
-from roost.cli.commands.models import model
+from roost.cli.commands.models import model_reading
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.comparison import comparison_rows
 from roost.cli.rounds.progress import format_evaluation, format_metrics
@@ -80,7 +80,10 @@ def test_metrics_with_noise_are_marked(summary):
     assert summary(versions).count("on 100 samples held out (noisy)") == 2
     exact = version(3, "plain", parent=2, evaluation=scored(0.9))
     index = ModelIndex(models={"m": ModelLine(latest=3, versions=(*versions, exact))})
-    marked = ["(noisy)" in str(model._format_row(row)["measured"]) for row in model._rows(index)]
+    marked = [
+        "(noisy)" in str(model_reading.format_row(row)["measured"])
+        for row in model_reading.version_rows(index)
+    ]
     assert marked == [True, True, True, False]
 
 

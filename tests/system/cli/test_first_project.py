@@ -65,7 +65,7 @@ def test_printed_steps_lead_from_a_project_to_its_model(
         assert not re.search("mosquitto_|digits|round start", started.out)
         invite = printed_command(started, "device invite")
         invited = roost(*(word.replace("NAME", "north") for word in invite))
-        joined = roost(*printed_command(invited, "proplet join"), "--dir", tmp_path / "north")
+        joined = roost(*printed_command(invited, "device join"), "--dir", tmp_path / "north")
         assert not re.search("data import|program allow", joined.out)
         values = {"FOLDER": "data", "NAME": "train"}
         offered = roost(*(values.get(word, word) for word in printed_command(joined, "data add")))

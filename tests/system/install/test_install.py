@@ -251,7 +251,7 @@ def test_a_device_owner_follows_the_manual(site, owner):
     join = re.sub(r"roost-join://[^']+", invitation, join)
     with operator, owner.running(join, "broker.connected") as log:
         operator.printed["join with pip"] = log.read_text()
-        [hint] = re.findall(r"^Data for built-in training: (.*)$", log.read_text(), re.MULTILINE)
+        [hint] = re.findall(r"^1\. Import a table: (.*)$", log.read_text(), re.MULTILINE)
         owner.run("cat > FILE.csv", stdin=page("examples/fruit/attic.csv"))
         owner.run(hint.replace("COLUMN", "kind") + " --mount fruit --replace")
         [short] = re.findall(

@@ -75,7 +75,7 @@ def test_invite_prints_an_invitation_url_and_a_qr_code(folder: BrokerFolder, roo
     assert code == 0
     assert "No join server is running yet" in err
     assert "attic" in out
-    assert "proplet join 'roost-join://127.0.0.1:" in out
+    assert "device join 'roost-join://127.0.0.1:" in out
     line = out.partition("join '")[2].partition("'")[0]
     wanted = [bytes(row) for row in segno.make(line, error="l", micro=False).matrix_iter(border=4)]
     assert dots(out)[: len(wanted)] == wanted
@@ -170,8 +170,8 @@ def test_printed_run_command_works_with_spaces_in_the_path(
     serve(folder)
     line = str(invitation_url(folder, "attic"))
     _, out, _ = roost("proplet", "join", line, "--dir", "my board")
-    told = next(each for each in out.splitlines() if each.startswith("Run it:"))
-    shown = told.removeprefix("Run it:").replace(
+    told = next(each for each in out.splitlines() if "until Ctrl-C:" in each)
+    shown = told.partition("Ctrl-C:")[2].replace(
         "-m roost.updater", "-c 'import os;print(*os.environ)'"
     )
     ran = subprocess.run(["sh", "-c", shown], capture_output=True, text=True, check=False, env={})

@@ -63,7 +63,7 @@ def site(server: Debian) -> Debian:
     invitation = server.run(f"{EXPORT}roost device invite --name {DEVICE} --url").strip()
     server.run(f"python3 -m venv .venv && .venv/bin/pip install {CLONE}/deploy/board", USER)
     joined = server.run(f".venv/bin/roost device join {shlex.quote(invitation)}", USER)
-    server.run(re.findall(r"or as a service: (.*)", joined)[0], USER)
+    server.run(re.findall(r"as a service: (.*)", joined)[0], USER)
     server.await_output(f"{EXPORT}roost device list", rf"{DEVICE} +online")
     return server
 

@@ -39,7 +39,11 @@ _SECTIONS = {
         ),
         "data": ("datasets.data", "group", "Import private data and manage its access policies."),
         "experiment": ("experiment", "group", "Run and manage multi-round experiments."),
-        "model": ("models.model", "group", "Create, publish, export and roll back model versions."),
+        "model": (
+            "models.model_group",
+            "group",
+            "Create, publish, export and roll back model versions.",
+        ),
     },
     "Federated learning and statistics": {
         "round": ("round", "group", "Start, watch, list and verify single rounds."),

@@ -47,6 +47,7 @@ EXAMPLES: Final[dict[str, tuple[str, ...]]] = {
     "data collect": ("'pumps/#' --dataset pumps --label state",),
     "data local-broker": ("mqtt://127.0.0.1:1884 --read 'pumps/#'",),
     "data sent": ("--dir north",),
+    "data remove": ("cohort --note 'consent withdrawn'",),
     "data history": ("--since 30d", "-o record.csv"),
     "stats allow": ("--dataset patients --analyses describe,glm",),
     "stats describe": ("age bmi --dataset patients --by sex",),

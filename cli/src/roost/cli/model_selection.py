@@ -6,12 +6,12 @@ from functools import wraps
 from typing import Any, Final, Self
 
 import click
-from roost.checkpoints.attachments import is_archive_model
+from roost.checkpoints.archive_names import is_archive_model
 from roost.cli.options import Command
 from roost.client.errors import NotFound, UsageError
 from roost.client.model_references import is_version, split_model_reference
-from roost.client.models import production_alias_name
 from roost.client.tabular.dictionaries import is_dictionary_model
+from roost.client.version_selection import production_alias_name
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelIndex
 from roost.protocol.round.promotion import PRODUCTION
 

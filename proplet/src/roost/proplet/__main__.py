@@ -36,6 +36,7 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.data.mounts import Mounts, find_mounts
     from roost.proplet.adapters.data.privacy_budget_watcher import PrivacyBudgetWatcher
     from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
+    from roost.proplet.adapters.data.readers import DatasetReaders
     from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
     from roost.proplet.adapters.device_identity import detect_model, detect_os
     from roost.proplet.adapters.device_info import (
@@ -67,6 +68,7 @@ with gc_paused_for_imports():
     )
     from roost.proplet.adapters.message_decoding import decode, own_presence_topic, subscriptions
     from roost.proplet.adapters.output_publisher import OutputPublisher
+    from roost.proplet.adapters.owner_requests import OwnerRequestServer
     from roost.proplet.adapters.private_state import restrict_state_entries
     from roost.proplet.adapters.secure_sum.committee import CommitteeMember
     from roost.proplet.adapters.secure_sum.key_renewal import KeyRenewal
@@ -96,7 +98,7 @@ with gc_paused_for_imports():
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
     from roost.proplet.guest import ModuleCache
     from roost.proplet.guest.derived_cache import DERIVED_DIR, SWEEP_INTERVAL_S, DerivedCache
-    from roost.proplet.guest.persistent_storage import PersistentStorage
+    from roost.proplet.guest.persistent_storage import KEPT_DIR, PersistentStorage
     from roost.proplet.guest.untrusted_dirs import remove_tree
     from roost.proplet.guest.wasmtime_discovery import guests_unsupported_reason
     from roost.proplet.machine_probe import probe_machine
@@ -267,6 +269,7 @@ def build(
         executor,
         states=states,
         sidecars=SidecarSync(settings.data_dir),
+        readers=DatasetReaders(settings.data_dir),
         inputs=InputFetcher(meter, lambda: failed.prune(limit=0) | cache.evict()),
         store_failure=failed.add,
     )
@@ -288,13 +291,14 @@ def build(
     existing_tasks = tuple(folders.all_attempts())
     will = LastWill(online, context.set_will, context.post)
     installer = _create_project_installer(settings, programs)
+    owner = _create_owner_requests(settings, context, executor, programs)
     upkeep = Maintenance.create(
         settings,
         context,
         transport,
         executor,
         lambda: will.current,
-        lambda: stored.has_unread or installer.is_busy,
+        lambda: stored.has_unread or installer.is_busy or owner.is_busy,
     )
     programs.builtins.update(upkeep.programs)
     sampler = TelemetrySampler(
@@ -359,6 +363,7 @@ def build(
             PrivacyBudgetWatcher(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramAllowlistWatcher(programs, context.clock, will.post),
             installer.periodic_task,
+            owner,
             Sidecars(settings.data_dir, mounts.rules.local_broker_file),
             log.periodic_task,
             LogRequestHandler(
@@ -375,6 +380,17 @@ def build(
 
 def _is_login_rejected(context: ServiceContext) -> bool:
     return context.session.fault is not None and context.session.fault.is_login_rejected
+
+
+def _create_owner_requests(
+    settings: PropletSettings, context: ServiceContext, executor: Executor, programs: ProgramRuntime
+) -> OwnerRequestServer:
+    def release(dataset: str, timeout_s: float) -> bool:
+        has_ended = executor.readers.stop(dataset, timeout_s)
+        programs.warm_pool.evict_readers(dataset)
+        return has_ended
+
+    return OwnerRequestServer(settings.state_dir, context.fetcher, release)
 
 
 def _create_project_installer(
@@ -438,7 +454,9 @@ def _create_executor(
     modules.sweep(shared=bool(settings.compiled_dir or settings.images_dir))
     if settings.images_dir is None and settings.compiled.resolve() != settings.images.resolve():
         remove_tree(ModuleCache(settings.images).modules)  # The shared cache has replaced it.
-    storage = PersistentStorage(settings.state_dir / "kept", context.clock, settings.keep_mb * _MB)
+    storage = PersistentStorage(
+        settings.state_dir / KEPT_DIR, context.clock, settings.keep_mb * _MB
+    )
     storage.sweep()
     derived.sweep()
     streams = TaskStreamManager(

@@ -1,7 +1,5 @@
 """The options of `roost model predict` that select the dataset whose mapping applies."""
 
-import os
-from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
@@ -11,10 +9,6 @@ from roost.cli.options import CommandContext, combine_options
 from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client.mqtt.connection import BrokerConnection
-from roost.client.mqtt.device_login import connect_as_device
-from roost.client.state.queries import fetch_model_catalog, model_index
-from roost.protocol.round.messages import ModelIndex
 from roost.site.device.local_proplets import (
     LocalProplet,
     get_local_proplet,
@@ -78,21 +72,6 @@ class SiteSelection:
         if dataset and data is None:
             raise UsageError("--dataset needs --dir, --on or --data-dir, and excludes --no-mapping")
         return cls(device, data, dataset and require_id("dataset", dataset))
-
-    def connect(self, call: CommandContext) -> AbstractContextManager[BrokerConnection]:
-        """Connect as the user, or as the enrolled device if the user has no broker settings."""
-        login = self._login(call)
-        return connect_as_device(login) if login else call.connect()
-
-    def read_index(self, call: CommandContext, connection: BrokerConnection) -> ModelIndex | None:
-        """Return the model index. A device may wait for a topic, but may not list any."""
-        if self._login(call):
-            return fetch_model_catalog(connection, call.timeout_s)
-        return model_index(connection)
-
-    def _login(self, call: CommandContext) -> dict[str, str]:
-        has_broker = call.broker or "ROOST_BROKER" in os.environ or call.state.read_instance()
-        return self.device.broker_login() if self.device and not has_broker else {}
 
     def find(
         self, table: Path, schema: Schema, reading: ReadOptions, model: str, notes: list[str]

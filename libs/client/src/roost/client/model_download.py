@@ -1,27 +1,24 @@
 """Downloading model versions to files and directories, in bounded memory."""
 
-import contextlib
-import os
 import re
-import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from roost.chassis.file_locks import try_lock
 from roost.checkpoints.attachments import ADAPTER_CONFIG, CONFIG, has_attachments, read_attachments
 from roost.checkpoints.model_file import map_model
 from roost.checkpoints.writing import check_complete, link_or_copy, write_directory
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.scratch import require_free_space, scratch_directory
 from roost.client.state.queries import model_index
+from roost.client.version_download import names_directory as names_directory  # noqa: PLC0414 - also exported here
+from roost.client.version_download import resumable_download as resumable_download  # noqa: PLC0414 - also exported here
+from roost.client.version_download import temporary_download as temporary_download  # noqa: PLC0414 - also exported here
 from roost.protocol.round.formats.model import Model, ModelFormat, parse_model
 from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES, header_end, read_header
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.topics import MODEL
-from roost.wire.blob import INLINE_LIMIT
 from roost.wire.refusal import RejectedError
 
 _MAX_VERIFIED_FOR_HEADER: Final = 8 * 2**20
@@ -82,71 +79,6 @@ def open_version(wire: BrokerConnection, version: ModelVersion, timeout_s: float
     """
     with temporary_download(wire, version, timeout_s) as file:
         return map_model(file)
-
-
-@contextlib.contextmanager
-def temporary_download(
-    wire: BrokerConnection, version: ModelVersion, timeout_s: float
-) -> Iterator[Path]:
-    """Download a version to a temporary file. See `open_version` for errors."""
-    with scratch_directory(version.size, wire.scratch) as folder:
-        wire.download(version.topic, folder / "model", timeout_s)
-        yield folder / "model"
-
-
-@contextlib.contextmanager
-def resumable_download(
-    wire: BrokerConnection, version: ModelVersion, target: Path, timeout_s: float
-) -> Iterator[Path]:
-    """Download a version into a hidden directory next to `target`, and provide its file.
-
-    If the download of a large version is interrupted, the directory stays and the next call resumes
-    from it. Otherwise it is deleted on exit.
-
-    Raises:
-        UsageError: If `target` cannot be written, or another process is downloading to it.
-        WaitTimeoutError: If the download makes no progress for `timeout_s` seconds.
-        RoostError: If the data is corrupt, or there is not enough disk space.
-    """
-    resolved = target.resolve()
-    folder = (
-        resolved / ".roost-download"
-        if resolved.is_dir()
-        else resolved.with_name(f".{resolved.name}.download")
-    )
-    can_resume = version.size > INLINE_LIMIT
-    try:
-        folder.mkdir(exist_ok=True)
-        with (folder / "lock").open("wb") as lock:
-            if not try_lock(lock.fileno()):
-                can_resume = True  # The directory belongs to that process.
-                raise UsageError(f"another process is downloading to {target}; wait for it")
-            partial = folder / version.sha256[:16]
-            _prepare(partial, version.size)
-            wire.download(version.topic, partial / "model", timeout_s, partials=partial / "parts")
-            can_resume = False
-            yield partial / "model"
-    except OSError as error:
-        raise UsageError(f"cannot write {target}: {error.strerror}") from error
-    finally:
-        if not can_resume:
-            shutil.rmtree(folder, ignore_errors=True)
-
-
-def _prepare(partial: Path, size: int) -> None:
-    """Create a version's download directory, delete those of other versions, and check the disk."""
-    for other in partial.parent.iterdir():
-        if other != partial and other.is_dir():
-            shutil.rmtree(other)
-    partial.mkdir(exist_ok=True)
-    (partial / "model").unlink(missing_ok=True)
-    received = sum(file.stat().st_size for file in partial.rglob("*") if file.is_file())
-    require_free_space(partial.parents[1], size - received, "save the model on another disk")
-
-
-def names_directory(target: str | Path) -> bool:
-    """Return whether a path is an existing directory or ends with a slash."""
-    return os.fspath(target).endswith(("/", os.sep)) or Path(target).is_dir()
 
 
 def save_model(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 import numpy as np
 from roost.chassis.received_message import ReceivedMessage
 from roost.checkpoints.reading import Checkpoint
-from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.errors import RoostError, UsageError
 from roost.client.ids import generate_id
 from roost.client.model_submission import NOT_LISTED, submit_model, tensor_bytes
 from roost.client.mqtt.connection import (
@@ -18,6 +18,9 @@ from roost.client.mqtt.connection import (
 )
 from roost.client.state.queries import experiment_states, model_index, online_proplets
 from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
+from roost.client.version_selection import model_versions as model_versions  # noqa: PLC0414 - also exported here
+from roost.client.version_selection import production_alias_name as production_alias_name  # noqa: PLC0414 - also exported here
+from roost.client.version_selection import select_version as select_version  # noqa: PLC0414 - also exported here
 from roost.modeling.architectures import init_linear, init_mlp
 from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import Model, ModelFormat, digest
@@ -29,25 +32,21 @@ from roost.protocol.round.messages import (
     Adopt,
     CoordinatorState,
     ModelIndex,
-    ModelLine,
     ModelVersion,
     RefusedPublish,
     Rollback,
 )
-from roost.protocol.round.objective import objective_hint
 from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.privacy import DEFAULT_DELTA, Spent
-from roost.protocol.round.promotion import PRODUCTION, Promotion
+from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.protection import is_redundant_rollback
 from roost.protocol.round.publish_ids import rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
-    MODEL,
     MODEL_ADOPT,
     MODEL_INDEX,
     MODEL_ROLLBACK,
-    PRODUCTION_MODEL,
     model_name,
 )
 from roost.protocol.task.state import TaskState
@@ -55,7 +54,6 @@ from roost.protocol.task.topics import STATE
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.requester import analyst_name
 
-_MAX_VERSIONS_SHOWN = 5
 _MIN_ROLLBACK_BYTES_PER_S = 2_000_000
 """How fast slow services copy a version during a rollback, which reports no progress."""
 
@@ -240,74 +238,11 @@ def find_newest_trusted_version(wire: BrokerConnection, name: str) -> ModelVersi
     return select_version(index, name, which)
 
 
-def select_version(index: ModelIndex | None, name: str, which: str) -> ModelVersion:
-    """Look up a version in a given index. See `find_version`."""
-    if index is None or not index.models:
-        raise NotFound(
-            "there is no model yet, or no model server is running; `roost doctor` shows which"
-        )
-    if (by_topic := index.find(which)) is not None:
-        return by_topic
-    if (topic := MODEL.match(which)) is not None:
-        raise NotFound(
-            f"{which} does not exist, or has been deleted by `roost model remove` or by the limits "
-            f"ROOST_KEEP_VERSIONS and ROOST_KEEP_GB; {_describe_stored(index, topic['name'])}"
-        )
-    if aliased := production_alias_name(name if which == "latest" else which):
-        name, which = aliased, PRODUCTION
-    versions = model_versions(index, name)
-    if which in ("best", PRODUCTION) and versions:
-        return _resolve_alias(index.models[name], name, which)
-    wanted = str(index.models[name].latest) if which == "latest" and versions else which
-    for version in versions:
-        if str(version.version) == wanted.removeprefix("v"):
-            return version
-    missing = f"version {which} of {name}" if versions else f"model {name!r}"
-    raise NotFound(f"there is no {missing}; {_describe_stored(index, name)}")
-
-
-def production_alias_name(reference: str) -> str | None:
-    """Return the model's name in `NAME@production` or the alias's topic; None for other text."""
-    name, _, alias = reference.rpartition("@")
-    topic = PRODUCTION_MODEL.template.format(name=name) if alias == PRODUCTION else reference
-    fields = PRODUCTION_MODEL.match(topic)
-    return fields["name"] if fields else None
-
-
-def _resolve_alias(line: ModelLine, name: str, which: str) -> ModelVersion:
-    """Return a model's `production` or `best` version, or explain why it has none."""
-    if which == PRODUCTION:
-        if (production := line.production) is not None:
-            return production
-        raise NotFound(
-            f"no version of {name} is in production; run `roost model promote "
-            f"{name}@VERSION`, or train it with `roost experiment start --promote`"
-        )
-    if (best := line.best) is not None:
-        return best
-    if any(version.test or version.evaluation for version in line.versions):
-        raise RoostError(
-            f"{name} has no best version, because its metrics match no objective. Choose a "
-            f"version from `roost model list`; to rank new ones, {objective_hint()}"
-        )
-    raise RoostError(
-        f"no version of {name} has been evaluated yet: a version is evaluated by the first "
-        "round that starts from it, on devices with at least 200 samples"
-    )
-
-
 def promotion_history(connection: BrokerConnection, name: str) -> tuple[Promotion, ...]:
     """Return a model's recent promotions, oldest first. Raise `NotFound` for an unknown model."""
     index = model_index(connection) or ModelIndex()
     select_version(index, name, "latest")
     return index.models[name].promotions or ()
-
-
-def _describe_stored(index: ModelIndex, name: str) -> str:
-    """List a model's newest versions or, if it has none, the stored models."""
-    if versions := model_versions(index, name):
-        return "the newest are " + ", ".join(v.topic for v in versions[-_MAX_VERSIONS_SHOWN:])
-    return f"available models: {', '.join(sorted(index.models))}"
 
 
 def await_version(
@@ -452,11 +387,6 @@ def _raise_if_refused(name: str, state: CoordinatorState, before: CoordinatorSta
         is_new = state.refusals.get(refusal.name, 0) > earlier_counts.get(refusal.name, 0)
         if is_new and message.startswith(f"{refusal.name} ") and name in message:
             raise RoostError(message, code=refusal.code)
-
-
-def model_versions(index: ModelIndex, name: str) -> tuple[ModelVersion, ...]:
-    """Return the stored versions of `name`, oldest first; empty if there is no such model."""
-    return index.models[name].versions if name in index.models else ()
 
 
 def check_model_name(name: str) -> None:

@@ -65,7 +65,7 @@ class SharedConnection(BrokerConnection):
         """Wrap an existing connection; see `SharedConnectionFactory`."""
         self.url, self.client, self.session = url, client, session
         self.blob_server = BlobServer(session)
-        self._reader, self._max_offline_s = client, _MAX_OFFLINE_S
+        self.reader, self._max_offline_s = client, _MAX_OFFLINE_S
         self.requester = _REQUESTER.get()
         self._cache = memory
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 import numpy as np
 from roost.chassis.user_errors import RoostError
+from roost.checkpoints.archive_names import is_archive_model as is_archive_model  # noqa: PLC0414 - also exported here
 from roost.protocol.round.formats.model import Model, ModelFormat
 
 CONFIG: Final = "config.json"
@@ -33,7 +34,6 @@ MAX_FILES: Final = 64
 _TEXT_PREFIX: Final = "roost.file."
 _ARCHIVE: Final = "roost.files"
 _ARCHIVE_MODEL: Final = "roost.files_model"
-_ARCHIVE_MODEL_NAME: Final = re.compile(r"files-[0-9a-f]{24}")
 _ARCHIVE_TENSOR: Final = "archive"
 _ALWAYS_INLINE_BYTES: Final = 64 * 1024
 _MAX_INLINE_BYTES: Final = 2 * 2**20
@@ -67,11 +67,6 @@ def archive_model_of(metadata: Mapping[str, Any]) -> str | None:
     """Return the name of the separate model that holds a model's attachments, or None."""
     name = str(metadata.get(_ARCHIVE_MODEL))
     return name if is_archive_model(name) else None
-
-
-def is_archive_model(name: str) -> bool:
-    """Return whether a name is that of a model that holds attachments."""
-    return _ARCHIVE_MODEL_NAME.fullmatch(name) is not None
 
 
 def has_attachments(metadata: Mapping[str, Any]) -> bool:

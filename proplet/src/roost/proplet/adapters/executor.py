@@ -26,6 +26,7 @@ from roost.proplet.adapters.checkpoints import (
 from roost.proplet.adapters.data.budget_enforcement import PrivacyBudgetedProgram
 from roost.proplet.adapters.data.mounts import Mounts, select_mounts
 from roost.proplet.adapters.data.program_policy import compute_task_digest, raise_if_refused
+from roost.proplet.adapters.data.readers import DatasetReaders
 from roost.proplet.adapters.disk_space import DiskSpace
 from roost.proplet.adapters.energy import TaskEnergyMeter
 from roost.proplet.adapters.followed_inputs import FollowedInputs
@@ -140,6 +141,7 @@ class Executor:
         states: The state directories of services.
         grace_s: The grace period of services and streams, in seconds.
         sidecars: Updates the datasets that sidecars write.
+        readers: Stops the runs that read a removed dataset.
     """
 
     folders: TaskFolders
@@ -166,6 +168,7 @@ class Executor:
     states: ServiceStates | None = None
     grace_s: float = GRACE_S
     sidecars: SidecarSync = field(default_factory=lambda: SidecarSync(None))
+    readers: DatasetReaders = field(default_factory=DatasetReaders)
     _warnings: WarningLogger = field(default_factory=WarningLogger)
     _lock: threading.Condition = field(default_factory=threading.Condition)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -319,7 +322,10 @@ class Executor:
         redact = ready.guard.redact
         cause: Exception | None = None
         try:
-            with nullcontext() if effect.spec.is_service else self._slot(stopper):
+            with (
+                self.readers.reading(ready.run.mounts, stopper),
+                nullcontext() if effect.spec.is_service else self._slot(stopper),
+            ):
                 outcome = self._compile_and_run(effect, ready, stopper)
         except ResumableKillError:
             raise

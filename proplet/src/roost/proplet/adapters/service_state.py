@@ -28,7 +28,7 @@ from roost.proplet.runtimes.wasm import Guest
 
 MAX_UNUSED_STATES: Final = 64
 """The number of states that are retained for ended services and replaced versions."""
-_SERVICES: Final = "_services"  # A program's name cannot start with an underscore.
+SERVICES_DIR: Final = "_services"  # A program's name cannot start with an underscore.
 _INDEX: Final = "services.json"
 _NEW_STATE: Final = (
     b"roost: this version has separate state, because it reads other data or has other "
@@ -58,7 +58,7 @@ class _State(BaseModel):
     @property
     def is_private(self) -> bool:
         """Whether the directory is the service's own, rather than its program's home."""
-        return self.folder.startswith(f"{_SERVICES}/")
+        return self.folder.startswith(f"{SERVICES_DIR}/")
 
 
 class _Index(BaseModel):
@@ -172,7 +172,7 @@ class ServiceStates:
 
     def _create(self, index: _Index, source: Path | None) -> str:
         """Create a private directory as a copy of `source`, and return its relative path."""
-        while (self._homes / (folder := f"{_SERVICES}/{index.created}")).exists():
+        while (self._homes / (folder := f"{SERVICES_DIR}/{index.created}")).exists():
             index.created += 1
         index.created += 1
         create_copy(source, self._homes / folder)
@@ -195,6 +195,14 @@ class ServiceStates:
     def _save(self, index: _Index) -> None:
         self._root.mkdir(parents=True, exist_ok=True)
         write_atomic(self._root / _INDEX, index.model_dump_json().encode(), mode=0o600)
+
+
+def read_state_folders(root: Path, mount: str) -> set[str]:
+    """Return the state directories of the services that read a mount, relative to the homes."""
+    with suppress(FileNotFoundError, ValueError):
+        index = _Index.model_validate_json((root / _INDEX).read_bytes())
+        return {state.folder for state in index.states if mount in state.data}
+    return set()
 
 
 def _find_predecessor(wanted: _State, earlier: list[_State]) -> _State | None:

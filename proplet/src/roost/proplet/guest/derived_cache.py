@@ -92,7 +92,7 @@ class DerivedCache:
                     remove_tree(entry)
 
     def _is_current(self, entry: Path) -> bool:
-        sources = _read_sources(entry)
+        sources = read_sources(entry)
         try:
             is_recent = entry.stat().st_mtime >= self.clock() - MAX_UNUSED_S
             return bool(sources) and is_recent and _stamps(sources) == sources
@@ -102,10 +102,11 @@ class DerivedCache:
 
 def source_files(root: Path) -> list[Path]:
     """Return the files and directories whose change outdates a cache under ``root``."""
-    return sorted({Path(path) for entry in root.glob("*") for path in _read_sources(entry)})
+    return sorted({Path(path) for entry in root.glob("*") for path in read_sources(entry)})
 
 
-def _read_sources(entry: Path) -> dict[str, list[int]]:
+def read_sources(entry: Path) -> dict[str, list[int]]:
+    """Return the stamps of the files that a cache entry derives from, by path."""
     try:
         return dict(json.loads((entry / _SOURCES).read_bytes()))
     except (OSError, TypeError, ValueError):

@@ -21,6 +21,7 @@ from roost.chassis.files import sync
 from roost.chassis.logs import get_logger
 from roost.proplet.guest.untrusted_dirs import measure_directory, remove_stale, remove_tree
 
+KEPT_DIR: Final = "kept"
 MAX_UNUSED_S: Final = 30 * 86400.0
 """Directories that no task has used for this long are deleted."""
 _COPY: Final = "copy-"
@@ -63,7 +64,7 @@ class PersistentStorage:
 
     def find_latest(self, program: str, mounts: Iterable[str]) -> Path | None:
         """Return a program's committed storage, or None if it has none."""
-        return next(reversed(self._versions(_folder_name(program, mounts))), None)
+        return next(reversed(self._versions(storage_name(program, mounts))), None)
 
     @contextmanager
     def checkout(self, program: str, mounts: Iterable[str]) -> Iterator[WorkingCopy | None]:
@@ -72,7 +73,7 @@ class PersistentStorage:
         Yields:
             The copy, or None if another task is using it, since their changes could not be merged.
         """
-        name = _folder_name(program, mounts)
+        name = storage_name(program, mounts)
         with self._lock:
             free = name not in self._in_use
             self._in_use.add(name)
@@ -142,7 +143,8 @@ class PersistentStorage:
                     remove_tree(path)
 
 
-def _folder_name(program: str, mounts: Iterable[str]) -> str:
+def storage_name(program: str, mounts: Iterable[str]) -> str:
+    """Return the name of a program's storage for a set of mounts, without its version."""
     return hashlib.sha256("\n".join([program, *sorted(mounts)]).encode()).hexdigest()
 
 

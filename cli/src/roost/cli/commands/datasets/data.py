@@ -17,6 +17,7 @@ from roost.cli.commands.datasets.data_import import import_, refuse_data_overwri
 from roost.cli.commands.datasets.data_list import list_, show
 from roost.cli.commands.datasets.data_local_broker import local_broker
 from roost.cli.commands.datasets.data_policy import policy
+from roost.cli.commands.datasets.data_remove import remove
 from roost.cli.commands.datasets.data_sent import sent
 from roost.cli.commands.datasets.policy_options import (
     delta_option,
@@ -68,6 +69,7 @@ group.add_command(add)
 group.add_command(dictionary)
 group.add_command(list_)
 group.add_command(show)
+group.add_command(remove)
 group.add_command(sent)
 group.add_command(history)
 group.add_command(budget)

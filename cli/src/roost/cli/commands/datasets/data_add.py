@@ -50,14 +50,14 @@ def add(
     data = data or data_import.find_data_folder(call, proplet or "")
     proplets = local_proplets.find_local_proplets(call.state, folder)
     offer_folder(source, data / mount, proplets, replace=replace)
+    words = ("--on", proplet) if proplet else ("--dir", str(folder)) if folder else ()
     call.out.result(
         {"mount": mount, "folder": str(source.resolve())},
-        f"{source.resolve()} is the dataset {mount!r}; to withdraw it, delete the link "
-        f"{data / mount}",
+        f"{source.resolve()} is the dataset {mount!r}; to withdraw it, run "
+        f"`{shlex.join(('roost', 'data', 'remove', mount, *words))}{call.state.option}`",
     )
     for warning in describe_inaccessible_data(source, data):
         call.out.note(warning)
     data_import.await_dataset(call, mount, proplet)
-    words = ("--on", proplet) if proplet else ("--dir", str(folder)) if folder else ()
     review = shlex.join(("roost", "program", "review", *words))
     call.out.line(f"When a project arrives, read its code: {review}{call.state.option}")

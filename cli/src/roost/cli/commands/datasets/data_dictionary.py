@@ -13,7 +13,6 @@ from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.tabular.parsing_options import convert_table_errors
 from roost.client.formatting.quantities import format_count
-from roost.site.device import local_proplets
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.table_schema import format_table_schema
@@ -94,7 +93,7 @@ def list_(call: CommandContext) -> None:
     """List the published data dictionaries."""
     from roost.client.tabular.dictionaries import list_dictionaries  # noqa: PLC0415 - slow to import
 
-    with call.connect() as connection:
+    with call.connect_to_read() as connection:
         published = list_dictionaries(connection, call.timeout_s)
     rows = (
         {"dictionary": name, "latest": line.latest, "versions": [v.version for v in line.versions]}
@@ -112,6 +111,5 @@ def show(call: CommandContext, name: str) -> None:
 
     NAME is a published dictionary, NAME@VERSION, or a file such as REDCap's data dictionary.
     """
-    device = local_proplets.read_enrolled_device(call.state.device_dir)
-    schema = format_table_schema(load_dictionary(call, name, device))
+    schema = format_table_schema(load_dictionary(call, name, None))
     call.out.result(schema, json.dumps(schema, ensure_ascii=False, indent=2))

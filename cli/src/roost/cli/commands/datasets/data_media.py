@@ -202,7 +202,7 @@ def _load_model(call: CommandContext, reference: str) -> ModelInput:
             f"this installation cannot download models; run `roost model pull {reference}` "
             "on the server, copy the file here, and pass it as --model"
         ) from error
-    with call.connect() as connection:
+    with call.connect_to_read() as connection:
         name, which = split_model_reference(reference)
         version = find_version(connection, name, name if "/" in name else which or "latest")
         return ModelInput.from_metadata(fetch_header(connection, version, call.timeout_s).metadata)

@@ -111,14 +111,12 @@ def load_dictionary(
     call: CommandContext, reference: str, device: LocalProplet | None
 ) -> DataDictionary:
     """Read a dictionary file, or fetch a published one, as the enrolled device if there is one."""
-    from roost.client.mqtt.device_login import connect_as_device  # noqa: PLC0415 - slow to import
-    from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary  # noqa: PLC0415 - as above
+    from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary  # noqa: PLC0415 - slow to import
 
     with convert_table_errors(Path(reference)):
         if not REFERENCE.fullmatch(reference):
             return read_dictionary(Path(reference), call.out.note)
-        login = device.broker_login() if device and not call.broker else {}
-        with connect_as_device(login) if login else call.connect() as connection:
+        with call.connect_to_read(device) as connection:
             return fetch_dictionary(connection, reference, call.timeout_s)
 
 

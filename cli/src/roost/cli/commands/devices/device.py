@@ -224,13 +224,13 @@ def invite(  # noqa: PLR0913 - one for each option
         call.out.note(f"No join server is running yet: {fix}.")
     if qr and not url_only:
         call.out.line(device_admin.qr_code(str(invitation)))
-    # The device may have Roost 0.4.0 or earlier, which has no `device join`.
     instructions = (
         f"Valid for {minutes} minutes and one device, which becomes {chosen}.\n"
         "In a clone of Roost, give the quoted invitation to `python3 bootstrap.py join`.\n"
         "On a laptop, a Mac or a Windows PC, give it to `roost work`.\n"
-        "Otherwise, run `roost device join` on the device, spelled as every release accepts it:\n\n"
-        f"  roost proplet join '{invitation}'\n"
+        "With Roost 0.4.0 or earlier, give it to `roost proplet join`.\n"
+        "Otherwise, run this on the device:\n\n"
+        f"  roost device join '{invitation}'\n"
     )
     call.out.result(
         {"proplet": chosen, "line": str(invitation), "minutes": minutes, "command": command},
@@ -288,7 +288,7 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
 
 
 def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str:
-    """Return the commands that offer data and start the proplet, with the next step last.
+    """Return the numbered steps from enrollment to the owner's page.
 
     A device cannot know what the site will train, so the advice covers a project and a table,
     except in a project's folder.
@@ -299,16 +299,23 @@ def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str
         shlex.quote, (sys.executable, str(device.root), str(device.settings))
     )
     roost = shlex.quote(str(Path(sys.executable).with_name("roost")))
-    data = [f"Data for a Python project:  {roost} data add FOLDER --dataset NAME --dir {folder}"]
+    add = f"{roost} data add FOLDER --dataset NAME --dir {folder}"
+    data = f"Offer your data: {add}"
     if not is_project_folder(Path()):
-        command = f"{roost} data import FILE.csv --label COLUMN --dir {folder}"
-        data.append(f"Data for built-in training: {command}")
-    enable = f"sudo systemctl enable --now {UNIT}"
-    start = [
-        f"Run it:          set -a; . {file}; {python} -m roost.updater",
-        f"or as a service: {install_unit_command(device.unit)} && {enable}",
-    ]
-    return "\n".join([*start, "", *data] if is_running else [*data, "", *start])
+        data = (
+            f"Import a table: {roost} data import FILE.csv --label COLUMN --dir {folder}\n"
+            f"   or offer a folder to Python projects: {add}"
+        )
+    service = f"{install_unit_command(device.unit)} && sudo systemctl enable --now {UNIT}"
+    start = (
+        f"Start the proplet as a service: {service}\n"
+        f"   or until Ctrl-C: set -a; . {file}; {python} -m roost.updater"
+    )
+    page = f"Review projects and download models: {roost} device page --dir {folder}"
+    if is_running:
+        later = f"To run it after reboots, press Ctrl-C, and start it as a service: {service}"
+        return f"{later}\nNext, in another terminal:\n1. {data}\n2. {page}"
+    return f"Next:\n1. {data}\n2. {start}\n3. {page}"
 
 
 @group.command("certify")

@@ -7,17 +7,26 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.checkpoints.attachments import has_archive, has_attachments
-from roost.checkpoints.model_file import map_file, map_model
 from roost.cli.commands.models import (
     model_decision_rule,
     model_dictionary,
     model_extension,
     model_graph_predict,
     model_promotion,
+    model_reading,
     model_serve,
     model_storage,
     model_torch,
+)
+from roost.cli.commands.models.model_reading import (
+    NO_MODELS,
+    connect_to_read,
+    download,
+    format_row,
+    is_device,
+    report_saved,
+    select_to_read,
+    version_rows,
 )
 from roost.cli.details import print_details
 from roost.cli.help_sections import SectionedCommand, SectionedGroup
@@ -30,8 +39,7 @@ from roost.cli.model_selection import (
 )
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
-from roost.cli.rounds.progress import NOISY, format_evaluation, format_metrics
-from roost.cli.spellings import on_option
+from roost.cli.spellings import dir_option, on_option
 from roost.cli.tabular import site_mapping
 from roost.cli.tabular.model_options import (
     DEFAULT_HIDDEN,
@@ -50,12 +58,7 @@ from roost.client.errors import NotFound, UsageError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_api import push_model
 from roost.client.model_choice import check_masked_sum_size
-from roost.client.model_download import (
-    fetch_header,
-    resumable_download,
-    save_model,
-    temporary_download,
-)
+from roost.client.model_download import fetch_header
 from roost.client.models import (
     check_model_name,
     create_model,
@@ -67,7 +70,6 @@ from roost.client.models import (
     publish_initial_version,
     publish_new_model,
     roll_back,
-    select_version,
 )
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.device_rows import Row
@@ -94,22 +96,19 @@ from roost.protocol.round.model_types.registry import (
     table_architectures,
     type_of_version,
 )
-from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.topics import MODEL, model_name
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES
-from roost.site.output_file import is_stream, open_output_file, open_table_output
+from roost.site.output_file import open_output_file, open_table_output
 from roost.tables import TableError
 from roost.tables.schemas.input_gaps import UnreadableRows
 from roost.tables.schemas.schema import MIN_CATEGORY_ROWS, schema_from_json
 
 MIN_LAYERS, MAX_LAYERS = 2, 64
-_COLUMNS = ("model", "version", "latest", "best", "form", "size", "parent", "from")
 _DETAILS = (
     "model", "version", "topic", "architecture", "size", "parent", "from", "code", "inputs",
     "output", "classes", "measured", "test set", "while training", "epsilon", "versions",
     "best_version", "production_version", "protected", "proposed by", "served_on",
 )  # fmt: skip
-_NO_MODELS = "no models yet; create one with `roost model init --arch mlp --layers 64,32,10`"
 
 
 @click.group(
@@ -125,6 +124,8 @@ def group() -> None:
     """Create, publish, export and roll back model versions."""
 
 
+group.add_command(model_reading.list_)
+group.add_command(model_reading.pull)
 group.add_command(model_decision_rule.configure)
 group.add_command(model_extension.extend)
 group.add_command(model_promotion.promote)
@@ -369,52 +370,26 @@ def push(call: CommandContext, path: Path, name: str) -> int:
     return 0
 
 
-@group.command("list")
-@with_broker_options
-def list_(call: CommandContext) -> None:
-    """List all model versions and their metrics.
-
-    Before training a version, participants evaluate it on held-out samples. A version's metrics
-    therefore come from the next round, and they determine the best version. Use `roost experiment
-    start --evaluate-every 1` to evaluate every version on all participants, or `--test-on` to
-    evaluate it on a device with a test set.
-    """
-    with call.connect() as connection:
-        index = model_index(connection) or ModelIndex()
-    rows = _rows(index)
-    tested = ["test set"] if any(row["test"] for row in rows) else []
-    private = ["epsilon"] if any("epsilon" in row for row in rows) else []
-    code = ["code"] if any("code" in row for row in rows) else []
-    promoted = ["production"] if any("production" in row for row in rows) else []
-    promoted += ["proposed by"] if any("proposed_by" in row for row in rows) else []
-    call.out.table(
-        (*_COLUMNS, *promoted, *code, "measured", *tested, "while training", *private),
-        rows if call.out.as_json else [_format_row(row) for row in rows],
-        empty=_NO_MODELS,
-    )
-    if index.refusals:
-        call.out.note(f"the last refusal: {index.refusals[-1].reason}")
-
-
 @group.command("show")
 @model_argument
+@dir_option
 @with_broker_options
-def show(call: CommandContext, model: ModelSelection) -> None:
+def show(call: CommandContext, model: ModelSelection, folder: Path | None) -> None:
     """Show a model's versions, inputs and metrics.
 
     Also shows the version in production, and the devices that serve the model. VERSION is a number,
     `latest` (the default), `best` or `production`. NAME is optional if there is only one model.
     """
-    with call.connect() as connection:
+    with connect_to_read(call, folder) as connection:
         index = model_index(connection) or ModelIndex()
         if not index.models:
-            raise NotFound(_NO_MODELS)
-        version = _select_to_read(call, index, model)
+            raise NotFound(NO_MODELS)
+        version = select_to_read(call, connection, index, model)
         name = model_name(version.topic)
         line = index.models[name]
-        row = next(row for row in _rows(index) if row["topic"] == version.topic)
+        row = next(row for row in version_rows(index) if row["topic"] == version.topic)
         signature = _describe_signature(call, connection, version)
-        devices = list_serving_devices(connection, name)
+        devices = [] if is_device(connection) else list_serving_devices(connection, name)
     details: Row = {
         "architecture": version.architecture,
         **signature,
@@ -424,7 +399,7 @@ def show(call: CommandContext, model: ModelSelection) -> None:
         "served_on": [device.model_dump(mode="json") for device in devices],
     }
     if not call.out.as_json:
-        row = _format_row(row)
+        row = format_row(row)
         first, last = line.versions[0].version, line.versions[-1].version
         details["versions"] = f"{len(line.versions)} stored, from {first} to {last}"
         details["served_on"] = list(map(_format_serving_device, devices))
@@ -457,47 +432,6 @@ def _format_serving_device(device: ServingDevice) -> str:
     return f"{device.device} ({(device.fault or running) if device.is_online else 'offline'})"
 
 
-@group.command("pull")
-@model_argument
-@click.option(
-    "-o",
-    "--output",
-    type=click.Path(readable=False),
-    show_default="named after the version",
-    help="File or directory to write, or - for standard output.",
-)
-@with_broker_options
-def pull(call: CommandContext, model: ModelSelection, output: str | None) -> None:
-    """Download a model version to a file or directory.
-
-    VERSION is a number, `latest` (the default), `best` or `production`. A version's topic also
-    works. A Hugging Face model is saved as a directory that `from_pretrained` loads, unless
-    --output ends with `.safetensors`. To resume an interrupted download, run the command again.
-    """
-    with call.connect() as connection:
-        version = _select_to_read(call, model_index(connection), model)
-        _download(call, connection, version, output)
-
-
-def _download(
-    call: CommandContext, connection: BrokerConnection, version: ModelVersion, output: str | None
-) -> None:
-    stem = version.topic.rpartition("/")[2]
-    target = output or f"{stem}.{'json' if version.form == 'json' else 'safetensors'}"
-    if is_stream(Path(target)):
-        with temporary_download(connection, version, call.timeout_s) as file:
-            _save(call, version, map_file(file), Path(target))
-        return
-    with resumable_download(connection, version, Path(target), call.timeout_s) as file:
-        metadata = map_model(file).metadata
-        if output is None and has_archive(metadata):
-            target = f"{stem}/"
-        elif output is None and has_attachments(metadata):
-            call.out.note("add `-o DIRECTORY` to save the model for `from_pretrained`")
-        save_model(connection, file, target, call.timeout_s, call.out.note)
-    _report_saved(call, version, version.size, Path(target))
-
-
 @group.command("export")
 @model_argument
 @output_option("a file named after the version")
@@ -519,12 +453,14 @@ def _download(
     is_flag=True,
     help="For XGBoost, replace `[`, `]` and `<` in column names, which its DMatrix rejects.",
 )
+@dir_option
 @with_broker_options
 def export(
     call: CommandContext,
     model: ModelSelection,
     output: Path | None,
     file_format: str | None,
+    folder: Path | None,
     **options: Any,
 ) -> None:
     """Export a model version for ONNX or XGBoost.
@@ -534,8 +470,8 @@ def export(
     samples. Only its script knows the architecture of a script's model, so that model can only be
     saved as parameters, with `-o FILE.safetensors` or `roost model pull`.
     """
-    with call.connect() as connection:
-        version = _select_to_read(call, model_index(connection), model)
+    with connect_to_read(call, folder) as connection:
+        version = select_to_read(call, connection, model_index(connection), model)
         try:
             loaded = open_for_inference(connection, version, call.timeout_s)
             _export(
@@ -549,7 +485,7 @@ def export(
         except ScriptModelError:
             if file_format or output is None or output.suffix != ".safetensors":
                 raise ScriptModelError.for_model(version.topic + call.target_flags) from None
-            _download(call, connection, version, str(output))
+            download(call, connection, version, str(output))
 
 
 def _export(
@@ -567,24 +503,11 @@ def _export(
     _save(call, version, export_model(loaded, stem, file_format, options), output or default)
 
 
-def _select_to_read(
-    call: CommandContext, index: ModelIndex | None, model: ModelSelection
-) -> ModelVersion:
-    return select_version(index, model.name_to_read(index, call.out.note), model.which)
-
-
 def _save(call: CommandContext, version: ModelVersion, content: Buffer, file: Path) -> None:
     with open_output_file(file) as out:
         out.write(content)
     if str(file) != "-":
-        _report_saved(call, version, len(content), file)
-
-
-def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: Path) -> None:
-    call.out.result(
-        {**version.model_dump(mode="json"), "file": str(path), "size": size},
-        f"{version.topic}: {size} bytes in {path}",
-    )
+        report_saved(call, version, len(content), file)
 
 
 @group.command(
@@ -647,9 +570,9 @@ def predict(
             pass  # Open it now, or the error would be blamed on the output file.
     site = site_mapping.SiteSelection.pop(call, reading)
     options, mapping, notes = build_parse_options(reading), None, list[str]()
-    with site.connect(call) as connection, convert_table_errors(*paths):
-        name = selection.name_to_read(index := site.read_index(call, connection), call.out.note)
-        version = select_version(index, name, selection.which)
+    with call.connect_to_read(site.device) as connection, convert_table_errors(*paths):
+        version = select_to_read(call, connection, index := model_index(connection), selection)
+        name = model_name(version.topic)
         model = open_for_inference(connection, version, call.timeout_s)
         model = with_decision_rule(model, positive, threshold)
         model_decision_rule.check_probabilities(model, is_requested=probabilities)
@@ -786,55 +709,3 @@ def parse_layers(arch: str, text: str) -> list[int]:
             f"--layers {text!r}: a linear model has two sizes, its inputs and its outputs"
         )
     return layers
-
-
-def _rows(index: ModelIndex) -> list[Row]:
-    return [
-        {
-            "model": name,
-            "version": v.version,
-            "latest": v.version == line.latest,
-            "best": v is best,
-            **({"production": v is line.production} if line.promotions else {}),
-            **({"protected": True} if line.protected else {}),
-            **({"proposed_by": v.proposed_by} if v.proposed_by else {}),
-            "form": v.form,
-            "size": v.size,
-            "parent": v.parent,
-            "from": v.publish_id,
-            "metrics": dict(sorted(v.metrics.items())),
-            "evaluation": v.evaluation,
-            "test": v.test,
-            "topic": v.topic,
-            "digest": v.digest,
-            **({"code": v.code.short_digests} if v.code else {}),
-            **({"provenance": v.code.model_dump(mode="json")} if v.code else {}),
-            **({"epsilon": v.privacy.epsilon} if v.privacy else {}),
-            **({"noisy": True} if v.evaluation and line.has_noisy_evaluation(v) else {}),
-        }
-        for name, line in sorted(index.models.items())
-        for best in [line.best]
-        for v in line.versions
-    ]
-
-
-def _format_row(row: Row) -> Row:
-    """Format a model version's table row for display."""
-    metrics, evaluation, test = row["metrics"], row["evaluation"], row["test"]
-    assert isinstance(metrics, dict)
-    assert isinstance(evaluation, dict)
-    assert isinstance(test, dict)
-    return {
-        **row,
-        "code": row.get("code", ""),
-        "latest": "*" if row["latest"] else "",
-        "best": "*" if row["best"] else "",
-        "production": "*" if row.get("production") else "",
-        "proposed by": row.get("proposed_by", ""),
-        "measured": format_evaluation(evaluation) + (NOISY if row.get("noisy") else ""),
-        "test set": format_evaluation(test),
-        "while training": format_metrics(metrics),
-        "epsilon": format_epsilon(epsilon)
-        if isinstance(epsilon := row.get("epsilon"), float)
-        else "",
-    }

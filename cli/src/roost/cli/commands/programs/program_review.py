@@ -13,11 +13,8 @@ from roost.cli.device.decision_note import note_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, no_sandbox_option, with_local_options
 from roost.cli.spellings import dir_option, on_option
-from roost.client.demo import MOUNT
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
-from roost.client.projects.folder import calls_data_folder
-from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.runtimes.program.project_records import (
     NO_PLAN,
     SITE_SIGNER,
@@ -28,7 +25,6 @@ from roost.proplet.runtimes.program.project_records import (
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
 from roost.site.device import project_approvals, project_decisions
 from roost.site.device.allowed_programs import require_consent_if_unsandboxed
-from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import WITHDRAWN, DeviceProjects, Version
 from roost.site.device.project_decisions import ApprovalOptions, describe_proposal
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
@@ -271,10 +267,8 @@ def approve(
         )
         approvals.append(approval.model_copy(update={"plan": _show_plan(call, version, approval)}))
     for version, approval in zip(versions, approvals, strict=True):
-        last, rules = version.find_last_approved(), version.device.proplet.rules
-        if same_policy and last is not None:
-            grants = [grant for grant in read_rules(rules) if last.digest in grant.images]
-            copy_grants(rules, grants, [f"sha256:{version.digest}"])
+        if same_policy:
+            project_decisions.copy_data_policy(version)
         if version.device.decisions().wrappers and not approval.wrapper:
             call.out.note(f"Tasks run on {version.device.proplet.name} without a wrapper.")
         _note_wrapper(call, approval.wrapper)
@@ -469,15 +463,9 @@ def _require_consent(call: CommandContext, options: dict[str, Any]) -> None:
 def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path | None) -> None:
     """Point out the requested datasets that a device lacks, with the command that adds each."""
     proplet = version.device.proplet
-    try:
-        missing = set(version.record.datasets) - find_mounts(proplet.data).keys()
-    except OSError:  # The proplet's user may be able to read a folder that this user cannot.
-        return
-    if MOUNT in missing and not calls_data_folder(version.read().files):
-        missing.remove(MOUNT)  # Every training request names it by default.
     is_by_folder = folder is not None and bool(proplet.settings)
     scope = ("--dir", str(proplet.state.parent)) if is_by_folder else ("--on", proplet.name)
-    for dataset in sorted(missing):
+    for dataset in project_decisions.find_missing_datasets(version):
         call.out.note(
             f"warning: {proplet.name} has no dataset '{dataset}', so this project fails when it "
             f"reads it. Add it with `roost data add FOLDER --dataset {dataset} "

@@ -123,6 +123,7 @@ class BrokerConnection:
         blobs: The folder through which local services share files as hard links.
         scratch: The directory for large temporary files, or None for the system's.
         on_transfer: Receives the progress of downloads and uploads, unless it is None.
+        reader: The name under which blobs are requested.
         requester: The identity under which requests are sent, or None to send them anonymously.
     """
 
@@ -130,7 +131,7 @@ class BrokerConnection:
     scratch: Path | None = None
     on_transfer: TransferListener | None = None
     requester: Requester | None = None
-    _reader = OPERATOR
+    reader = OPERATOR
     _max_offline_s = math.inf
     _repetition: Repetition | None = None
     _skipped_states: tuple[str, ...] = ()
@@ -567,7 +568,7 @@ class BrokerConnection:
     def _fetching(self, topic: str) -> Iterator[RetainedFetcher]:
         """Provide a fetcher for a topic's payload, and convert its errors to the client's."""
         try:
-            yield RetainedFetcher(self.session, self.blobs, reader=self._reader)
+            yield RetainedFetcher(self.session, self.blobs, reader=self.reader)
         except FetchTimeoutError as error:
             raise WaitTimeoutError(str(error)) from error
         except BrokerUnavailableError as error:

@@ -25,6 +25,7 @@ from roost.protocol.task.labels import OperatorLabels, with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.state import TaskState
 from roost.wire.problems import ProblemList
+from roost.wire.topic import Topic
 
 _BATCH_SIZE = 50
 _MIN_WAIT_S = 0.1
@@ -121,8 +122,12 @@ def can_run_image(presence: Presence | None, image: str) -> bool:
     )
 
 
-def fetch_model_catalog(connection: BrokerConnection, timeout_s: float) -> ModelIndex:
-    """Return the model index, or its copy without scores, with a device's permissions.
+def fetch_model_catalog(
+    connection: BrokerConnection,
+    timeout_s: float,
+    topics: tuple[Topic, ...] = (rounds.MODEL_INDEX, rounds.MODEL_CATALOG),
+) -> ModelIndex:
+    """Return the model index or its copy without scores, trying `topics` in turn.
 
     Raises:
         WaitTimeoutError: If neither arrives in time.
@@ -130,7 +135,7 @@ def fetch_model_catalog(connection: BrokerConnection, timeout_s: float) -> Model
     # A device is denied the index; an older server, or one without logins, has no catalog.
     deadline, wait_s = time.monotonic() + timeout_s, min(1.0, timeout_s)
     while True:
-        for topic in (rounds.MODEL_INDEX, rounds.MODEL_CATALOG):
+        for topic in topics:
             with suppress(WaitTimeoutError):
                 return ModelIndex.decode(connection.fetch(topic.template, wait_s))
         if (wait_s := min(2 * wait_s, (deadline - time.monotonic()) / 2)) < _MIN_WAIT_S:

@@ -24,7 +24,8 @@ def refuse_if_offered(dataset: Path) -> None:
         raise UsageError(
             f"the dataset {dataset.name!r} is your folder {dataset.resolve()}, which this would "
             "overwrite. Repeat the command with an unused name in `--dataset NAME`, and train "
-            f"with the same option; or first delete the link {dataset}"
+            f"with the same option; or first run `roost data remove {dataset.name}`, which "
+            "leaves your folder as it is"
         )
 
 

@@ -8,13 +8,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from roost.client.demo import MOUNT
 from roost.client.errors import UsageError
+from roost.client.projects.folder import calls_data_folder
+from roost.proplet.adapters.data.mounts import find_mounts
+from roost.proplet.core.data_grants import DataAccessGrant
 from roost.proplet.runtimes.program.project_records import NO_PLAN, Approval, Proposal
 from roost.proplet.runtimes.project.environments import PYTHON
 from roost.protocol.task.projects import ProjectState
 from roost.site.device.allowed_programs import require_consent_if_unsandboxed
 from roost.site.device.decision_history import noting
-from roost.site.device.mount_rules import read_rules
+from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_ranks import choose_runner
 from roost.site.device.project_review import (
@@ -76,12 +80,14 @@ class Review:
         lines: The request, the diff and the packages, with invisible characters revealed.
         plan: The digest of the plan that `lines` show, or `NO_PLAN`.
         problem: Why the packages could not be planned, or None.
+        can_copy_policy: Whether `same_data_policy` would give the version any terms.
     """
 
     version: Version
     lines: tuple[str, ...]
     plan: str
     problem: str | None
+    can_copy_policy: bool = False
 
 
 def review_project(version: Version, *, full: bool = False) -> Review:
@@ -98,7 +104,7 @@ def review_project(version: Version, *, full: bool = False) -> Review:
         problem = None if proposal and proposal.plan else lines[-1].removeprefix("=== ")
     mark_shown(version, proposal)
     plan = proposal.plan.digest if proposal and proposal.plan else NO_PLAN
-    return Review(version, tuple(lines), plan, problem)
+    return Review(version, tuple(lines), plan, problem, bool(_find_earlier_grants(version)))
 
 
 def approve_reviewed(
@@ -108,6 +114,7 @@ def approve_reviewed(
     *,
     note: str | None = None,
     no_sandbox: bool = False,
+    same_data_policy: bool = False,
 ) -> Version:
     """Approve exactly the digest and plan of a `Review`, without waiting for the installation.
 
@@ -133,6 +140,8 @@ def approve_reviewed(
     require_consent_if_unsandboxed(None, is_given=no_sandbox or sys.platform == "linux")
     approval = prepare_approval(version, ApprovalOptions())
     with noting(note):
+        if same_data_policy:
+            copy_data_policy(version)
         device.approve(version.digest, approval.model_copy(update={"plan": plan}))
     return _get_version(device, digest)
 
@@ -226,6 +235,29 @@ def describe_data_policy(version: Version) -> Iterator[str]:
                 f"sha256:{version.digest}` with the limits that you want, or approve an update "
                 "with --same-data-policy."
             )
+
+
+def find_missing_datasets(version: Version) -> list[str]:
+    """Return the datasets that a version requests and its device lacks."""
+    try:
+        missing = set(version.record.datasets) - find_mounts(version.device.proplet.data).keys()
+    except OSError:  # The proplet's user may be able to read a folder that this user cannot.
+        return []
+    if MOUNT in missing and not calls_data_folder(version.read().files):
+        missing.remove(MOUNT)  # Every training request names it by default.
+    return sorted(missing)
+
+
+def copy_data_policy(version: Version) -> None:
+    """Give a version the data policy entries that name the last approved version."""
+    rules = version.device.proplet.rules
+    copy_grants(rules, _find_earlier_grants(version), [f"sha256:{version.digest}"])
+
+
+def _find_earlier_grants(version: Version) -> list[DataAccessGrant]:
+    last = version.find_last_approved()
+    grants = read_rules(version.device.proplet.rules) if last else ()
+    return [grant for grant in grants if last and last.digest in grant.images]
 
 
 def _inherit_wrapper(version: Version) -> tuple[str, ...]:

@@ -44,6 +44,7 @@ class LayerRecord(BaseModel):
         first_task: The id of the first task that succeeded in it, or None.
         used_at: The Unix time at which its latest task started.
         size: Its size in bytes after that task.
+        datasets: The mounts that its tasks read; None if an earlier release last used it.
     """
 
     program: str
@@ -53,6 +54,7 @@ class LayerRecord(BaseModel):
     first_task: str | None = None
     used_at: float = 0.0
     size: int = 0
+    datasets: tuple[str, ...] | None = None
 
 
 @dataclass(frozen=True)
@@ -121,8 +123,10 @@ class LayerStore:
         key = identity, series, branch, sorted(run.mounts), run.env.get(POLICY_VARIABLE), cost_mode
         folder = self._root / hashlib.sha256(repr(key).encode()).hexdigest()[:24]
         new = LayerRecord(program=program, series=series, branch=branch, instance=uuid.uuid4().hex)
+        new.datasets = tuple(sorted(run.mounts))
         with self._lock:
             layer, started = self._open(Layer(folder, new), run), time.time()
+            layer.record.datasets = new.datasets
             self._in_use.append(folder)
         try:
             yield layer

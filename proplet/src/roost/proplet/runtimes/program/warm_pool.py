@@ -132,6 +132,14 @@ class WarmPool:
         for thread in _dismiss(expired):
             thread.join()
 
+    def evict_readers(self, mount: str) -> None:
+        """Kill the processes that have mounted a dataset, since they may hold it in memory."""
+        with self._lock:
+            readers = [worker for worker in self._idle if mount in worker.mounts]
+            self._idle = [worker for worker in self._idle if mount not in worker.mounts]
+        for worker in readers:
+            worker.stop()
+
 
 def _dismiss(workers: Iterable[ProgramWorker]) -> list[threading.Thread]:
     """Stop processes gracefully and concurrently, and return the threads that do so."""

@@ -259,13 +259,18 @@ class Workspace:
 
 def program_home(folder: Path, name: str, mounts: Iterable[str]) -> Path:
     """Return the home directory of a program's tasks. See `Workspace.create` for the arguments."""
+    home = folder / HOMES_DIR / safe_filename(name) / home_name(mounts)
+    if home.name == safe_filename(_NO_MOUNTS):
+        _adopt_legacy_home(home, folder / CHANGES_DIR / home.parent.name / home.name)
+    return home
+
+
+def home_name(mounts: Iterable[str]) -> str:
+    """Return the name of a program's home directory for a set of mounts."""
     mounts_key = "+".join(sorted(mounts)) or _NO_MOUNTS
     if len(mounts_key) > _LONGEST_NAME:
         mounts_key = hashlib.sha256(mounts_key.encode()).hexdigest()
-    home = folder / HOMES_DIR / safe_filename(name) / safe_filename(mounts_key)
-    if mounts_key == _NO_MOUNTS:
-        _adopt_legacy_home(home, folder / CHANGES_DIR / home.parent.name / home.name)
-    return home
+    return safe_filename(mounts_key)
 
 
 def describe_task(run: RunRequest) -> str:

@@ -1,0 +1,59 @@
+"""The runs that read each dataset, so that its removal can stop them (OWNER-021)."""
+
+import threading
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from roost.proplet.errors import DataRefusedError
+from roost.proplet.guest import Stopper
+
+
+class DatasetReaders:
+    """A register of the runs that have mounted datasets."""
+
+    def __init__(self, data_dir: Path | None = None) -> None:
+        """Track the readers of the datasets in a folder. With None, no dataset is ever missing."""
+        self._data_dir = data_dir
+        self._changed = threading.Condition()
+        self._runs: dict[Stopper, Collection[str]] = {}
+        self._stopped: dict[Stopper, str] = {}
+
+    @contextmanager
+    def reading(self, mounts: Collection[str], stopper: Stopper) -> Iterator[None]:
+        """Register a run for the duration of a block.
+
+        Raises:
+            DataRefusedError: If one of its datasets is removed before the block ends.
+        """
+        with self._changed:
+            if removed := next(filter(self._is_missing, mounts), None):
+                raise _removed_error(removed)
+            self._runs[stopper] = mounts
+        try:
+            yield
+        finally:
+            with self._changed:
+                del self._runs[stopper]
+                removed = self._stopped.pop(stopper, None)
+                self._changed.notify_all()
+            if removed is not None:
+                raise _removed_error(removed)
+
+    def stop(self, dataset: str, timeout_s: float) -> bool:
+        """Kill the readers of a dataset that no longer exists; return whether they have ended."""
+        with self._changed:
+            runs = [run for run, mounts in self._runs.items() if dataset in mounts]
+            runs = runs if self._is_missing(dataset) else []
+            for run in runs:
+                if not run.is_requested:  # Otherwise the core has already decided its outcome.
+                    self._stopped[run] = dataset
+                run.stop()
+            return self._changed.wait_for(lambda: not self._runs.keys() & runs, timeout_s)
+
+    def _is_missing(self, dataset: str) -> bool:
+        return self._data_dir is not None and not (self._data_dir / dataset).is_dir()
+
+
+def _removed_error(dataset: str) -> DataRefusedError:
+    return DataRefusedError(f"the device's owner removed the dataset '{dataset}'", hint="")

@@ -1,0 +1,145 @@
+"""`roost data remove` deletes a dataset and what was derived from it, and nothing else."""
+
+import json
+import os
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+from roost.client_wasm import guest_digest
+from roost.proplet.adapters.data.mounts import find_mounts
+from roost.proplet.adapters.data.readers import DatasetReaders
+from roost.proplet.errors import DataRefusedError
+from roost.proplet.guest import Stopper
+from roost.proplet.guest.derived_cache import DerivedCache
+from roost.proplet.guest.persistent_storage import PersistentStorage
+from roost.proplet.runtimes.program.layers import LayerStore
+from roost.proplet.runtimes.program.workspace import program_home
+from roost.site.device import dataset_removal
+
+from tests.proplet.programs import run_request
+from tests.support.package_index import write_files
+
+pytestmark = pytest.mark.system
+REMOVE = ("data", "remove", "cohort", "--yes")
+
+
+def use_dataset(root: Path, name: str) -> None:
+    """Store a dataset, and its name in each place where a task or a collector leaves data."""
+    data, state = root / "data", root / "state"
+    hidden = (f".{name}.history/1.rows", f".{name}.collection/inbox.db", f"{name}.sidecar.json")
+    write_files(data, dict.fromkeys((f"{name}/a/x.csv", f"{name}.mapping.json", *hidden), name))
+    mounts, storage = {name: (data / name).resolve()}, PersistentStorage(state / "kept", int, 9999)
+    storage.sweep()
+    with storage.checkout(guest_digest(), mounts) as copy:
+        write_files(copy.folder, {"rows": name})
+        copy.succeeded = True
+    with DerivedCache(state / "derived", int).open("guest", mounts) as cache:
+        write_files(cache, {"bins": name})
+    run = run_request(root, task_id="study:0001:north", mounts=mounts)
+    with LayerStore(state / "programs/layers", 10).use("0" * 64, "study", run) as layer:
+        write_files(layer.folder, {"project/best.pt": name})
+    write_files(program_home(state / "programs", "count", mounts), {"notes": name})
+
+
+def count_files(root: Path, content: str) -> int:
+    files = (path for path in root.rglob("*") if path.is_file())
+    return sum(path.read_bytes() == content.encode() for path in files)
+
+
+@pytest.fixture
+def root(device, roost) -> Path:
+    for name in ("cohort", "visits"):
+        use_dataset(device.root / "device", name)
+    allow = ("data", "allow", "--dataset", "cohort", "--on", "clinic", "--epsilon", "3")
+    assert roost(*allow).code == 0
+    return device.root / "device"
+
+
+def test_removal_asks_first_and_spares_the_terms_and_other_datasets(roost, root):
+    """OWNER-020, OWNER-023."""
+    terms = (root / "data/mounts.toml").read_bytes()
+    asked = roost("data", "remove", "cohort")
+    assert (asked.code, count_files(root, "cohort")) == (2, 9)
+    assert "writable layer" in asked.err
+    assert roost(*REMOVE, "--note", "consent withdrawn").code == 0
+    assert (count_files(root, "cohort"), count_files(root, "visits")) == (0, 9)
+    assert not [*root.rglob("*removing*")]
+    assert (root / "data/mounts.toml").read_bytes() == terms
+    last = json.loads(roost("data", "history", "--json").out.splitlines()[-1])
+    assert (last["action"], last["subject"], last["note"]) == (
+        "removed", "cohort", "consent withdrawn"
+    )  # fmt: skip
+    assert "has no dataset 'cohort'; it has: visits" in roost(*REMOVE).err
+
+
+@pytest.mark.parametrize("name", ["mounts.toml", "visits.mapping.json", "..", ".cohort.history"])
+def test_other_files_are_no_datasets(roost, root, name):
+    before = set(root.rglob("*"))
+    assert roost("data", "remove", name, "--yes").code == 2
+    assert set(root.rglob("*")) == before
+
+
+def test_no_link_is_followed(roost, root, tmp_path):
+    """OWNER-022."""
+    own = write_files(tmp_path / "own", {"deep/scan": "mine"})
+    (root / "data/cohort/link").symlink_to(own)
+    (root / "data/.scans.history").symlink_to(own)
+    (root / "data/moved").symlink_to(own)
+    added = roost("data", "add", own, "--dataset", "scans", "--on", "clinic").out
+    advice = added.split("`")[1].split()
+    assert f"Your folder {own} stays" in roost(*advice[1:], "--yes").out
+    for name in ("moved", "cohort"):
+        assert roost("data", "remove", name, "--yes").code == 0
+    assert list(find_mounts(root / "data")) == ["visits"]
+    assert (own / "deep/scan").read_text() == "mine"
+
+
+def test_terms_are_not_lifted_from_another_name_for_the_files(roost, root, tmp_path):
+    """OWNER-023."""
+    own = write_files(tmp_path / "own", {"scans/1": "mine"})
+    roost("data", "add", own / "scans", "--dataset", "scans", "--on", "clinic")
+    roost("data", "add", own, "--dataset", "all", "--on", "clinic")
+    roost("data", "allow", "--dataset", "scans", "--on", "clinic")
+    assert "remove 'all' first" in roost("data", "remove", "scans", "--yes").err
+    assert [roost("data", "remove", name, "--yes").code for name in ("all", "scans")] == [0, 0]
+
+
+@pytest.mark.parametrize("function", ["rename", "unlink", "rmdir"])
+def test_the_same_command_finishes_an_interrupted_removal(roost, root, monkeypatch, function):
+    """OWNER-024. Each attempt gets one step further than the last."""
+    original, calls = getattr(os, function), []
+
+    def crash_at_second_call(*args, **options):
+        calls.append(args)
+        if len(calls) == 2:
+            raise OSError(5, "Input/output error", "disk")
+        return original(*args, **options)
+
+    monkeypatch.setattr(os, function, crash_at_second_call)
+    monkeypatch.setattr(dataset_removal, "lock_for_edit", nullcontext)
+    for _ in range(200):
+        calls.clear()
+        if (result := roost(*REMOVE)).code == 0:
+            break
+        assert "repeat this command" in result.err
+        assert (root / "data/cohort/a/x.csv").exists() == (root / "data/cohort").exists()
+    assert (result.code, count_files(root, "cohort"), count_files(root, "visits")) == (0, 0, 9)
+
+
+def test_a_removed_datasets_readers_are_stopped_and_cannot_start(tmp_path):
+    """OWNER-021."""
+    (tmp_path / "cohort").mkdir()
+    readers, reader, other = DatasetReaders(tmp_path), Stopper(), Stopper()
+
+    def remove_while_reading():
+        with readers.reading((), other), readers.reading(["cohort"], reader):
+            assert (readers.stop("cohort", 0), reader.stopped) == (True, False)  # It still exists.
+            (tmp_path / "cohort").rmdir()
+            assert not readers.stop("cohort", 0)
+
+    with pytest.raises(DataRefusedError, match="owner removed the dataset 'cohort'"):
+        remove_while_reading()
+    assert (reader.stopped, other.stopped) == (True, False)
+    with pytest.raises(DataRefusedError), readers.reading(["cohort"], Stopper()):
+        pass
