@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -22,6 +23,7 @@ from roost.site.team_context import shared_site_login, team_context
 
 if TYPE_CHECKING:
     from roost.client.mqtt.connection import BrokerConnection
+    from roost.site.device.local_proplets import LocalProplet
 
 
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -37,6 +39,35 @@ class CommandContext(SiteContext):
 
     out: CommandOutput
     local_state: StateDir | None = None
+
+    @contextmanager
+    def connect(self) -> Iterator[BrokerConnection]:
+        """Connect to the broker, but never displace a proplet whose settings a shell has loaded."""
+        device = None
+        if not self.broker and "ROOST_PROPLET_ID" in os.environ:
+            from roost.site.device.device_login import find_device_in_environment  # noqa: PLC0415 - slow to import
+
+            device = find_device_in_environment()
+        with self.connect_to_read(device) if device else super().connect() as connection:
+            yield connection
+
+    def connect_to_read(
+        self, device: LocalProplet | None = None
+    ) -> AbstractContextManager[BrokerConnection]:
+        """Connect to read models, as an enrolled device if nothing else is configured.
+
+        Args:
+            device: The device that the command line selects; None for the one enrolled by default.
+        """
+        from roost.site.device.device_login import find_device_login  # noqa: PLC0415 - slow to import
+
+        if (login := find_device_login(self.state, self.broker, device)) is None:
+            if device and device.settings and not (self.broker or "ROOST_BROKER" in os.environ):
+                self.out.note(f"using the site in {self.state.root}, not {device.name}'s login")
+            return self.connect()
+        from roost.site.device.device_connection import connect_as_device  # noqa: PLC0415 - as above
+
+        return connect_as_device(login, self.timeout_s)
 
     @contextmanager
     def hint_on_interrupt(self, watch: str, stop: str | None) -> Iterator[None]:

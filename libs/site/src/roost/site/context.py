@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,6 @@ from roost.site.state_dir import StateDir
 
 if TYPE_CHECKING:
     from roost.client.mqtt.connection import BrokerConnection
-    from roost.site.device.local_proplets import LocalProplet
 
 _LOOKUP_TIMEOUT_S = 5.0
 
@@ -75,34 +74,8 @@ class SiteContext:
         from roost.client.mqtt.connection import BrokerConnection, silence_logs  # noqa: PLC0415 - only where one is needed
 
         silence_logs()
-        if not self.broker and "ROOST_PROPLET_ID" in os.environ:
-            # In a shell with a device's settings, a login would displace the device's proplet.
-            from roost.site.device.device_login import find_device_in_environment  # noqa: PLC0415 - as above
-
-            if device := find_device_in_environment():
-                with self.connect_to_read(device) as connection:
-                    yield connection
-                return
         if not self.broker:
             require_compose_broker(self.state)
         with BrokerConnection.connect(self.broker_url) as connection:
             connection.on_transfer = TransferDisplay(self.out)
             yield connection
-
-    def connect_to_read(
-        self, device: LocalProplet | None = None
-    ) -> AbstractContextManager[BrokerConnection]:
-        """Connect to read models, as an enrolled device if nothing else is configured.
-
-        Args:
-            device: The device that the command line selects; None for the one enrolled by default.
-        """
-        from roost.site.device.device_login import find_device_login  # noqa: PLC0415 - slow to import
-
-        if (login := find_device_login(self.state, self.broker, device)) is None:
-            if device and device.settings and not (self.broker or "ROOST_BROKER" in os.environ):
-                self.out.note(f"using the site in {self.state.root}, not {device.name}'s login")
-            return self.connect()
-        from roost.site.device.device_connection import connect_as_device  # noqa: PLC0415 - as above
-
-        return connect_as_device(login, self.timeout_s)

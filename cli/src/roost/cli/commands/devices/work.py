@@ -31,8 +31,6 @@ from roost.site.state_dir import lock_holder_pid
 
 _INVITATION_PREFIX = "roost-join:"
 _NOT_AUTHORIZED = "Not authorized"
-# Allows COMMAND. It is rewritten on every start, so that no permission outlives the run.
-_COMMAND_FILE = "work.toml"
 
 
 @click.command("work")
@@ -124,8 +122,8 @@ def work(  # noqa: PLR0913 - one for each option
         )
     from roost.cli.device.foreground_proplet import run_proplet  # noqa: PLC0415 - not for --help
 
-    command_file = device.root / _COMMAND_FILE
-    command_file.unlink(missing_ok=True)
+    command_file = device.root / allowed_programs.WORK_FILE_NAME
+    allowed_programs.delete_programs_file(command_file)
     if name is not None and entry is not None:
         allowed_programs.allow_program(command_file, name, entry)
     report_limitations(call.out, device.state, runs_programs=not command)

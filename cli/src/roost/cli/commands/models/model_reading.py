@@ -9,10 +9,11 @@ from roost.cli.model_selection import ModelSelection, model_argument
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
+from roost.client.model_pull import pull_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.device_rows import Row
 from roost.client.state.queries import model_index
-from roost.client.version_download import pull_version, temporary_download
+from roost.client.version_download import temporary_download
 from roost.client.version_selection import select_version
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.privacy import format_epsilon

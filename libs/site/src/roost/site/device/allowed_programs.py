@@ -40,6 +40,8 @@ from roost.site.state_dir import StateDir
 from roost.site.supervision import Systemd, find_supervisor
 from roost.wire.message import summarize_validation_error
 
+WORK_FILE_NAME = "work.toml"
+"""The file that allows the command of `roost work`. Every start rewrites it."""
 _PROBE_S = 60.0
 # Prints the paths in which a Python interpreter looks for packages.
 _PROBE = """
@@ -244,6 +246,16 @@ def forbid_program(file: Path, name: str, note: str | None = None) -> bool:
     with noting(note):
         _edit(file, lambda document: document["program"].pop(name, None))
     return True
+
+
+def delete_programs_file(file: Path) -> None:
+    """Delete an allowed-programs file, even an invalid one, and record what it allowed."""
+    with lock_for_edit(file) as target:
+        before: Settings = {}
+        with suppress(UsageError):
+            before = read_settings(target)
+        record_change(target, before, {})
+        file.unlink(missing_ok=True)
 
 
 def read_settings(file: Path) -> Settings:

@@ -61,8 +61,8 @@ def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
     """Return what `remove_dataset` would delete now.
 
     Raises:
-        UsageError: If the device stores nothing of the dataset, or the removal would lift its
-            terms from another dataset with the same files.
+        UsageError: If the device stores nothing of the dataset, it contains a mount point, or the
+            removal would lift its terms from another dataset with the same files.
     """
     folder = proplet.data / require_id("dataset", dataset)
     with _as_usage_error(dataset):
@@ -71,6 +71,8 @@ def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
         if not own and all(item.is_guess for item in derived):
             names = ", ".join(find_mounts(proplet.data)) or "none"
             raise UsageError(f"{proplet.name} has no dataset {dataset!r}; it has: {names}")
+        if not folder.is_symlink() and (mounted := _find_mounted_folder(folder)):
+            raise UsageError(f"{mounted} is another file system; unmount it, and try again")
         has_terms = any(grant.mount == dataset for grant in read_rules(proplet.rules))
         if has_terms:
             _refuse_if_aliased(proplet, dataset)
@@ -207,8 +209,6 @@ def _stop_collector(files: CollectionFiles) -> None:
 def _hide(folder: Path, trash: Path) -> None:
     """Make a dataset unavailable to new tasks, durably and in one step."""
     if folder.is_symlink() or folder.is_dir():
-        if not folder.is_symlink() and (mounted := _find_mounted_folder(folder)):
-            raise UsageError(f"{mounted} is another file system; unmount it, and try again")
         folder.rename(Path(mkdtemp(dir=trash), "item"))
         sync(folder.parent)
 

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from roost.client.model_pull import pull_version
 from roost.client.state.queries import model_index
-from roost.client.version_download import pull_version
 from roost.client.version_selection import select_version
 from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.site.device.device_connection import connect_as_device

@@ -121,7 +121,8 @@ def _read_decisions(proplet: LocalProplet) -> Iterator[Decision]:
         proplet.rules: mount_rules.read_settings,
         proplet.rules.with_name(LOCAL_BROKER_FILE_NAME): local_broker.read_settings,
     }
-    for file in proplet.programs:
+    work = [proplet.state.parent / allowed_programs.WORK_FILE_NAME] if proplet.settings else []
+    for file in (*proplet.programs, *work):
         readers[file] = allowed_programs.read_settings
         readers[file.with_name(HTTP_GRANTS_FILE_NAME)] = http_grants.read_settings
     files = {file.resolve(): read for file, read in readers.items()}

@@ -169,7 +169,8 @@ class DeviceProjects:
 
     def describe(self, decisions: Decisions, before: Decisions | None = None) -> Settings:
         """Return decisions as settings for the history; `before` is what they replace, if known."""
-        with _as_usage_error():
+        records = {}
+        with suppress(ProjectError):  # A damaged file must not prevent a withdrawal.
             records = self.store.records()
         allowed = self.find_once_allowed() | {
             digest
