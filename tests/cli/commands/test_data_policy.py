@@ -316,3 +316,7 @@ def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str)
     assert (trees.images <= statistics.images, statistics.requesters) == (True, ("ben",))
     assert "# ours" in rules.read_text()
     assert "no device is enrolled" in roost("data", "policy", "--dir", "typo").err
+    (device / "data/cohort").mkdir()
+    for line in (blocks["remove a dataset"] + blocks["decision history"]).splitlines():
+        assert roost(*shlex.split(line)[1:], "--dir", device).code == 0
+    assert "the study has ended" in Path("record.csv").read_text("utf-8")
