@@ -53,7 +53,7 @@ class _Device:
 
     def wait(self, seconds, **state):
         self.now += seconds
-        healthy = {"is_connected": True, "is_refused": False, "is_stalled": False}
+        healthy = {"is_connected": True, "is_stalled": False}
         self.watch.check(self.assembler, **healthy | state)
 
     def feed(self, count, step_s=60, key="flow", label_offset=0):
@@ -136,7 +136,7 @@ def test_only_the_broker_s_outage_leaves_without_the_owner_s_consent(device):
     summed = DataAccessGrant("pump", frozenset({"*"}), (), sum_of=3)
     assert device.report(MountRules((summed,))) == device.report(MountRules(broken="typo")) == []
     device.broker.write_text('url = "mqtt://127.0.0.1:1"\n')
-    device.wait(5, is_connected=False, is_refused=True, is_stalled=True)
+    device.wait(5, is_connected=False, is_stalled=True)
     assert device.report() == []
     device.wait(5, is_connected=False)
     assert (device.report(), device.report(is_down=False)) == ([("local_broker_down",)], [])

@@ -118,13 +118,13 @@ def test_an_edit_takes_effect_or_is_refused_with_the_fix(files):
     assert [*table(files).column("door")][-1] == "AJAR"
 
     with editing(files) as samples:
-        del samples["inputs"]["door"]
+        samples["inputs"]["gate"] = samples["inputs"].pop("door") | {"topic": "room/door"}
     problem = run(files, minutes(31, 1)).problem
     assert "stays in effect: the table 'room' also has the input 'door'" in problem
     assert table(files).rows == 32
     shutil.rmtree(files.folder)
     assert run(files, minutes(32, 30)).problem == ""
-    assert [*table(files).columns] == ["heat", "busy"]
+    assert [*table(files).columns] == ["heat", "gate", "busy"]
 
     mapping_file(files.folder).write_text("{")
     assert "correct it" in run(files).problem
@@ -139,7 +139,7 @@ def test_options_change_the_declaration_or_are_refused(files):
         return load_declaration(files.folder)
 
     for options, text in (
-        ({"leave_out": ["door"]}, "another --dataset"),
+        ({"inputs": ["lux"]}, "matches nothing; choose from door, heat"),
         ({"predict": "number"}, "predicts classes"),
         ({"label": "other"}, "omit --label"),
         ({"anomalies": True}, "omit --anomalies"),
@@ -266,7 +266,7 @@ def test_a_label_is_no_input_before_its_own_collection_has_a_declaration(files):
 def test_a_deleted_table_is_not_rebuilt_with_the_columns_before_an_edit(files):
     run(files, minutes(0, 30))
     with editing(files) as samples:
-        samples["inputs"]["warmth"] = samples["inputs"].pop("heat")
+        samples["inputs"]["warmth"] = samples["inputs"]["heat"]
     with closing(Inbox.open(files.inbox)) as inbox:
         intake, ended = Intake(files.folder, DECLARED, inbox, 0), threading.Event()
         for message in minutes(30, 35):
@@ -279,7 +279,7 @@ def test_a_deleted_table_is_not_rebuilt_with_the_columns_before_an_edit(files):
         create_collector(files, DECLARED, inbox, load_declaration(files.folder)).append()
         assert run(files, minutes(65, 32)).problem == ""
         assert inbox.counts() == {"stored": 32, "pending": 0, "rejected": 35}
-    assert {*table(files).columns} == {"door", "warmth", "busy"}
+    assert {*table(files).columns} == {"door", "heat", "warmth", "busy"}
 
 
 def test_the_first_table_does_not_wait_for_the_interval(files):

@@ -356,7 +356,9 @@ def test_an_edit_keeps_the_waiting_samples_that_still_fit():
     feed.send("state", "a", 800)
     feed.send("heat", 2, 801)
     edited = feed.assembler.with_declaration(declare(inputs={"heat": INPUTS["heat"]}))
-    assert (feed.labeled, edited.waiting, edited.counts["unlabeled"]) == ([(1, "a")], 0, 1)
+    assert (feed.labeled, edited.waiting, edited.counts["unlabeled"]) == ([(1, "a")], 1, 0)
+    added = edited.with_declaration(declare())
+    assert (added.waiting, added.counts["unlabeled"]) == (0, 1)
 
 
 @pytest.mark.parametrize(

@@ -40,9 +40,9 @@ def shapes(n):
             {"end_device_ids": {"device_id": "a"}, "correlation_ids": [f"gs:{n}"]}
             | {"received_at": f"{iso[:19]}.123456789Z", "f_port": 5, "f_cnt": n + n // 9}
             | {"frm_payload": f"AQ{n}", "rx_metadata": [{"rssi": -n % 30}]}
-            | {"data": {"co2": co2, "busy": int(is_on)}},
+            | {"decoded_payload": {"co2": co2, "busy": int(is_on)}},
             "busy",
-            ["data.co2"],
+            ["decoded_payload.co2"],
         ),
         "unnamed": (
             {"a": 1000 * time, "b": 5 * n, "c": f"x{n}", "heat": str(heat), "busy": str(n % 2)},
@@ -100,7 +100,7 @@ def test_requests_to_a_model_are_a_source_only_without_other_sensors():
     requests = [message("room/readings", {"co2": n % 9}, 60 * n) for n in range(40)]
     request = ProposalRequest("room/#", "busy", requests="room/readings")
     assert [*propose([*room(), *requests], request).declaration.inputs] == ["co2", "door", "heat"]
-    labels = [message("room/busy", "ON")]
+    labels = [message("room/busy", "ON", retained=True)]
     assert propose([*requests, *labels], request).declaration.trigger == "room/readings"
 
 
@@ -132,7 +132,8 @@ def test_a_label_can_have_a_range():
 
 def room(minutes=40):
     """Yield one value per topic, starting in the middle of a round of messages."""
-    yield message("room/door", "OFF", retained=True)
+    yield message("room/door", "OFF")
+    yield message("room/target", "21", retained=True)
     yield message("room/LWT", "Online", retained=True)
     for n in range(minutes):
         yield message("room/co2", str(400 + n % 9), 60 * n)
@@ -149,7 +150,7 @@ def test_one_value_per_topic_and_a_late_label(label):
     request = ProposalRequest("room/#", label, publish="room/readings")
     declaration, left_out = propose([*room()], request)
     assert (declaration.trigger, declaration.publish) == ("room/co2", "room/readings")
-    assert left_out == {"LWT": "metadata", "uptime": "a counter"}
+    assert left_out == {"LWT": "metadata", "target": "only retained", "uptime": "a counter"}
     samples = assemble(declaration, room())
     assert (len(samples), samples[-1].label) == (40, "OFF")
     assert samples[-1].values == {"co2": 403, "door": "OFF", "heat": 22}
@@ -201,7 +202,9 @@ def test_the_labels_of_other_collections_are_not_inputs():
 
 def test_a_forecast_accepts_a_unique_component_of_a_name():
     declaration, _ = propose([*meter()], ProposalRequest("pump/#", forecast="temperature"))
-    assert declaration.label.input == "meter.DS18B20.Temperature"
+    assert declaration.label.input == "DS18B20.Temperature"
+    released = ProposalRequest("pump/#", forecast="meter.DS18B20.Temperature")
+    assert propose([*meter()], released).declaration == declaration
     with pytest.raises(TableError, match="--forecast names 'v'"):
         propose([*meter()], ProposalRequest("pump/#", forecast="v"))
 
@@ -263,5 +266,6 @@ def test_an_option_that_fits_no_message_is_reported(options, text):
 @pytest.mark.parametrize("is_json", [True, False])
 def test_a_number_beside_the_label_does_not_displace_other_sensors(is_json):
     air = [message("p/air", {"co2": n % 9} if is_json else n % 9, n) for n in range(30)]
-    declaration, _ = propose([*air, *rows()], ProposalRequest("p/#", "state"))
-    assert (declaration.topics, declaration.trigger) == (["p/air", "p/labeled"], "p/labeled")
+    messages = [entry for pair in zip(air, rows(), strict=True) for entry in pair]
+    declaration, _ = propose(messages, ProposalRequest("p/#", "state"))
+    assert (declaration.topics, declaration.trigger) == (["p/air", "p/labeled"], "p/air")

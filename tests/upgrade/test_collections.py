@@ -42,6 +42,20 @@ def test_an_interrupted_collection_resumes(tmp_path):
         assert inbox.counts() == {"stored": 35, "pending": 0, "rejected": 2}
 
 
+def test_zones_wildcards_and_observations_resume(tmp_path):
+    """TABLE-058, TABLE-059. The recording has seen two sensors, and a clock that is ahead."""
+    recorded = Path(__file__).parent / "samples/2"
+    shutil.copy(recorded / "room.mapping.json", tmp_path)
+    with closing(sqlite3.connect(tmp_path / "inbox.db")) as db:
+        db.executescript((recorded / "inbox.sql").read_text())
+    with closing(Inbox.open(tmp_path / "inbox.db")) as inbox:
+        intake = Intake(tmp_path / "room", CollectionDeclaration(topic="room/#"), inbox, 0)
+    assert [problem.code for problem in intake.find_problems()] == [
+        "clocks_disagree",
+        "sensors_ambiguous",
+    ]
+
+
 def test_waiting_samples_and_held_values_resume(tmp_path):
     """TABLE-055. One sample is in the checkpoint, and one in the journal."""
     recorded = Path(__file__).parent / "samples/1"

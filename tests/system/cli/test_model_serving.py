@@ -257,7 +257,7 @@ def test_the_guides_declaration_is_followed_and_its_edits_are_checked(site):
     wait_until(lambda: status()["stored"] == 30)
 
     stored = file.read_text()
-    file.write_text(stored.replace('"light": {', '"lux": {'))
+    file.write_text(stored.replace('"light": {', '"lux": {').replace("office/lux", "hall/lux"))
     assert "also has the input 'light'" in status()["problem"]
     file.write_text(stored.replace("3600", "60"))
     wait_until(lambda: status()["declaration"]["inputs"]["light"]["hold_s"] == 60)

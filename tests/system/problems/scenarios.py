@@ -132,7 +132,17 @@ def _add_collection_fault(code):
     )
 
 
-for _code in ("input_missing", "labels_unmatched", "declaration_refused", "collection_stalled"):
+for _code in (
+    "input_missing",
+    "labels_unmatched",
+    "declaration_refused",
+    "collection_stalled",
+    "labels_missing",
+    "clocks_disagree",
+    "sensors_ambiguous",
+    "inputs_unchosen",
+    "free_text_input",
+):
     _add_collection_fault(_code)
 
 

@@ -21,16 +21,20 @@ from roost.proplet.adapters.data.rules_file import LOCAL_BROKER_FILE_NAME
 from roost.proplet.adapters.sidecars import sidecar_log
 from roost.proplet.adapters.streams.local_broker_file import read_declaration
 from roost.proplet.core.data_grants import InvalidRulesError
+from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.stream_topics import LOCAL_PREFIX
 from roost.site.collection.declaration import (
     CollectionDeclaration,
     CollectionFiles,
     CollectionStatus,
 )
+from roost.site.collection.feed_problems import format_command
 from roost.site.collection.intake import REFUSED, review_declaration
+from roost.site.collection.local_problems import find_local_problems
 from roost.site.collection.lost_sessions import LostSessions
-from roost.site.collection.options import apply_to_dataset
+from roost.site.collection.options import apply_to_dataset, continue_options
 from roost.site.collection.sample_status import SampleStatus
+from roost.site.collection.serving_access import find_access_command
 from roost.site.collection.sync import merge_log
 from roost.site.device import local_proplets, mount_rules
 from roost.site.device.offered_folders import refuse_if_offered
@@ -39,12 +43,18 @@ from roost.tables.appending.appender import drop_newest_rows
 from roost.tables.appending.versions import has_data
 from roost.tables.collecting.collector import DEFAULT_MAX_ROWS, MIN_FIRST_READINGS
 from roost.tables.collecting.declaration_file import load_declaration
+from roost.tables.collecting.first_messages import MIN_MESSAGES
 from roost.tables.collecting.inbox import Inbox
-from roost.tables.collecting.proposal import MIN_MESSAGES
 from roost.tables.mappings.stored_mapping import mapping_file
 from roost.tables.series_rows import DEFAULT_FORECAST_WINDOW
 
 START_TIMEOUT_S: Final = 15.0
+_IN_STATUS: Final = (
+    ProblemCode.LOCAL_BROKER_DOWN,
+    ProblemCode.DECLARATION_REFUSED,
+    ProblemCode.COLLECTION_STALLED,
+)
+"""The problems that the status explains in its own words."""
 _POLL_S: Final = 0.1
 _QUIET_S: Final = 1.5
 _PROPOSAL_TIMEOUT_S: Final = 40.0
@@ -54,8 +64,9 @@ _PROPOSAL_TIMEOUT_S: Final = 40.0
     "collect",
     cls=SectionedCommand,
     sections={
-        "Collection": "--dataset --on --dir --interval --rejected --stop",
-        "Samples": "--label --predict --forecast --horizon --anomalies --window --leave-out",
+        "Collection": "--dataset --on --dir --interval --rejected --stop --resume",
+        "Samples": "--label --predict --forecast --horizon --anomalies --window --inputs "
+        "--leave-out",
         "Table": "--range --max-rows --drop-last",
     },
 )
@@ -87,6 +98,12 @@ _PROPOSAL_TIMEOUT_S: Final = 40.0
     type=click.Choice(["classes", "number"]),
     show_default="guessed from the label",
     help="Problem type of a new dataset: classification or regression.",
+)
+@click.option(
+    "--inputs",
+    metavar="COLUMN,...",
+    show_default="the numbers and states that arrive",
+    help="Keys or topics that are the inputs. NAME=COLUMN renames one.",
 )
 @click.option(
     "--leave-out",
@@ -123,6 +140,7 @@ _PROPOSAL_TIMEOUT_S: Final = 40.0
 )
 @click.option("--rejected", is_flag=True, help="List the recently rejected readings.")
 @click.option("--stop", is_flag=True, help="Stop collecting, and keep the dataset.")
+@click.option("--resume", is_flag=True, help="Continue after --stop, with the same options.")
 @with_local_options
 def collect(
     call: CommandContext,
@@ -139,13 +157,12 @@ def collect(
     TOPIC is a filter on the broker of `roost data local-broker`. The key `samples` of
     DATASET.mapping.json declares how its messages become samples; without it, a declaration is
     proposed from the first messages. The proplet keeps collecting, also after a reboot, and passes
-    the same samples to a served model. Without TOPIC, show the status and the declaration.
+    the same samples to a served model. Without TOPIC, show the status and the declaration, or
+    apply the options to the existing collection.
     """
-    drop_last = options.pop("drop_last")
-    given = {k: v for k, v in options.items() if v not in (None, ()) and v is not False}
-    if sum(goal in given for goal in ("label", "forecast", "anomalies")) > 1:
-        raise UsageError("specify only one of --label, --forecast and --anomalies")
-    if given and (stop or rejected or drop_last or "topic" not in given):
+    drop_last, resume = options.pop("drop_last"), options.pop("resume")
+    given = _parse_options(options)
+    if (given or resume) and (stop or rejected or drop_last):
         raise UsageError(
             "specify either TOPIC with its options, or --stop, or --rejected, or --drop-last"
         )
@@ -153,9 +170,10 @@ def collect(
     files = CollectionFiles(device.data / require_id("dataset", dataset))
     try:
         is_new = not (files.declaration.exists() or files.inbox.exists())
-        if is_new and not (given or stop or rejected or drop_last):
-            samples = load_declaration(files.folder)
-            given = {"topic": samples.topics[0]} if samples else {}
+        is_starting = is_new and not (stop or rejected or drop_last)
+        if "topic" not in given and (given or resume or is_starting):
+            given = continue_options(files, given)
+            is_new = not given
         if given:
             _declare(call, device, files, given)
         elif is_new:
@@ -167,10 +185,46 @@ def collect(
         if drop_last is not None:
             _drop_rows(call, files.folder, drop_last)
         _show(call, files, lists_rejected=rejected)
+        if not rejected:
+            selection = ["--dir", str(folder)] if folder else ["--on", proplet] if proplet else []
+            _advise_on_serving(call, device, files, selection)
     except BrokenPipeError:  # The reader of the output has exited, as `head` does.
         raise
     except (OSError, TableError) as error:
         raise UsageError(f"cannot collect into {dataset!r}: {error}") from error
+
+
+def _parse_options(options: dict[str, Any]) -> dict[str, Any]:
+    """Return the options that were given, as fields of a `CollectionDeclaration`."""
+    given = {k: v for k, v in options.items() if v not in (None, ()) and v is not False}
+    if sum(goal in given for goal in ("label", "forecast", "anomalies")) > 1:
+        raise UsageError("specify only one of --label, --forecast and --anomalies")
+    parsed = dict(given)
+    if "ranges" in given:
+        ranges = parse_key_values("--range", given["ranges"])
+        parsed["ranges"] = {column: _parse_range(text) for column, text in ranges.items()}
+    if "inputs" in given:
+        parsed["inputs"] = [name.strip() for name in given["inputs"].split(",")]
+        if not all(all(name.split("=")) for name in parsed["inputs"]):
+            raise UsageError("--inputs must be a list such as co2,heat=SCD40.Temperature")
+    return parsed
+
+
+def _advise_on_serving(
+    call: CommandContext,
+    device: local_proplets.LocalProplet,
+    files: CollectionFiles,
+    selection: list[str],
+) -> None:
+    with suppress(TableError, InvalidRulesError):  # The status reports it.
+        samples = load_declaration(files.folder)
+        broker = read_declaration(device.rules.with_name(LOCAL_BROKER_FILE_NAME))
+        if not (broker and samples and samples.publish and files.declaration.exists()):
+            return
+        if command := find_access_command(broker, samples.publish, files.folder.name, selection):
+            call.out.note(
+                f"a served model may not read {samples.publish}; to allow that: {command}"
+            )
 
 
 def _finish(call: CommandContext, files: CollectionFiles, *, is_stopping: bool) -> None:
@@ -183,6 +237,8 @@ def _finish(call: CommandContext, files: CollectionFiles, *, is_stopping: bool) 
             "them until you fix that, and repeat `roost data collect --stop`"
         )
     if is_stopping:
+        with suppress(OSError):
+            files.declaration.replace(files.stopped)
         files.declaration.unlink(missing_ok=True)
         _warn_if_served(call, files)
 
@@ -233,8 +289,6 @@ def _declare(
     name = files.folder.name
     refuse_if_offered(files.folder)
     fields["topic"] = fields["topic"].removeprefix(LOCAL_PREFIX)
-    ranges = parse_key_values("--range", fields.get("ranges", ()))
-    fields["ranges"] = {column: _parse_range(text) for column, text in ranges.items()}
     if "horizon" in fields and fields.keys() & {"label", "anomalies"}:
         raise UsageError("--horizon needs --forecast COLUMN")
     if "predict" in fields and fields.keys() & {"forecast", "anomalies"}:
@@ -321,12 +375,20 @@ def _show(call: CommandContext, files: CollectionFiles, *, lists_rejected: bool)
     # The sidecar may not have noticed an edit, or its correction, yet.
     problems = [review.problem, status.problem * (not status.problem.startswith(REFUSED))]
     problem = "\n".join(filter(None, problems))
+    found = find_local_problems(files.folder)
+    further = [
+        f"{p.fix}." if p.text in problem else f"problem: {p.text}. {p.fix}."
+        for p in found
+        if p.code not in _IN_STATUS
+    ]
     state = "collecting" if status.is_subscribed else "waiting to collect"
     lines = [
         f"{state} {declared.topic} into {name!r}" if declared else f"not collecting into {name!r}",
         "readings: " + ", ".join(f"{count} {outcome}" for outcome, count in counts.items()),
         *lost.to_lines(),
         problem,
+        *further,
+        "" if declared else f"to collect again, run `{format_command(files.folder, '--resume')}`",
     ]
     if declared and not has_data(files.folder):
         lines.append(
@@ -339,12 +401,12 @@ def _show(call: CommandContext, files: CollectionFiles, *, lists_rejected: bool)
     if review.declaration != samples.declaration:
         lines.append(f"{mapping_file(files.folder)} takes effect when the collector next starts")
     lines += samples.to_lines(mapping_file(files.folder))
-    if declared and not (review.declaration or has_data(files.folder)):
+    if declared and not (review.declaration or found or has_data(files.folder)):
         lines.append(
-            f"a declaration is proposed once a topic has {MIN_MESSAGES} messages "
+            f"a declaration is proposed once a sensor has sent {MIN_MESSAGES} messages "
             f"({samples.first_messages} on all topics so far); repeat this without TOPIC to see it"
         )
-    fields = {"dataset": name, "topic": declared and declared.topic, **counts}
-    fields |= {"lost_sessions": lost.count}
+    fields: dict[str, Any] = {"dataset": name, "topic": declared and declared.topic, **counts}
+    fields |= {"lost_sessions": lost.count, "problems": [entry._asdict() for entry in found]}
     fields |= {"collecting": status.is_subscribed, "problem": problem or None, **samples.to_json()}
     call.out.result(fields, "\n".join(filter(None, lines)))

@@ -60,7 +60,8 @@ def describe_disagreements(
             "the model does not use these columns, because too few devices have them: "
             f"{abbreviate_names(unused)}. If the other devices have them under other names, "
             "convert the values to the same units, then rename the columns and import the files "
-            "again with --replace"
+            "again with --replace. A device that collects the dataset keeps its rows with "
+            f"`roost data collect --dataset {dataset} --inputs NEW_NAME=OLD_NAME,...`"
         )
     if dropped := [f"{name!r} ({show(own)})" for name, own in reconciled.dropped.items()]:
         yield Notice.warning(

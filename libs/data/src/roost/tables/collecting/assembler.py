@@ -4,10 +4,14 @@ The assembler does no I/O and reads no clock, so the same events always give the
 """
 
 from collections import Counter
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from roost.tables.collecting.clock_watch import ARRIVAL, ClockWatch, Stamp
+from roost.tables.collecting.column_changes import ColumnChanges, match_inputs
+from roost.tables.collecting.feed_watch import FeedWatch
 from roost.tables.collecting.message_values import (
     Message,
     as_number,
@@ -16,6 +20,7 @@ from roost.tables.collecting.message_values import (
     is_unavailable,
     parse_fields,
     parse_time,
+    stated_offset,
 )
 from roost.tables.collecting.sample_declaration import (
     InputSource,
@@ -25,9 +30,10 @@ from roost.tables.collecting.sample_declaration import (
     TopicLabel,
     Values,
 )
+from roost.tables.collecting.sensor_wildcards import WILDCARD, matches_pattern, patterns_overlap
+from roost.tables.collecting.time_zones import offset_of
 from roost.tables.collecting.waiting_samples import Period, Sample, WaitingSamples
 from roost.tables.diagnostics import TableError
-from roost.wire.topic import matches
 
 __all__ = ["Assembler", "Message", "Output", "Sample"]
 
@@ -50,6 +56,14 @@ class Output:
     ready: list[Sample] = field(default_factory=list)
     complete: list[Sample] = field(default_factory=list)
     refusal: str = ""
+
+
+class _Roles(NamedTuple):
+    """The inputs that a message supplies, and whether it is the trigger or a label."""
+
+    sources: dict[str, InputSource]
+    is_trigger: bool
+    is_label: bool
 
 
 @dataclass
@@ -96,6 +110,8 @@ class Assembler:
         matched_labels: Likewise, the number of labels that found a waiting sample.
         full_windows: Likewise, the readings that ended `readings_per_sample` consecutive ones.
         interrupted_windows: Likewise, the gaps that followed fewer consecutive readings.
+        watch: The observations of the feed's sensors, values and labels.
+        clocks: The observations of the topics' clocks.
     """
 
     def __init__(self, declaration: SampleDeclaration, state: dict[str, Any] | None = None) -> None:
@@ -104,9 +120,13 @@ class Assembler:
         self.counts = Counter[str](state["counts"] if state else {})
         self.readings = self.matched_labels = self.full_windows = self.interrupted_windows = 0
         self._progress = _Progress(**state["progress"]) if state else _Progress()
+        self.watch = FeedWatch(**(state or {}).get("watch", {}))
+        self.clocks = ClockWatch(**(state or {}).get("clocks", {}))
+        self._topic = ""
         self._queue = WaitingSamples(label, self.counts) if isinstance(label, TopicLabel) else None
         if self._queue and state and state["queue"]:
             self._queue.restore(state["queue"])
+        self._has_wildcards = any({*pattern} & {*"*+#"} for pattern in declaration.patterns)
         self._sources: dict[str, dict[str, InputSource]] = {}
         for name, source in declaration.inputs.items():
             self._sources.setdefault(source.topic, {})[name] = source
@@ -119,23 +139,36 @@ class Assembler:
     def state(self) -> dict[str, Any]:
         """Return the state as JSON values. Serialize it before the next event."""
         queue = self._queue and self._queue.state()
-        return {"progress": vars(self._progress), "queue": queue, "counts": dict(self.counts)}
+        state = {"progress": vars(self._progress), "queue": queue, "counts": dict(self.counts)}
+        return state | {"watch": vars(self.watch), "clocks": vars(self.clocks)}
 
     def with_declaration(self, new: SampleDeclaration) -> "Assembler":
         """Return an assembler for an edited declaration, with the state that is still valid."""
         old, state = self.declaration, self.state()
-        is_same_clock = old.time == new.time
-        held = {
-            name: entry
-            for name, entry in self._progress.held.items()
-            if name in new.inputs
-            and replace(old.inputs[name], hold_s=0) == replace(new.inputs[name], hold_s=0)
+        is_same_clock = (old.time, old.zone, old.zones) == (new.time, new.zone, new.zones)
+        names, changes = match_inputs(old, new), ColumnChanges.between(old, new)
+        unchanged = {
+            name: new_name
+            for name, new_name in names.items()
+            if _has_same_values(old.inputs[name], new.inputs[new_name])
         }
+        held = {unchanged[n]: entry for n, entry in self._progress.held.items() if n in unchanged}
         kept = replace(self._progress, held=held, due=None, run=[], length=0)
         state["progress"] = vars(kept if is_same_clock else _Progress())
-        if not (old.columns == new.columns and is_same_clock and isinstance(new.label, TopicLabel)):
-            state["queue"] = None
-            state["counts"]["unlabeled"] = self.counts["unlabeled"] + self.waiting
+        state["watch"], state["clocks"] = vars(self.watch.rename_inputs(unchanged)), {}
+        if queue := state["queue"]:
+            is_same_row = changes.apply(old.columns) == new.columns
+            is_kept = is_same_row and is_same_clock and isinstance(new.label, TopicLabel)
+            state["counts"]["unlabeled"] = self.counts["unlabeled"] + (
+                0 if is_kept else self.waiting
+            )
+            queue["samples"] = [
+                (deadline, sample._replace(values=changes.apply(sample.values)))
+                for deadline, sample in (queue["samples"] if is_kept else ())
+            ]
+            # A label that reports only changes may not be repeated for days.
+            is_same_state = old.time == new.time and old.label == new.label
+            state["queue"] = queue if is_kept or (is_same_state and queue["current"][0]) else None
         assembler = Assembler(new, state)
         if assembler._queue and self._queue:
             assembler._queue.postpone(assembler._queue.label.wait_s - self._queue.label.wait_s)
@@ -158,7 +191,9 @@ class Assembler:
         if not self.declaration.time:
             self._set_arrival(at)
             self._track_backlog(at, is_queued=False)
+            unlabeled = self.counts["unlabeled"]
             self._pass_time(at, output)
+            self.watch.record_outcomes(len(output.complete), self.counts["unlabeled"] - unlabeled)
         return output
 
     def resume(self, at: float) -> None:
@@ -172,18 +207,11 @@ class Assembler:
 
     def receive(self, message: Message) -> Output:
         """Handle a message. Those on undeclared topics change nothing."""
-        declaration, label, output = self.declaration, self.declaration.label, Output()
-        sources = {
-            name: source
-            for topic, group in self._sources.items()
-            if matches(topic, message.topic)
-            for name, source in group.items()
-        }
-        trigger = declaration.trigger
-        is_trigger = isinstance(trigger, str) and matches(trigger, message.topic)
-        is_label = isinstance(label, TopicLabel) and matches(label.topic, message.topic)
+        declaration, output, unlabeled = self.declaration, Output(), self.counts["unlabeled"]
+        sources, is_trigger, is_label = self._find_roles(message)
         if not (sources or is_trigger or is_label):
             return output
+        self._topic = message.topic
         self._set_arrival(message.at)
         if not (message.is_retained or declaration.time):
             self._track_backlog(message.at, is_queued=message.is_queued)
@@ -194,10 +222,78 @@ class Assembler:
                 if message.is_retained:
                     self._seed(sources, fields, now, is_label=is_label)
                 else:
+                    self._watch_clock(message, fields, _Roles(sources, is_trigger, is_label))
                     self._handle(sources, fields, now, output, (is_trigger, is_label))
         except TableError as error:
             output.refusal = "" if message.is_retained else str(error)
+        self.watch.record_outcomes(len(output.complete), self.counts["unlabeled"] - unlabeled)
         return output
+
+    def _find_roles(self, message: Message) -> _Roles:
+        declaration, topic = self.declaration, message.topic
+        trigger, label = declaration.trigger, self._queue.label if self._queue else None
+        sources = {
+            name: source
+            for pattern, group in self._sources.items()
+            if matches_pattern(pattern, topic)
+            for name, source in group.items()
+        }
+        is_trigger = isinstance(trigger, str) and matches_pattern(trigger, topic)
+        is_label = label is not None and matches_pattern(label.topic, topic)
+        if not (self._has_wildcards and (sources or is_trigger or is_label)):
+            return _Roles(sources, is_trigger, is_label)
+        fields: dict[str, Any] = {}
+        with suppress(TableError):
+            fields = parse_fields(message.payload)
+
+        def accepts(user: str, pattern: str, hold_s: float, *, has_path: bool) -> bool:
+            """Return whether the message's sensor is the one that a `*` stands for (TABLE-058)."""
+            is_own = has_path and next(iter(self.watch.sensors.get(user, ())), topic) == topic
+            # Several machines can share an MQTT filter if no value outlasts its message.
+            is_shared = not hold_s and declaration.readings_per_sample == 1
+            is_one_sensor = WILDCARD in pattern or (pattern != topic and not is_shared)
+            if has_path and is_one_sensor and not message.is_retained:
+                is_own = self.watch.record_sensor(user, topic, message.at, hold_s)
+            return is_own or WILDCARD not in pattern
+
+        sources = {
+            name: source
+            for name, source in sources.items()
+            if accepts(f"input {name}", source.topic, source.hold_s, has_path=source.path in fields)
+        }
+        if label and is_label:
+            hold_s = label.wait_s if label.applies_to == "next" else 0.0
+            is_label = accepts("label", label.topic, hold_s, has_path=label.path in fields)
+        if is_trigger and isinstance(trigger, str) and WILDCARD in trigger:
+            lead = next((n for n, s in declaration.inputs.items() if s.topic == trigger), None)
+            is_trigger = lead in sources if lead else accepts("trigger", trigger, 0, has_path=True)
+        return _Roles(sources, is_trigger, is_label)
+
+    def _watch_clock(self, message: Message, fields: dict[str, Any], roles: _Roles) -> None:
+        """Record the time of a reading, or the time that a label names (TABLE-059)."""
+        label, is_reading = (
+            self._queue and self._queue.label,
+            bool(roles.sources or roles.is_trigger),
+        )
+        path = self.declaration.time if is_reading else label.time if label else ""
+        if not path and is_reading and label and label.time and not message.is_queued:
+            self.clocks.record(ARRIVAL, Stamp(message.at, message.at))
+        if path and not is_unavailable(fields.get(path)):
+            time, zone = self._read_time(fields, path), self.declaration.zone_of(message.topic)
+            stamp = Stamp(time, message.at, is_label=not is_reading)
+            if stated_offset(fields[path]) is None:
+                stamp = stamp._replace(zone=zone, offset_s=offset_of(zone, time))
+            self.clocks.record(message.topic, stamp)
+
+    def _read_time(self, fields: dict[str, Any], path: str) -> float:
+        """Return a time in the current message. Its topic's last delay resolves a repeated hour."""
+        skew_s = self.clocks.last_skew_s(self._topic)
+        near = (self._progress.arrival or 0.0) + (
+            self._progress.offset if skew_s is None else skew_s
+        )
+        if (time := parse_time(fields[path], self.declaration.zone_of(self._topic), near)) is None:
+            raise TableError(f"{path!r} must be an ISO 8601 or Unix time, got {fields[path]!r:.40}")
+        return time
 
     def _handle(
         self,
@@ -271,7 +367,7 @@ class Assembler:
         path = self.declaration.time
         if not path or is_unavailable(fields.get(path)):
             return max(0.0, message.at + self._progress.offset)
-        time = _read_time(fields, path)
+        time = self._read_time(fields, path)
         if is_reading and not message.is_retained:
             self._progress.offset = time - message.at
         return time
@@ -336,6 +432,7 @@ class Assembler:
         missing = [name for name, value in values.items() if value is None]
         self.counts.update(f"missing {name}" for name in missing)
         self.readings += 1
+        self.watch.record_reading(values)
         step = now - progress.times[-1] if progress.times else 0.0
         progress.times = [*progress.times[-1:], now]
         if self._queue and declaration.time and len(progress.times) > 1:
@@ -405,7 +502,7 @@ class Assembler:
         if (path := label.id or label.time) and fields.get(path) is None:
             raise TableError(f"the label lacks {path!r}, which names its sample")
         if path:
-            key = str(fields[path]) if label.id else _read_time(fields, path)
+            key = str(fields[path]) if label.id else self._read_time(fields, path)
         value = _read_value(label.name, label, fields[label.path])
         if label.delay_s and value is not None and self._period:
             self._queue.drop_delayed_label(self._period)
@@ -415,10 +512,11 @@ class Assembler:
             self.matched_labels += bool(labeled)
 
 
-def _read_time(fields: dict[str, Any], path: str) -> float:
-    if (time := parse_time(fields[path])) is None:
-        raise TableError(f"{path!r} must be an ISO 8601 or Unix time, got {fields[path]!r:.40}")
-    return time
+def _has_same_values(old: InputSource, new: InputSource) -> bool:
+    is_same_sensor = old.topic == new.topic or (
+        WILDCARD in new.topic and patterns_overlap(old.topic, new.topic)
+    )
+    return is_same_sensor and replace(old, topic=new.topic, hold_s=new.hold_s) == new
 
 
 def _read_value(

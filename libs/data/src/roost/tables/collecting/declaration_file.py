@@ -8,6 +8,7 @@ from roost.tables import folder as files
 from roost.tables.appending.appender import inspect_table
 from roost.tables.appending.settings import AppendSettings
 from roost.tables.appending.versions import has_data
+from roost.tables.collecting.column_changes import ColumnChanges
 from roost.tables.collecting.sample_declaration import SampleDeclaration
 from roost.tables.diagnostics import TableError
 from roost.tables.history import copy_owner
@@ -54,13 +55,18 @@ def save_declaration(folder: Path, declaration: SampleDeclaration) -> None:
 def explain_fixed_columns(folder: Path) -> str:
     """Return how an owner can collect other columns than those of a stored table."""
     return (
-        f"a table's columns are fixed, so collect into another --dataset, or delete {folder} and "
-        "train a new model"
+        f"stored rows cannot gain a column or change its type, so collect into another --dataset, "
+        f"or delete {folder} and train a new model"
     )
 
 
-def check_table(folder: Path, declaration: SampleDeclaration) -> None:
-    """Raise `TableError` if the dataset has a table with other columns than the declaration."""
+def check_table(
+    folder: Path, declaration: SampleDeclaration, current: SampleDeclaration | None = None
+) -> None:
+    """Raise `TableError` if the dataset has a table with other columns than the declaration.
+
+    The declaration may rename or drop the inputs of the `current` one.
+    """
     if not (declaration.store and has_data(folder)):
         return
     stored, (label, predict) = inspect_table(folder, AppendSettings()), declaration.label_column
@@ -68,10 +74,12 @@ def check_table(folder: Path, declaration: SampleDeclaration) -> None:
     if mapping.reference:  # Its dictionary checks each row.
         return
     kinds = {name: entry["kind"] for name, entry in stored.columns.items() if name != stored.label}
+    changes = ColumnChanges.between(current, declaration)
+    kinds, entries = changes.apply(kinds), changes.apply(stored.columns)
     kinds |= {mapping.id: "words"} if mapping.id else {}
     stored_predict = stored.description.get("output", {}).get("kind")
     differences = [
-        f"has the label {stored.label!r}, not {label!r}" * (stored.label != label),
+        f"has the label {stored.label!r}, not {label!r}" * (changes.rename(stored.label) != label),
         f"predicts {stored_predict}, not {predict}" * (stored_predict != predict),
         *(
             f"{verb} {quote_names(sorted(names))}"
@@ -89,7 +97,7 @@ def check_table(folder: Path, declaration: SampleDeclaration) -> None:
         *(
             f"has {name!r} in {stored_unit}, not {unit}"
             for name, unit in declaration.units.items()
-            if (stored_unit := stored.columns.get(name, {}).get("unit", unit)) != unit
+            if (stored_unit := entries.get(name, {}).get("unit", unit)) != unit
         ),
     ]
     if difference := next(filter(None, differences), ""):

@@ -24,6 +24,9 @@ def describe(declaration: SampleDeclaration, left_out: Mapping[str, str]) -> Ite
     shape = "a row" if declaration.window == 1 else f"a window of {declaration.window} readings"
     clock = f"the time in {declaration.time!r}" if declaration.time else "the time of arrival"
     yield f"sample: {shape} {when}, with {clock}"
+    if declaration.zone not in ("", "UTC") or declaration.zones:
+        exceptions = "".join(f"; {zone} on {topic}" for topic, zone in declaration.zones.items())
+        yield f"times without a zone: {declaration.zone or 'UTC'}{exceptions}"
     if declaration.readings_per_sample > 1 and isinstance(trigger, str):
         yield f"a window starts again after a pause of more than {declaration.max_gap_s:g} s"
     yield _describe_label(declaration.label)
@@ -35,7 +38,8 @@ def describe(declaration: SampleDeclaration, left_out: Mapping[str, str]) -> Ite
     if groups:
         yield "left out: " + "; ".join(f"{', '.join(v)} ({why})" for why, v in groups.items())
     if declaration.publish:
-        yield f"a served model receives the samples on {declaration.publish}"
+        which = " whose message lacks the label" * isinstance(declaration.label, MessageLabel)
+        yield f"a served model receives the samples{which} on {declaration.publish}"
     elif not isinstance(declaration.label, MessageLabel):
         yield 'no served model receives the samples; set "publish" to a topic that it reads'
     if not declaration.store:

@@ -13,24 +13,36 @@ from roost.tables.parsing.columns import YES_NO
 from roost.tables.parsing.dates import parse_date_as_epoch_days, parse_time_as_hours
 from roost.tables.parsing.numbers import is_missing
 
+Columns = dict[str, list[Any]]
+"""The values that a topic's messages have, by path."""
+
 TIME: Final = "a time"
+COUNTER: Final = "a counter"
+IDENTIFIER: Final = "an identifier"
+METADATA: Final = "metadata"
+FREE_TEXT: Final = "free text"
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _NAMES: Final = {
-    TIME: r"ts|timestamp|epoch|date|datetime|.*\blast seen",
-    "a counter": r"(.* )?(uptime( sec| s| sensor)?|seq|sequence|counter|f ?cnt"
-    r"|(boot|mqtt|msg) count)",
-    "an identifier": r"(.* )?(ids?|eui|uuid|mac|ip|serial|hostname)|src|dst",
-    "metadata": r"(.* )?(rssi|snr|lqi|linkquality|wifi|version|firmware|rx metadata|f port"
-    r"|frm payload|unit|lwt|availability|heap)( .*)?|update( .*)?|method|battery( low)?",
+    TIME: r"(.* )?(ts|timestamp)|epoch|date|datetime|.*\blast seen",
+    COUNTER: r"(.* )?(uptime( sec| s| sensor)?|seq|sequence|counter|f ?cnt"
+    r"|(boot|msg|outage) count|(counts|aenergy) .*)",
+    IDENTIFIER: r"(.* )?(ids?|serial|ssid|source)",
+    METADATA: r"(.* )?(rssi|snr|lqi|linkquality|wifi|version|unit|heap|battery|batt?|vbat|vcc|vdd"
+    r"|calibration)( .*)?|update( .*)?|method|dst|src",
 }
+"""The names of housekeeping fields whose values look like measurements or states."""
 _TOTAL: Final = re.compile(r"\b(total|energy|kwh|count|time)\b")
-_METER: Final = re.compile(r"(.* )?(total|energy|kwh)")
+_METER: Final = re.compile(r"(.* )?(total|energy|kwh|today|yesterday)")
+_READOUT: Final = re.compile(r"[=:] ?-?\d|\s-?\d+\.\d")
 _AVAILABILITY: Final = frozenset({"online", "offline"})
 _UNIX_TIMES: Final = (1e9, 4e9)
 _MIN_STEPS: Final = 10
 _MIN_RISES: Final = 3
 _MAJORITY: Final = 0.8
 _MAX_CLASSES: Final = 10
+_MAX_STATES: Final = 12
+_MAX_STATE_CHARS: Final = 40
+_MAX_STATE_WORDS: Final = 4
 
 
 def present_values(values: Sequence[Any]) -> list[Any]:
@@ -52,18 +64,42 @@ def are_instants(values: Sequence[Any]) -> bool:
     return _is_usual([*map(is_instant, present_values(values))])
 
 
-def _split_words(name: str) -> str:
+def has_varied(values: Sequence[Any]) -> bool:
+    """Return whether a field has had two different values."""
+    return len({*map(str, present_values(values))}) > 1
+
+
+def is_free_text(text: str) -> bool:
+    """Return whether a text is a sentence or a log line, and not the name of a state."""
+    is_long = len(text) > _MAX_STATE_CHARS or len(text.split()) > _MAX_STATE_WORDS
+    return is_long or not text.isprintable() or bool(_READOUT.search(text))
+
+
+def is_availability(values: Sequence[Any]) -> bool:
+    """Return whether a field only reports that its sender is online or offline."""
+    return {str(value).lower() for value in present_values(values)} <= _AVAILABILITY
+
+
+def is_meter(name: str, values: Sequence[Any]) -> bool:
+    """Return whether a field is a running total, which may stand still or be reset once."""
+    numbers = [number for number in map(as_number, values) if number is not None]
+    falls = sum(later < earlier for earlier, later in pairwise(numbers))
+    return bool(numbers and _METER.fullmatch(split_words(name))) and falls <= 1
+
+
+def split_words(name: str) -> str:
+    """Return the words of a key or topic in lower case, such as `load avg` for `LoadAvg`."""
     return " ".join(_WORD.findall(name)).lower()
 
 
 def _match_name(name: str, patterns: dict[str, str]) -> str:
-    words = _split_words(name)
+    words = split_words(name)
     return next((role for role, pattern in patterns.items() if re.fullmatch(pattern, words)), "")
 
 
 def reason_to_leave_out(name: str, values: Sequence[Any]) -> str:
     """Return what a field is if it is not a measurement, such as `a counter`; otherwise nothing."""
-    words, values, unit = _split_words(name), present_values(values), find_unit(values)
+    words, values, unit = split_words(name), present_values(values), find_unit(values)
     numbers = [number for value in values if (number := as_number(value, unit)) is not None]
     steps = [later - earlier for earlier, later in pairwise(numbers)]
     is_rising = _is_usual([step >= 0 for step in steps]) and numbers[-1] >= numbers[0]
@@ -73,18 +109,18 @@ def reason_to_leave_out(name: str, values: Sequence[Any]) -> str:
         is_clock = [parse_time_as_hours(text) is not None for text in texts]
         if are_instants(values) or _is_usual(is_date) or _is_usual(is_clock):
             return TIME
-        if len(texts) > _MIN_STEPS and len({*texts}) >= _MAJORITY * len(texts):
-            return "an identifier"
+        is_unique = len(texts) > _MIN_STEPS and len({*texts}) >= _MAJORITY * len(texts)
+        has_many = is_unique or len({*texts}) > max(_MAX_STATES, len(texts) / 5)
+        if has_many or any(map(is_free_text, texts)):
+            return IDENTIFIER if _match_name(name, _NAMES) == IDENTIFIER else FREE_TEXT
     elif are_instants(values) and (is_rising or re.search(r"\b(ts|time|at)\b", words)):
         return TIME
     reason = _match_name(name, _NAMES)
     if reason or not values:
         return reason or "no value yet"
-    if {str(value).lower() for value in values} <= _AVAILABILITY:
-        return "metadata"
-    is_slow_meter = len(steps) < _MIN_STEPS and _METER.fullmatch(words)
-    is_counter = (is_slow_meter and min(steps, default=0) > 0) or _is_counter(words, numbers, steps)
-    return "a counter" if is_counter else ""
+    if is_availability(values) or words == "online":
+        return METADATA
+    return COUNTER if _is_counter(words, numbers, steps) else ""
 
 
 def _is_counter(words: str, numbers: Sequence[float], steps: Sequence[float]) -> bool:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final, NamedTuple, cast
 
 from roost.tables.collecting.sample_declaration import Scalar
+from roost.tables.collecting.time_zones import find_zone
 from roost.tables.diagnostics import TableError
 from roost.tables.parsing.columns import YES_NO
 from roost.tables.parsing.numbers import is_missing, split_unit
@@ -19,7 +20,9 @@ NUMBER: Final = re.compile(r"[-+]?(\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?", re.ASCII)
 ARRAY: Final = ["array"]
 """The value of a path that holds a JSON array. An object's is the empty list."""
 _UNAVAILABLE: Final = frozenset({"", "unavailable", "unknown", "null", "nan"})
-_SWITCH: Final = {"on": 1.0, "off": 0.0, "open": 1.0, "closed": 0.0, "1": 1.0, "0": 0.0}
+_SWITCH: Final = dict.fromkeys(("on", "open", "1"), 1.0) | dict.fromkeys(
+    ("off", "closed", "close", "0"), 0.0
+)
 _MAX_TEXT: Final = 200
 _MAX_NUMBER: Final = 1e38
 _MAX_UNIX_S: Final = 1e11
@@ -123,10 +126,13 @@ def convert(value: object, kind: str, name: str, unit: str = "") -> Scalar | Non
     raise TableError(f"{name!r} must have the type {kind}, got {shown}")
 
 
-def parse_time(value: object) -> float | None:
+def parse_time(value: object, zone: str = "", near: float = 0.0) -> float | None:
     """Return the Unix time of ISO 8601 text, or of seconds to nanoseconds since 1970; else None.
 
-    A time without a zone is read as UTC.
+    Args:
+        value: The text or number.
+        zone: The zone of a time that states none; empty for UTC.
+        near: A Unix time that selects the nearer reading of an hour that the zone repeats.
     """
     if (number := as_number(value)) is not None:
         while number >= _MAX_UNIX_S:
@@ -134,9 +140,19 @@ def parse_time(value: object) -> float | None:
         return number if number >= 0 else None
     with suppress(ValueError, OverflowError):
         moment = datetime.fromisoformat(str(value).strip())
-        seconds = (moment.replace(tzinfo=moment.tzinfo or UTC) - _EPOCH).total_seconds()
+        moment = moment.replace(tzinfo=moment.tzinfo or find_zone(zone))
+        readings = ((moment.replace(fold=fold) - _EPOCH).total_seconds() for fold in (0, 1))
+        seconds = min(readings, key=lambda time: abs(time - near))
         return seconds if 0 <= seconds < _MAX_UNIX_S else None
     return None
+
+
+def stated_offset(value: object) -> float | None:
+    """Return the seconds by which a valid time is ahead of UTC; None if it states no zone."""
+    if as_number(value) is not None:
+        return 0.0
+    offset = datetime.fromisoformat(str(value).strip()).utcoffset()
+    return None if offset is None else offset.total_seconds()
 
 
 def format_time(seconds: float) -> str:

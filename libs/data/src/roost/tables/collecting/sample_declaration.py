@@ -3,15 +3,17 @@
 import json
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import MISSING, asdict, dataclass, fields
+from dataclasses import MISSING, asdict, dataclass, field, fields
 from decimal import Decimal
 from difflib import get_close_matches
 from functools import cached_property
 from typing import Any, Final, Literal, Self, TypeVar
 
+from roost.tables.collecting.sensor_wildcards import matches_pattern, patterns_overlap, to_filter
+from roost.tables.collecting.time_zones import find_zone
 from roost.tables.diagnostics import TableError
 from roost.tables.series_rows import SeriesSpec, window_inputs
-from roost.wire.topic_syntax import find_filter_error, find_topic_error, matches, overlaps
+from roost.wire.topic_syntax import find_filter_error, find_topic_error, matches
 
 InputType = Literal["number", "words", "yes/no"]
 Scalar = str | float | bool
@@ -30,12 +32,13 @@ class InputSource:
     """The origin of one input.
 
     Attributes:
-        topic: A topic or filter.
+        topic: A topic or filter. A `*` stands for the name of one sensor.
         path: The key in a JSON message, as `outer.inner`; empty for the whole payload.
         type: The type of its values.
         hold_s: The age at which the last value becomes missing; 0 uses it only in its own message.
         range: The lowest and highest valid number; None for any.
         unit: The text that may follow a number, such as `C` in `21.5 C`.
+        free_text: Whether the owner accepts that free text becomes the categories of a model.
     """
 
     topic: str
@@ -44,6 +47,7 @@ class InputSource:
     hold_s: float = DEFAULT_HOLD_S
     range: tuple[float, float] | None = None
     unit: str = ""
+    free_text: bool = False
 
 
 @dataclass(frozen=True)
@@ -119,6 +123,8 @@ class SampleDeclaration:
         max_gap_s: The longest time between consecutive readings of a window.
         publish: The local topic on which a served model receives the samples; empty for none.
         store: Whether complete samples are added to the dataset.
+        zone: The zone of times that state none, as an IANA name or an offset; empty for UTC.
+        zones: The zones of the topics that differ from `zone`.
     """
 
     inputs: Mapping[str, InputSource]
@@ -131,6 +137,12 @@ class SampleDeclaration:
     max_gap_s: float = DEFAULT_HOLD_S
     publish: str = ""
     store: bool = True
+    zone: str = ""
+    zones: Mapping[str, str] = field(default_factory=dict)
+
+    def zone_of(self, topic: str) -> str:
+        """Return the zone of a topic's times that state none; empty for UTC."""
+        return next((z for key, z in self.zones.items() if matches_pattern(key, topic)), self.zone)
 
     @cached_property
     def series(self) -> SeriesSpec | None:
@@ -187,7 +199,12 @@ class SampleDeclaration:
 
     @property
     def topics(self) -> list[str]:
-        """The filters of all messages that the declaration reads."""
+        """The MQTT filters of all messages that the declaration reads."""
+        return [*dict.fromkeys(map(to_filter, self.patterns))]
+
+    @property
+    def patterns(self) -> list[str]:
+        """The topics as the declaration spells them."""
         topics = [source.topic for source in self.inputs.values()]
         topics += [self.trigger] if isinstance(self.trigger, str) else []
         topics += [self.label.topic] if isinstance(self.label, TopicLabel) else []
@@ -223,7 +240,7 @@ class SampleDeclaration:
 
 def _to_json(part: Any) -> dict[str, Any]:
     shown = ("type", "hold_s", "predict", "wait_s", "horizon", "publish")
-    defaults = {f.name: f.default for f in fields(part) if f.name not in shown}
+    defaults = {f.name: f.default for f in fields(part) if f.name not in shown} | {"zones": {}}
     return {
         key: [*value] if isinstance(value, tuple) else value
         for key, value in asdict(part).items()
@@ -237,6 +254,10 @@ def _is_number(value: object) -> bool:
 
 def _is_topic(value: object) -> bool:
     return isinstance(value, str) and not (value.startswith("$") or find_filter_error(value))
+
+
+def _is_zone(value: object) -> bool:
+    return isinstance(value, str) and find_zone(value) is not None
 
 
 def _expectation(key: str, value: Any) -> str:
@@ -264,7 +285,12 @@ def _expectation(key: str, value: Any) -> str:
         ),
         "range": (value is None or (is_pair and value[0] <= value[1]), "[MIN, MAX]"),
         "default": (isinstance(value, str | bool | None) or _is_number(value), "a label's value"),
-        "store": (isinstance(value, bool), "true or false"),
+        "zone": (_is_zone(value), 'a time zone, such as "Europe/Berlin" or "+02:00"'),
+        "zones": (
+            isinstance(value, dict) and all(map(_is_zone, value.values())),
+            'an object with the time zone of each topic, such as {"tele/a/SENSOR": "+02:00"}',
+        ),
+        **dict.fromkeys(("store", "free_text"), (isinstance(value, bool), "true or false")),
         **dict.fromkeys(("window", "stride", "horizon"), (is_count, "a positive integer")),
     }
     if key.endswith("_s"):
@@ -276,7 +302,7 @@ def _expectation(key: str, value: Any) -> str:
 def _check_keys(kind: Any, document: object, where: str) -> dict[str, Any]:
     if not isinstance(document, dict):
         raise TableError(f"{where} must be an object, got {json.dumps(document):.40}")
-    known = [field.name for field in fields(kind)]
+    known = [entry.name for entry in fields(kind)]
     for key, value in document.items():
         if key not in known:
             close = get_close_matches(key, known, 1)
@@ -284,9 +310,9 @@ def _check_keys(kind: Any, document: object, where: str) -> dict[str, Any]:
             raise TableError(f"{where} has the unknown key {key!r}; {fix}")
         if expected := _expectation(key, value):
             raise TableError(f"{where}.{key} must be {expected}, got {json.dumps(value):.40}")
-    for field in fields(kind):
-        if field.default is MISSING and field.name not in document:
-            raise TableError(f"{where} lacks the key {field.name!r}; add it")
+    for entry in fields(kind):
+        if entry.default is entry.default_factory is MISSING and entry.name not in document:
+            raise TableError(f"{where} lacks the key {entry.name!r}; add it")
     return {key: (*value,) if isinstance(value, list) else value for key, value in document.items()}
 
 
@@ -306,7 +332,8 @@ def _check_inputs(declaration: SampleDeclaration) -> None:
         if source.type != "number" and (is_target or source.range):
             user = "a range" if source.range else "a forecast"
             raise TableError(f'{where}.type must be "number" for {user}, got {source.type!r}')
-        if not (source.hold_s or (isinstance(trigger, str) and overlaps(trigger, source.topic))):
+        is_in_trigger = isinstance(trigger, str) and patterns_overlap(trigger, source.topic)
+        if not (source.hold_s or is_in_trigger):
             raise TableError(f"{where} is not in the trigger message; raise its hold_s above 0")
     if declaration.publish and any(matches(t, declaration.publish) for t in declaration.topics):
         raise TableError(
@@ -316,6 +343,9 @@ def _check_inputs(declaration: SampleDeclaration) -> None:
 
 
 def _check_timing(declaration: SampleDeclaration) -> None:
+    for topic in declaration.zones:
+        if not any(patterns_overlap(topic, read) for read in declaration.patterns):
+            raise TableError(f"samples.zones has {topic!r}, which is not read; correct the topic")
     steps = declaration.label.horizon if isinstance(declaration.label, FutureLabel) else 0
     if (declaration.window + steps) * len(declaration.inputs) > MAX_WINDOW_VALUES:
         raise TableError(f"a sample has more than {MAX_WINDOW_VALUES} values; lower samples.window")
@@ -337,7 +367,7 @@ def _check_label(declaration: SampleDeclaration) -> None:
         raise TableError("samples.label.name is empty; name the label")
     topic = label.topic if isinstance(label, TopicLabel) else str(declaration.trigger)
     for name, source in declaration.inputs.items():
-        if source.path == label.path and overlaps(source.topic, topic):
+        if source.path == label.path and patterns_overlap(source.topic, topic):
             raise TableError(f"the input {name!r} is the label; remove it from samples.inputs")
     if not isinstance(label, TopicLabel):
         return

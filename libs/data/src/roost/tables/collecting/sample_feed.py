@@ -7,9 +7,11 @@ the messages for the proposal.
 
 import json
 from collections import deque
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from roost.tables.collecting.assembler import Assembler, Output
+from roost.tables.collecting.column_changes import ColumnChanges
 from roost.tables.collecting.inbox import Delivery, Inbox
 from roost.tables.collecting.input_names import shorten_topic
 from roost.tables.collecting.message_values import MAX_MESSAGE_BYTES, Message
@@ -137,11 +139,13 @@ class SampleFeed:
         if count and self.declaration and self.declaration.publish:
             self._record(_Event("withheld", "", b"%d" % count, 0.0))
 
-    def commit(self, *, checkpoint: bool = False) -> None:
-        """Store the events and their rows in one transaction."""
+    def commit(self, *, checkpoint: bool = False, changes: ColumnChanges | None = None) -> None:
+        """Store the events and their rows in one transaction, with `changes` to earlier rows."""
         if not (self._events or checkpoint):
             return
         self._db.executescript(_SCHEMA)
+        if changes and changes.names:
+            self._change_waiting_rows(changes)
         # Waiting until the journal is as large as the state makes the writes follow the messages.
         is_long = self._journal_bytes > max(_MIN_JOURNAL_BYTES, self._checkpoint_bytes)
         if checkpoint or (self.assembler and is_long):
@@ -160,6 +164,7 @@ class SampleFeed:
         """Put a declaration into effect, also for the messages that wait for one, and commit."""
         if declaration == self.declaration:
             return
+        changes = ColumnChanges.between(self.declaration, declaration)
         if self.assembler and declaration:
             self.assembler = self.assembler.with_declaration(declaration)
         else:
@@ -167,7 +172,7 @@ class SampleFeed:
         while self._undeclared:
             event = self._undeclared.popleft()
             self._keep(event, self._apply(event))
-        self.commit(checkpoint=True)
+        self.commit(checkpoint=True, changes=changes)
 
     def take_over_pending(self, topic: str, at: float) -> None:
         """Treat the readings that an earlier release queued for a new table as first messages."""
@@ -189,6 +194,17 @@ class SampleFeed:
             self._rows += (Delivery(m.payload) for m in self.first_messages if not m.is_retained)
             self._undeclared.clear()
             self.commit(checkpoint=True)
+
+    def _change_waiting_rows(self, changes: ColumnChanges) -> None:
+        def change(payload: bytes) -> bytes:
+            with suppress(ValueError, AttributeError):  # An earlier release queued any message.
+                return json.dumps(changes.apply(json.loads(payload))).encode()
+            return payload
+
+        self._db.create_function("change", 1, change)
+        self._db.execute("UPDATE pending SET payload = change(payload)")
+        self._db.execute("UPDATE rejected SET payload = change(payload) WHERE class IS NOT NULL")
+        self._rows = [Delivery(change(row.payload)) for row in self._rows]
 
     def _restore(self) -> None:
         with self._db as db:

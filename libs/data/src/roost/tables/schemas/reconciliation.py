@@ -353,7 +353,8 @@ def _find_unrelated(tables: Mapping[str, Summary]) -> dict[str, str]:
     return {
         device: f"has no column {abbreviate_names(sorted(typical), _MAX_NAMES_SHOWN)}; it has "
         f"{abbreviate_names(sorted(names), _MAX_NAMES_SHOWN)}: rename the columns, convert "
-        "any other units, and import it again"
+        "any other units, and import it again. If the device collects it, keep the rows with "
+        "`roost data collect --dataset NAME --inputs NEW_NAME=OLD_NAME,...`"
         for device, names in inputs.items()
         if typical and {*typical}.isdisjoint(names)
     }

@@ -1,6 +1,7 @@
 """An owner's declaration of a collection, and the files that belong to it."""
 
 import secrets
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -36,6 +37,7 @@ class CollectionDeclaration(BaseModel):
     horizon: int | None = Field(default=None, gt=0)
     anomalies: bool = False
     window: int | None = Field(default=None, gt=0)
+    inputs: tuple[str, ...] = ()
 
     def to_request(self, publish: str = "") -> ProposalRequest:
         """Return the options for a proposal that passes its samples to the topic `publish`."""
@@ -48,12 +50,13 @@ class CollectionDeclaration(BaseModel):
             "forecast",
             "horizon",
             "window",
+            "inputs",
         }
         return ProposalRequest(**self.model_dump(include=names), publish=publish)
 
     def to_file(self) -> bytes:
         """Return the stored form, which has no unused option that earlier releases would refuse."""
-        newer = ("forecast", "horizon", "anomalies", "window")
+        newer = ("forecast", "horizon", "anomalies", "window", "inputs")
         unused = {name for name in newer if not getattr(self, name)}
         return self.model_dump_json(indent=2, exclude=unused).encode()
 
@@ -103,9 +106,20 @@ class CollectionFiles:
         return self.inbox.with_name("lost_sessions.json")
 
     @property
+    def stopped(self) -> Path:
+        """The `CollectionDeclaration` of a stopped collection, for resuming it."""
+        return self.inbox.with_name("stopped.json")
+
+    @property
     def lock(self) -> Path:
         """The file that a running sidecar locks."""
         return self.inbox.with_name("lock")
+
+    def read_stopped(self) -> CollectionDeclaration | None:
+        """Return the options that were in effect at the last stop; None if they are unknown."""
+        with suppress(FileNotFoundError, ValueError):
+            return CollectionDeclaration.model_validate_json(self.stopped.read_bytes())
+        return None
 
     def read_declaration(self) -> CollectionDeclaration | None:
         """Return the declaration, or None if there is none. Raise `UsageError` if it is invalid."""

@@ -2,7 +2,7 @@
 
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -13,6 +13,7 @@ from roost.proplet.adapters.input_faults import BROKER_DOWN, SidecarFaults, faul
 from roost.protocol.task.input_faults import MAX_NAME_CHARS, MAX_NAMED_INPUTS, InputFault
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.site.collection.declaration import CollectionFiles
+from roost.site.collection.feed_problems import LocalProblem
 from roost.tables.collecting.assembler import Assembler
 from roost.tables.collecting.sample_declaration import TopicLabel
 
@@ -38,11 +39,13 @@ class StoredFaults(SidecarFaults):
         lasting: The assembler's counts whose streak is a fault, such as `missing NAME`.
         is_silent: Whether readings have stopped.
         silence_limits_s: The limit that each recent day's longest pause justifies, by Unix day.
+        details: The explanations of some faults, which never leave the device.
     """
 
     lasting: tuple[str, ...] = ()
     is_silent: bool = False
     silence_limits_s: dict[int, float] = Field(default_factory=dict)
+    details: tuple[LocalProblem, ...] = ()
 
 
 class FaultWatch:
@@ -68,15 +71,20 @@ class FaultWatch:
         self._streaks: dict[str, tuple[int, float]] = {}
 
     def check(
-        self, assembler: Assembler | None, *, is_connected: bool, is_refused: bool, is_stalled: bool
+        self,
+        assembler: Assembler | None,
+        *,
+        is_connected: bool,
+        is_stalled: bool,
+        details: Sequence[LocalProblem] = (),
     ) -> None:
         """Update the list of faults.
 
         Args:
             assembler: The assembler in effect, if any.
             is_connected: Whether the sidecar is connected to the local broker.
-            is_refused: Whether the declaration in the file is refused.
-            is_stalled: Whether no declaration can be proposed, or the table cannot be written.
+            is_stalled: Whether the table cannot be written.
+            details: Further problems. Only their codes are listed as faults.
         """
         now = self._clock()
         if is_connected:
@@ -85,8 +93,10 @@ class FaultWatch:
             self._reading_at = now
             self._is_broker_down |= now - self._connected_at >= BROKER_GRACE_S
         self._observe(assembler, now)
+        explained = [self._fault(ProblemCode(problem.code)) for problem in details]
         stored = StoredFaults(
-            faults=(*self._list_faults(is_refused=is_refused, is_stalled=is_stalled),),
+            faults=(*dict.fromkeys([*self._list_faults(is_stalled=is_stalled), *explained]),),
+            details=(*details,),
             lasting=tuple(sorted(self._lasting)),
             is_silent=self._is_silent,
             silence_limits_s=self._silence_limits_s,
@@ -150,7 +160,7 @@ class FaultWatch:
             if any(length >= count and now - since >= age_s for count, age_s in STREAK_LIMITS):
                 self._lasting.add(key)
 
-    def _list_faults(self, *, is_refused: bool, is_stalled: bool) -> Iterator[InputFault]:
+    def _list_faults(self, *, is_stalled: bool) -> Iterator[InputFault]:
         if self._is_broker_down:
             yield BROKER_DOWN
         missing = sorted(k.removeprefix(_MISSING) for k in self._lasting if k.startswith(_MISSING))
@@ -159,8 +169,6 @@ class FaultWatch:
             yield self._fault(ProblemCode.INPUT_MISSING, *(n[:MAX_NAME_CHARS] for n in names))
         if _UNMATCHED in self._lasting:
             yield self._fault(ProblemCode.LABELS_UNMATCHED)
-        if is_refused:
-            yield self._fault(ProblemCode.DECLARATION_REFUSED)
         if is_stalled or _INTERRUPTED in self._lasting:
             yield self._fault(ProblemCode.COLLECTION_STALLED)
 

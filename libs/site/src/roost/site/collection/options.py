@@ -1,10 +1,11 @@
 """Applying the options of `roost data collect` to a dataset that has a declaration or a table."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
-from roost.site.collection.declaration import CollectionDeclaration
+from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
 from roost.tables import AppendSettings, TableError
 from roost.tables.appending.appender import inspect_table
 from roost.tables.appending.versions import has_data
@@ -14,8 +15,9 @@ from roost.tables.collecting.declaration_file import (
     load_declaration,
     save_declaration,
 )
-from roost.tables.collecting.input_names import resolve_input, shorten_topic
-from roost.tables.collecting.proposal import apply_options
+from roost.tables.collecting.input_names import Field, names_field, resolve_input, shorten_topic
+from roost.tables.collecting.label_fields import has_name
+from roost.tables.collecting.proposal_request import ProposalRequest, apply_options
 from roost.tables.collecting.sample_declaration import (
     FutureLabel,
     MessageLabel,
@@ -68,18 +70,41 @@ def apply_to_dataset(
     fix = f"edit {mapping_file(folder)}"
     if not any(overlaps(options.topic, topic) for topic in declaration.topics):
         raise TableError(f"its declaration reads nothing on {options.topic}; {fix}")
-    if option := _find_other_goal(declaration, options):
+    # An input that --inputs renames can be the one to forecast.
+    renamed = apply_options(declaration, ProposalRequest(options.topic, inputs=options.inputs))
+    if option := _find_other_goal(renamed, options):
         raise TableError(
             f"its declaration has the label {declaration.label_column[0]!r}; omit {option}, "
             f"change --dataset, or {fix}"
         )
-    declaration = apply_options(declaration, options.to_request())
-    check_table(folder, declaration)
+    declaration = apply_options(renamed, replace(options.to_request(), inputs=()))
+    check_table(folder, declaration, current)
     if declaration != stored:
         save_declaration(folder, declaration)
     if reason:
         note(f"no more samples are published on {before.publish}: {reason}; to resume, {fix}")
     return options
+
+
+def continue_options(files: CollectionFiles, changes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of a running or stopped collection with `changes`; none without one.
+
+    Raises:
+        TableError: If the dataset's declaration is invalid.
+    """
+    earlier, samples = (
+        files.read_declaration() or files.read_stopped(),
+        load_declaration(files.folder),
+    )
+    if earlier is None:
+        return {"topic": samples.topics[0], **changes} if samples else {}
+    kept = earlier.model_dump(exclude={"session"}, exclude_defaults=True)
+    if samples:  # The other options are in the declaration, which may have been edited since.
+        kept = {name: kept[name] for name in kept.keys() & {"topic", "interval_s", "max_rows"}}
+    elif changes.keys() & {"label", "forecast", "anomalies"}:
+        goal = ("label", "predict", "forecast", "horizon", "anomalies")
+        kept = {name: value for name, value in kept.items() if name not in goal}
+    return kept | dict(changes)
 
 
 def _find_other_goal(declaration: SampleDeclaration, options: CollectionDeclaration) -> str:
@@ -88,6 +113,11 @@ def _find_other_goal(declaration: SampleDeclaration, options: CollectionDeclarat
     is_series = label is None or isinstance(label, FutureLabel)
     names = [getattr(label, key, None) for key in ("name", "path", "topic")]
     names += [shorten_topic(label.topic)] if isinstance(label, TopicLabel) else []
+    if isinstance(label, TopicLabel) and (
+        has_name(label.topic, options.label)
+        or names_field(options.label, Field(label.topic, label.path))
+    ):
+        names.append(options.label)
     target = label.input if isinstance(label, FutureLabel) else ""
     conflicts = {
         "--label": options.label and options.label not in names,
@@ -148,6 +178,7 @@ def _check_whole_rows(folder: Path, options: CollectionDeclaration) -> str:
     predict = stored.description.get("output", {}).get("kind")
     conflicts = {
         "--leave-out": inputs.intersection(options.leave_out),
+        "--inputs": options.inputs and inputs != {*options.inputs},
         "--predict": options.predict not in (None, predict),
         "--forecast": options.forecast or options.horizon,
         "--anomalies": options.anomalies,

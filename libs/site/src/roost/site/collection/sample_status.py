@@ -25,6 +25,7 @@ _COUNTS: Final = {
     "duplicates": "repeated messages",
     "discarded": "messages dropped before the proposal",
 }
+_CONSTANT: Final = "not varied yet: {} (if one is a setting, drop it with --leave-out)"
 _OVERFLOW: Final = (
     "too many samples wait for a label, so only some are kept; in the declaration, lower the "
     'label\'s "wait_s" or raise "stride"'
@@ -52,12 +53,14 @@ class SampleStatus:
         left_out: The proposal's reason for each field that is not an input.
         counts: The assembler's counts, and the number of `waiting` samples.
         first_messages: The number of messages that wait for a proposal.
+        constant_inputs: The inputs that have had only one value.
     """
 
     declaration: SampleDeclaration | None = None
     left_out: dict[str, str] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
     first_messages: int = 0
+    constant_inputs: tuple[str, ...] = ()
 
     @classmethod
     def read(cls, files: CollectionFiles) -> Self:
@@ -71,13 +74,15 @@ class SampleStatus:
             counts |= {**feed.assembler.counts, "waiting": feed.assembler.waiting}
         published = find_published_topics(files.folder.parent)
         left_out = {name: why for name, why in feed.left_out.items() if name not in published}
-        return cls(feed.declaration, left_out, counts, len(feed.first_messages))
+        constant = feed.assembler.watch.constant_inputs if feed.assembler else ()
+        return cls(feed.declaration, left_out, counts, len(feed.first_messages), (*constant,))
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields for `--json`."""
         counts = dict.fromkeys(_COUNTS, 0) | self.counts
         declaration = self.declaration and self.declaration.to_json()
-        return {"declaration": declaration, "left_out": self.left_out, "samples": counts}
+        fields = {"declaration": declaration, "left_out": self.left_out, "samples": counts}
+        return fields | {"constant_inputs": [*self.constant_inputs]}
 
     def to_lines(self, file: Path) -> list[str]:
         """Return the counts that are not 0, and the declaration of `file` in words."""
@@ -96,6 +101,7 @@ class SampleStatus:
         return [
             *(["samples: " + ", ".join(outcomes)] if outcomes else []),
             *(["missing values: " + ", ".join(missing)] if missing else []),
+            *([_CONSTANT.format(", ".join(self.constant_inputs))] if self.constant_inputs else []),
             *([_OVERFLOW] if self.counts.get("overflowed") else []),
             *([gap_advice] if self.counts.get("interrupted") else []),
             *([_NO_EVENT_TIME] if needs_time else []),

@@ -31,7 +31,7 @@ from roost.site.collection.declaration import (
     CollectionStatus,
 )
 from roost.site.collection.faults import FaultWatch
-from roost.site.collection.intake import REFUSED, Intake
+from roost.site.collection.intake import Intake
 from roost.site.collection.lost_sessions import record_connection
 from roost.site.collection.sync import create_collector, lock_log
 from roost.tables import TableError
@@ -232,12 +232,11 @@ class CollectionSidecar:
         if status != self._status:
             self._status = status
             write_atomic(self._files.status, status.model_dump_json().encode())
-        is_refused = intake.problem.startswith(REFUSED)
         self._faults.check(
             intake.feed.assembler,
             is_connected=session is not None and session.connected,
-            is_refused=is_refused,
-            is_stalled=bool(self._table_problem or (intake.problem and not is_refused)),
+            is_stalled=bool(self._table_problem),
+            details=intake.find_problems(),
         )
 
     def _append_periodically(self, intake: Intake, received_all: threading.Event) -> None:

@@ -24,6 +24,26 @@ _COLLECTION_TEXTS: Final[Mapping[str, tuple[str, str]]] = {
         "receives labels that match no sample",
         "Check the labels' id or time, and the wait in the declaration",
     ),
+    ProblemCode.LABELS_MISSING: (
+        "gets no label for most samples",
+        'If the label reports only changes, set "applies_to": "next" in the declaration',
+    ),
+    ProblemCode.CLOCKS_DISAGREE: (
+        "reads topics whose clocks disagree",
+        'Set "zone" or "zones" in the declaration',
+    ),
+    ProblemCode.SENSORS_AMBIGUOUS: (
+        "has a wildcard that matches several sensors",
+        "Name one of the sensors in the declaration",
+    ),
+    ProblemCode.INPUTS_UNCHOSEN: (
+        "waits for its owner to choose the inputs",
+        "Choose them with --inputs",
+    ),
+    ProblemCode.FREE_TEXT_INPUT: (
+        "has an input with free text, which can reach a model's categories",
+        "Drop the input with --leave-out",
+    ),
     ProblemCode.DECLARATION_REFUSED: ("refuses its edited declaration", "Correct the declaration"),
     ProblemCode.COLLECTION_STALLED: (
         "cannot store its readings",
