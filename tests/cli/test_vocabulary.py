@@ -201,7 +201,6 @@ def test_manual_uses_no_former_spelling() -> None:
     pages = [*ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/README.md"), ROOT / "README.md"]
     former = {page: find_former_spellings(page.read_text("utf-8")) for page in pages}
     del former[ROOT / "docs/reference/cli.md"]
-    assert former.pop(ROOT / "docs/getting-started/add-a-device.md") == ["roost proplet"]
     upgrading = set(former.pop(ROOT / "docs/guides/operations/upgrading.md"))
     assert upgrading == {"roost backup", "roost proplet", "roost restore"}
     assert {name: spellings for name, spellings in former.items() if spellings} == {}

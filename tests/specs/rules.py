@@ -16,7 +16,7 @@ FAMILIES: Final = ("WIRE", "BLOB", "TASK", "FWD", "BIND", "GUEST", "ROUND", "UPD
                    "EXP", "SUM", "OBJ", "PHONE", "BROKER", "JOIN", "UPKEEP", "IMAGE", "PROG", "API",
                    "STREAM", "RELEASE", "BUDGET", "COMPAT", "DP", "WORK", "RULE",
                    "TABLE", "AUDIT", "GRAPH", "DATASET", "STAT", "DICT", "STORE",
-                   "NET", "FIT", "BOOST", "SERIES", "RECIPE")  # fmt: skip
+                   "NET", "FIT", "BOOST", "SERIES", "RECIPE", "OWNER")  # fmt: skip
 _ID: Final = re.compile(rf"\b(?:{'|'.join(FAMILIES)})-[0-9]{{3}}\b")
 _RULE: Final = re.compile(r"^\* \*\*([A-Z]+-[0-9]{3})\*\* ", re.MULTILINE)
 _OWN: Final = ("tests/specs/rules.py", "tests/specs/test_rules.py")

@@ -127,7 +127,8 @@ def test_allow_preserves_comments_order_and_file_mode(
     assert text.startswith("# mine, all mine\n[[allow]]\nmount = 'x'\n")
     assert place.stat().st_mode & 0o777 == 0o640
     assert read_grants("m", text.encode())[1].images == {guest_digest(), "*"}
-    assert [each.name for each in place.parent.iterdir() if each.is_file()] == ["mounts.toml"]
+    files = {path.name for path in place.parent.iterdir() if path.is_file()}
+    assert files == {"mounts.toml", ".decisions.jsonl"}
 
 
 def test_policy_shows_open_and_guarded_mounts(roost: Roost, state: StateDir, place: Path) -> None:

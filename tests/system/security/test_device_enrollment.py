@@ -170,8 +170,8 @@ def test_printed_run_command_works_with_spaces_in_the_path(
     serve(folder)
     line = str(invitation_url(folder, "attic"))
     _, out, _ = roost("proplet", "join", line, "--dir", "my board")
-    told = next(each for each in out.splitlines() if "until Ctrl-C:" in each)
-    shown = told.partition("Ctrl-C:")[2].replace(
+    step = next(text for text in out.splitlines() if "until Ctrl-C:" in text)
+    shown = step.partition("Ctrl-C:")[2].replace(
         "-m roost.updater", "-c 'import os;print(*os.environ)'"
     )
     ran = subprocess.run(["sh", "-c", shown], capture_output=True, text=True, check=False, env={})

@@ -44,7 +44,7 @@ _SOURCE: Final = "source"
 
 @dataclass(frozen=True)
 class Removal:
-    """What removing a dataset deletes.
+    """The extent of a dataset's removal.
 
     Attributes:
         dataset: The dataset's name.

@@ -64,7 +64,7 @@ class Decision(BaseModel):
 
 @dataclass(frozen=True)
 class Setting:
-    """What an owner's file states about one subject. The fields are those of `Decision`.
+    """The state of one subject in an owner's file. The fields are those of `Decision`.
 
     Attributes:
         values: What the owner decided, without secrets. A difference makes a new entry.

@@ -73,7 +73,7 @@ class ApprovalOptions:
 
 @dataclass(frozen=True)
 class Review:
-    """What the owner is shown before deciding about a version.
+    """The text and plan that the owner is shown before deciding about a version.
 
     Attributes:
         version: The version.
