@@ -106,6 +106,15 @@ def zigbee2mqtt(now):
         yield "zigbee2mqtt/lamp/set", {"brightness": 254 * now.busy}
 
 
+def zigbee2mqtt_attributes(now):
+    """With `output: attribute`, each key of a sensor has its own topic."""
+    for topic, value in zigbee2mqtt(now):
+        if "linkquality" in value:
+            yield from (
+                (f"{topic}/{key}", str(v).lower()) for key, v in value.items() if key != "update"
+            )
+
+
 def tasmota(now):
     """Two sensors have local times without a zone. A camera's labels state UTC, an hour late."""
     if now.step < 0:
@@ -165,6 +174,22 @@ def shelly_gen1(now):
     yield f"{plug}/relay/0/power", str(now.watts)
 
 
+def shelly_gen1_input(now):
+    """A relay repeats its input in each burst, before its power."""
+    if now.step >= 0:
+        yield f"shellies/shelly1pm-{now.name}/input/0", str(int(now.busy))
+        yield f"shellies/shelly1pm-{now.name}/input_event/0", {"event": "", "event_cnt": 0}
+        yield f"shellies/shelly1pm-{now.name}/relay/0/power", str(now.watts)
+
+
+def shelly_motion(now):
+    """A motion sensor with its own clock reports regularly, shortly before a plug."""
+    if now.step >= 0:
+        status = {"motion": now.busy, "timestamp": int(now.at) - 20, "active": True, "bat": 90}
+        yield f"shellies/shellymotion2-{now.name}/status", status
+        yield f"shellies/shellyplug-s-{now.name}/relay/0/power", str(now.watts)
+
+
 def shelly_gen2(now, *, has_status=True):
     """Notifications have only what changed. Optional status topics repeat whole components."""
     base = f"shellies/shellyplus1pm-{now.name}"
@@ -182,6 +207,11 @@ def shelly_gen2(now, *, has_status=True):
         yield notify("input:0", {"state": now.busy})
     yield notify("switch:0", {"apower": now.watts, "current": now.watts / 230})
     yield notify("switch:0", {"aenergy": energy})
+    if now.step % 5 == 0:
+        yield notify(
+            "sys", {"uptime": 300 * now.step, "ram_free": now.noise(9000, 99), "cfg_rev": 9}
+        )
+        yield notify("cloud", {"connected": False})
     if not has_status:
         return
     if now.has_changed:

@@ -24,6 +24,7 @@ from roost.tables.collecting.declaration_file import load_declaration
 from roost.tables.collecting.inbox import Inbox
 from roost.tables.collecting.sample_feed import SampleFeed
 from roost.tables.mappings.stored_mapping import mapping_file
+from roost.tables.schemas.reconciliation import reconcile_tables
 
 from tests.site import firmware_feeds as feeds
 from tests.site.firmware_feeds import publish
@@ -34,9 +35,16 @@ TASMOTA = ["SCD40.CarbonDioxide", "SCD40.Temperature"]
 TASMOTA += ["ENERGY.Power", "ENERGY.Voltage", "ENERGY.Current"]
 FEEDS = {
     feeds.zigbee2mqtt: ("zigbee2mqtt/#", "occupancy", ["co2", "temperature", "humidity"]),
+    feeds.zigbee2mqtt_attributes: (
+        "zigbee2mqtt/#",
+        "occupancy",
+        ["co2", "temperature", "humidity"],
+    ),
     feeds.tasmota: ("tele/#", "occupied", TASMOTA),
     feeds.esphome: ("#", "occupied", ["co2", "light", "temperature"]),
     feeds.shelly_gen1: ("shellies/#", "sensor/state", ["power", "relay/0", "temperature"]),
+    feeds.shelly_gen1_input: ("shellies/#", "input/0", ["power"]),
+    feeds.shelly_motion: ("shellies/#", "motion", ["power"]),
     feeds.shelly_gen2: ("shellies/#", "input:0", ["apower", "output", "voltage", "current"]),
     feeds.shelly_gen2_events: (
         "shellies/#",
@@ -69,13 +77,13 @@ class _Device:
         return self.run(f"roost data collect --dataset office {options}")
 
     def receive(self, messages=()):
-        """Do what one run of the sidecar does, with a proposal after every tenth message."""
+        """Do what one run of the sidecar does, with a proposal after every 20 messages."""
         declared = self.files.read_declaration()
         with closing(Inbox.open(self.files.inbox)) as inbox:
             intake = Intake(self.files.folder, declared, inbox, 0)
             for index, message in enumerate(messages):
                 self.served += intake.feed.receive(message)
-                if index % 10 == 0 and not intake.awaits_choice:
+                if index % 20 == 0 and not intake.awaits_choice:
                     intake._next_proposal = 0
                     intake.try_proposal(("tele/#",))
             intake.try_proposal(("tele/#",))
@@ -150,7 +158,7 @@ def test_an_input_that_has_not_varied_is_marked_and_can_be_dropped(device):
     start(device, feeds.esphome)
     assert "not varied yet: light (" in device.collect()
     co2 = [*device.table.column("co2")]
-    device.collect("--leave-out light")
+    assert "without the values of 'light'" in device.collect("--leave-out light")
     device.receive(publish(feeds.esphome, range(70, 75)))
     assert (device.inputs, [*device.table.column("co2")][:-5]) == ({"co2", "temperature"}, co2)
     assert "not varied" not in device.collect()
@@ -337,10 +345,23 @@ def test_renaming_and_dropping_keep_stored_and_waiting_rows(device):
     assert device.count_wrong_labels("co2") == device.count_wrong_labels("power") == 0
 
 
+def test_the_advice_for_other_input_names_keeps_the_rows_and_the_other_inputs(device):
+    def summary(name):
+        inputs = [{"name": name, "kind": "number", "count": 9, "sum": 9.0, "squares": 99.0}]
+        return {"inputs": inputs, "output": {"name": "y", "kind": "classes", "classes": ["a", "b"]}}
+
+    tables = {"a": summary("co2"), "b": summary("co2"), "c": summary(TASMOTA[0])}
+    command = re.search("`(.*)`", reconcile_tables(tables, ()).left_out["c"])[1]
+    rows = start(device, feeds.tasmota).table.rows
+    command = command.replace("NEW_NAME=OLD_NAME,...", f"co2={TASMOTA[0]}")
+    device.run(command.replace("NAME", "office"))
+    assert (device.receive().inputs, device.table.rows) == ({"co2", *TASMOTA[1:]}, rows)
+
+
 def test_renaming_the_input_to_forecast_renames_its_derived_columns(device):
     device.collect("'v3/#' --forecast co2 --window 3")
     rows = device.receive(publish(feeds.things_stack, range(50))).table.rows
-    device.collect("--forecast air --inputs air=co2")
+    device.collect("--forecast air --inputs air=co2 --leave-out temperature --leave-out occupied")
     device.receive(publish(feeds.things_stack, range(50, 60)))
     assert [*device.table.columns] == ["air", "air:change@-1", "air:change@-2", "air:change@+1"]
     assert device.table.rows == rows + 7

@@ -37,7 +37,7 @@ class _Plant:
             "1884": "",  # First, since the other ports may contain these digits.
             "listen 127.0.0.1": f"listen 127.0.0.1:{free_port(others=2)} --port {self.port}",
             "mosquitto -c": f"{find_mosquitto()} -c",
-            "set -a;": "set -a; ROOST_TELEMETRY_S=1;",
+            "set -a;": "set -a; TZ=UTC; ROOST_TELEMETRY_S=1;",
             SCHEDULE: "--at '* * * * *' --rounds 365 --detach" if is_scheduled else "--rounds 1",
         }
         self.tutorial = stack.enter_context(Tutorial(Page("serving.md"), learner, typed))

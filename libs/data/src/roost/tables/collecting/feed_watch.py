@@ -1,4 +1,4 @@
-"""What an assembler observes about its feed's sensors, values and labels (TABLE-058, TABLE-060)."""
+"""Observations of a feed's sensors, values and labels (TABLE-058, TABLE-060)."""
 
 from dataclasses import dataclass, field
 from typing import Any, Final

@@ -24,11 +24,11 @@ FREE_TEXT: Final = "free text"
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _NAMES: Final = {
     TIME: r"(.* )?(ts|timestamp)|epoch|date|datetime|.*\blast seen",
-    COUNTER: r"(.* )?(uptime( sec| s| sensor)?|seq|sequence|counter|f ?cnt"
+    COUNTER: r"(.* )?(uptime( sec| s| sensor)?|seq|sequence|counter|f?cnt"
     r"|(boot|msg|outage) count|(counts|aenergy) .*)",
-    IDENTIFIER: r"(.* )?(ids?|serial|ssid|source)",
+    IDENTIFIER: r"(.* )?(ids?|serial|ssid|source|address|friendly name)",
     METADATA: r"(.* )?(rssi|snr|lqi|linkquality|wifi|version|unit|heap|battery|batt?|vbat|vcc|vdd"
-    r"|calibration)( .*)?|update( .*)?|method|dst|src",
+    r"|calibration|sensitivity|signal strength|loop time)( .*)?|update( .*)?|(.* )?connected|method|dst|src",
 }
 """The names of housekeeping fields whose values look like measurements or states."""
 _TOTAL: Final = re.compile(r"\b(total|energy|kwh|count|time)\b")

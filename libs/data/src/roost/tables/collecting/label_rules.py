@@ -1,4 +1,4 @@
-"""Proposing how a label in a message of its own finds its samples (TABLE-054)."""
+"""Proposing how a label in a separate message finds its samples (TABLE-054)."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -33,6 +33,7 @@ from roost.tables.diagnostics import TableError
 
 _MAX_EARLY_S: Final = 1500.0
 _ID_KEYS: Final = ("sample_id", "sample", "id")
+_BURST_SHARE: Final = 0.05
 _MIN_READINGS: Final = 3
 _ONE_EACH: Final = (0.75, 1.34)
 _MIN_LATE_S: Final = 60.0
@@ -47,6 +48,7 @@ class LabelHistory(NamedTuple):
         lags_s: The seconds by which the time in each label precedes the newest reading.
         readings: The number of readings since the first live label.
         is_in_step: Whether most labels follow exactly one new reading.
+        precedes_readings: Whether most labels arrive just before a reading, in its burst.
         is_retained: Whether the broker had retained a label.
         is_from_sensor: Whether the label's messages also have measurements or a sensor's metadata.
     """
@@ -56,6 +58,7 @@ class LabelHistory(NamedTuple):
     lags_s: Sequence[float]
     readings: int
     is_in_step: bool
+    precedes_readings: bool
     is_retained: bool
     is_from_sensor: bool
 
@@ -112,11 +115,13 @@ def _trace_labels(
     is_retained = any(entry.message.is_retained for entry in entries.values())
     values, arrivals, lags_s = list[Any](), list[float](), list[float]()
     readings, newest, positions = 0, None, list[int]()
+    waits_s, leads_s = list[float](), list[float]()
     for message in (message for message in messages if not message.is_retained):
         if entry := entries.get(id(message)):
             values.append(entry.fields[label.path])
             arrivals.append(message.at)
             positions.append(readings)
+            waits_s += [message.at - newest.at] if newest else []
             with suppress(TableError):
                 named = read_time(declaration, entry, time) if time else None
                 now = newest and read_time(
@@ -126,11 +131,15 @@ def _trace_labels(
             if len(values) >= MAX_PER_TOPIC - 1:
                 break
         elif message.topic == declaration.trigger:
+            if positions and positions[-1] == readings:
+                leads_s.append(message.at - arrivals[-1])
             readings, newest = readings + bool(values), message
     steps = [later - earlier for earlier, later in pairwise(positions)]
     is_in_step = steps.count(1) >= REGULAR_SHARE * len(steps)
+    wait_s = median(waits_s or [0.0])  # The pauses of a replay are too short to show bursts.
+    precedes = wait_s >= 1 and median(leads_s or [0.0]) < _BURST_SHARE * wait_s
     return LabelHistory(
-        values, arrivals, lags_s, readings, is_in_step, is_retained, is_from_sensor=False
+        values, arrivals, lags_s, readings, is_in_step, precedes, is_retained, is_from_sensor=False
     )
 
 
@@ -169,7 +178,13 @@ def _add_join_rule(
     is_one_each = _ONE_EACH[0] <= len(history.values) / history.readings <= _ONE_EACH[1]
     # A busy switch can change about once per reading, but not in step with the readings.
     if is_one_each and (history.is_in_step or not alternates):
-        return by_order
+        # The label of a reading that has not arrived yet must not go to the previous reading.
+        is_ahead = (
+            median(history.lags_s) < -period_s / 2 if history.lags_s else history.precedes_readings
+        )
+        wait_s = float(round(max(_MIN_LATE_S, 1.5 * period_s)))
+        is_next = is_ahead and median(history.lags_s or [0]) > -wait_s
+        return replace(held, wait_s=wait_s) if is_next else by_order
     if label.predict == "number":
         gaps = [later - earlier for earlier, later in pairwise(history.arrivals)]
         wait_s = float(round(max(DEFAULT_HOLD_S, 3 * max(gaps, default=0))))

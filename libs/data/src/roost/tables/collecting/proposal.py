@@ -39,7 +39,7 @@ from roost.tables.collecting.label_fields import (
     omit_other_labels,
 )
 from roost.tables.collecting.label_rules import join_label
-from roost.tables.collecting.message_values import Message, find_unit, is_unavailable
+from roost.tables.collecting.message_values import Message, as_number, find_unit, is_unavailable
 from roost.tables.collecting.proposal_request import (
     ProposalRequest,
     apply_options,
@@ -163,6 +163,7 @@ def _choose_inputs(
             name = name_topic(field.topic) if field.path in VALUE_KEYS else field.path
             if field.topic != label.topic:
                 is_copy = leaf not in VALUE_KEYS and last_component(name).lower() == leaf
+                is_copy &= _is_numeric(topics, field) <= _is_numeric(topics, label)
                 is_event = field.path.endswith(f".{last_component(label.topic)}.{label.path}")
                 reasons[field] = "the label" if is_copy or is_event else reason
             elif is_bare and not request.inputs:
@@ -176,6 +177,11 @@ def _choose_inputs(
         required=[request.forecast, *request.ranges],
         leave_out=request.leave_out,
     )
+
+
+def _is_numeric(topics: dict[str, Columns], field: Field) -> bool:
+    """Return whether a field has other numbers than the 0 and 1 of a switch."""
+    return any(as_number(value) not in (None, 0, 1) for value in topics[field.topic][field.path])
 
 
 def _propose_readings(

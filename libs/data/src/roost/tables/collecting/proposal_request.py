@@ -8,6 +8,7 @@ from roost.tables.collecting.input_choice import is_left_out, select_inputs
 from roost.tables.collecting.input_names import resolve_input
 from roost.tables.collecting.sample_declaration import (
     FutureLabel,
+    InputSource,
     MessageLabel,
     SampleDeclaration,
     TopicLabel,
@@ -55,7 +56,13 @@ def apply_options(declaration: SampleDeclaration, request: ProposalRequest) -> S
     """Return a declaration with the request's changes, or raise `TableError` if it is invalid."""
     label, inputs = declaration.label, dict(declaration.inputs)
     if request.inputs:
-        inputs = select_inputs(request.inputs, inputs)
+        listed = select_inputs(request.inputs, inputs)
+        # Dropping deletes stored values, so a list of new names alone drops nothing.
+        is_renaming = all("=" in option for option in request.inputs)
+        others = {n: s for n, s in inputs.items() if is_renaming and s not in listed.values()}
+        if taken := sorted(others.keys() & listed.keys()):
+            raise TableError(f"--inputs uses the name of the input {taken[0]!r}; choose another")
+        inputs = _keep_order(listed | others, inputs)
     if isinstance(label, FutureLabel):
         # The input to forecast may have a new name, and need not be listed.
         source = declaration.inputs.get(label.input)
@@ -85,6 +92,14 @@ def apply_options(declaration: SampleDeclaration, request: ProposalRequest) -> S
         changed = replace(changed, trigger=min(inputs.values(), key=lambda s: s.hold_s).topic)
     zones = {t: z for t, z in changed.zones.items() if t not in dropped or t in changed.patterns}
     return SampleDeclaration.from_json(replace(changed, zones=zones).to_json())
+
+
+def _keep_order(
+    inputs: Mapping[str, InputSource], earlier: Mapping[str, InputSource]
+) -> dict[str, InputSource]:
+    """Return inputs in their earlier order, because the first selects the sensor of a trigger."""
+    sources = [*earlier.values()]
+    return dict(sorted(inputs.items(), key=lambda item: sources.index(item[1])))
 
 
 def list_requested_fields(request: ProposalRequest) -> list[str]:

@@ -9,6 +9,7 @@ from roost.site.collection.declaration import CollectionDeclaration, CollectionF
 from roost.tables import AppendSettings, TableError
 from roost.tables.appending.appender import inspect_table
 from roost.tables.appending.versions import has_data
+from roost.tables.collecting.column_changes import ColumnChanges
 from roost.tables.collecting.declaration_file import (
     check_table,
     explain_fixed_columns,
@@ -25,6 +26,7 @@ from roost.tables.collecting.sample_declaration import (
     TopicLabel,
 )
 from roost.tables.mappings.stored_mapping import mapping_file
+from roost.wire.name_lists import quote_names
 from roost.wire.topic_syntax import covers, overlaps
 
 
@@ -81,6 +83,11 @@ def apply_to_dataset(
     check_table(folder, declaration, current)
     if declaration != stored:
         save_declaration(folder, declaration)
+    changes = ColumnChanges.between(before, declaration).names
+    if changes and has_data(folder):
+        dropped = [name for name, new in changes.items() if new is None]
+        loss = f", without the values of {quote_names(dropped)}" if dropped else ""
+        note(f"the stored rows stay{loss}; train a new --model, because the inputs have changed")
     if reason:
         note(f"no more samples are published on {before.publish}: {reason}; to resume, {fix}")
     return options
