@@ -20,6 +20,8 @@ OWNER_COMMANDS = (
     "work",
     "image",
     "stats",
+    "status",
+    "device notify",
     "model list",
     "model pull",
 )

@@ -217,3 +217,23 @@ def test_a_service_whose_answers_all_lack_an_input_for_long_is_a_problem(site):
         report(site, "a", progress={"printed": printed, "incomplete_lines": incomplete})
         run(site, seconds)
         assert site.listed == expected
+
+
+@pytest.mark.parametrize(
+    ("counter", "problem"),
+    [
+        ("flagged_lines", "service_flagging s: flags most of its readings on a"),
+        ("warning_lines", "service_out_of_range s: mostly receives values outside the range"),
+    ],
+)
+def test_mostly_unusual_answers_are_a_problem_but_a_short_burst_is_not(site, counter, problem):
+    """STREAM-043."""
+    for lines, unusual, is_open in [
+        (10, 10, False),
+        (30, 10, False),
+        (50, 21, True),
+        (70, 31, False),
+    ]:
+        report(site, "a", progress={"read": lines, "printed": lines, counter: unusual})
+        run(site, 70)
+        assert [text[: len(problem)] for text in site.listed] == [problem] * is_open

@@ -9,8 +9,8 @@ from roost.manager.adapters.alerts import format_alert
 from roost.manager.adapters.problems import work_problems
 from roost.manager.core.effects import Alert
 from roost.manager.core.handle import ManagerCore
-from roost.manager.core.task.error_rate import ErrorRate, update_error_rate
 from roost.protocol.task.runtimes import EXTENDED_STREAMS
+from roost.protocol.task.services.output_rules import ERRORS, ErrorRate
 from roost.protocol.task.topics import PROBLEMS, TOPICS
 from roost.wire.redaction import redact_payload
 
@@ -176,9 +176,9 @@ def test_errors_after_a_long_healthy_run_are_a_problem_until_answers_follow(site
 
 def test_the_error_rate_survives_a_restart_of_the_program_and_invalid_counts():
     high = ErrorRate(10, 10, 1.0)
-    assert update_error_rate(high, {"printed": "many"}, 2.0) is high
-    assert update_error_rate(high, {"printed": 1}, 2.0) == ErrorRate(high_since=1.0)
-    assert update_error_rate(high, {"printed": 6}, 2.0) == ErrorRate(6, 0)
+    assert ERRORS.judge(high, {"printed": "many"}, 2.0) is high
+    assert ERRORS.judge(high, {"printed": 1}, 2.0) == ErrorRate(high_since=1.0)
+    assert ERRORS.judge(high, {"printed": 6}, 2.0) == ErrorRate(6, 0)
 
 
 def end_run(site, status, task_id=None, **more):

@@ -81,8 +81,21 @@ def site(roost, make_broker, tmp_path_factory, monkeypatch):
         yield site
 
 
+def check_that_unusual_readings_show_in_the_status(site):
+    for _ in range(40):
+        site.ask({"temperature": 500})
+    status = ("status", "--state", site.state.root)
+    wait_until(lambda: "serve-pumps mostly receives values outside" in site.roost(*status).out)
+    (own,) = site.roost(*status, *DEVICE, "--json").json
+    assert own["running"][0]["local_topics"] == ["$local/pumps/readings"]
+    assert (own["last_used"][0]["program"], own["problems"][0]["code"]) == (
+        "built-in training",
+        "service_out_of_range",
+    )
+
+
 def test_readings_are_collected_and_a_model_serves_them(site):
-    """TABLE-040, STREAM-040, STREAM-008, GUEST-120."""
+    """TABLE-040, STREAM-040, STREAM-008, STREAM-043, GUEST-120."""
     site.run(*printed("data collect"), *DEVICE, "--interval", 0.2)
     wait_until(lambda: site.status()["collecting"])
     children = psutil.Process(site.pid).children(recursive=True)
@@ -114,6 +127,7 @@ def test_readings_are_collected_and_a_model_serves_them(site):
     assert (answer["id"], answer["model"]) == (7, "fl/models/pumps_v0")
     counts = site.await_state(b'"printed":3')["progress"]
     assert (counts["error_lines"], counts["warning_lines"]) == (1, 1)
+    check_that_unusual_readings_show_in_the_status(site)
 
     old = Presence(proplet_id="old", status=PresenceStatus.ONLINE, boot_id="b")
     site.central.publish("proplets/old/presence", old)

@@ -174,10 +174,10 @@ def service_that_never_starts(site):
 
 def _while_answering(world, counter, seconds):
     _start_service(world, stream=STREAM)
-    report(world, "a", progress={"printed": 10, counter: 10}, service={})
+    report(world, "a", progress={"read": 20, "printed": 20, counter: 20}, service={})
     world.run(seconds)
     yield
-    report(world, "a", progress={"printed": 30, counter: 10}, service={})
+    report(world, "a", progress={"read": 60, "printed": 60, counter: 20}, service={})
     world.run(10)
 
 
@@ -189,6 +189,16 @@ def service_that_answers_with_errors(site):
 @scenario("service_input_missing", "service s")
 def service_without_an_input(site):
     yield from _while_answering(site.manager, "incomplete_lines", 610)
+
+
+@scenario("service_flagging", "service s")
+def service_that_flags_most_readings(site):
+    yield from _while_answering(site.manager, "flagged_lines", 70)
+
+
+@scenario("service_out_of_range", "service s")
+def service_with_readings_out_of_range(site):
+    yield from _while_answering(site.manager, "warning_lines", 70)
 
 
 @scenario("update_failed", "service s")

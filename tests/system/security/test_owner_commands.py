@@ -34,7 +34,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     listen = ("--listen", f"127.0.0.1:{free_port(2)}", "--port", free_port())
     with up(*at, *listen, "--proplets", 0, "--dashboard-port", "off"):
         invitation = json_result("device", "invite", "north", *at)["line"]
-        json_result("device", "join", invitation, "--dir", root / "north")
+        alerts = ("--alert-command", f"cat >> {root}/alerts")
+        json_result("device", "join", invitation, "--dir", root / "north", *alerts)
+        assert "test alert from north" in (root / "alerts").read_text()
         table = ("--table", root / "table.csv", "--label", "kind")
         with command("model", "init", "--model", "kinds", *table, *at) as created:
             created.communicate(timeout=DEADLINE_S)
@@ -57,6 +59,7 @@ def test_an_owner_gets_the_models_without_displacing_the_proplet(site, roost, mo
     assert roost("model", "pull", "-o", "direct", *north).code == 0  # The proplet is stopped.
     with proplet(site / "north/proplet.env"):
         assert run_on_a_board("model", "pull", "-o", "relayed", *north).returncode == 0
+        assert "device      north, running" in run_on_a_board("status", *north).stdout
         assert "pip install" in run_on_a_board(*predict, *north).stderr
         assert roost(*predict, *north).out == expected
         assert roost("model", "export", "kinds", *north).code == 0

@@ -32,6 +32,7 @@ with gc_paused_for_imports():
     from roost.chassis.transfer.stable_parts import StablePartCache
     from roost.chassis.transfer.transport import MqttTransport
     from roost.chassis.version import roost_version
+    from roost.proplet.adapters.activity import ActivityRecorder
     from roost.proplet.adapters.allowlist_watcher import ProgramAllowlistWatcher
     from roost.proplet.adapters.data.mounts import Mounts, find_mounts
     from roost.proplet.adapters.data.privacy_budget_watcher import PrivacyBudgetWatcher
@@ -68,6 +69,7 @@ with gc_paused_for_imports():
     )
     from roost.proplet.adapters.message_decoding import decode, own_presence_topic, subscriptions
     from roost.proplet.adapters.output_publisher import OutputPublisher
+    from roost.proplet.adapters.owner_alerts import ProjectAnnouncer
     from roost.proplet.adapters.owner_requests import OwnerRequestServer
     from roost.proplet.adapters.private_state import restrict_state_entries
     from roost.proplet.adapters.secure_sum.committee import CommitteeMember
@@ -265,8 +267,11 @@ def build(
         executor.streams.local.sweep_sessions(folders.root)
 
     sweep_services()
+    activity = ActivityRecorder(settings.state_dir, executor.streams.line_counts, time.time)
+    announcer = ProjectAnnouncer(settings.state_dir, settings.proplet_id, context.clock)
     executor = replace(
         executor,
+        record_use=activity.record,
         states=states,
         sidecars=SidecarSync(settings.data_dir),
         readers=DatasetReaders(settings.data_dir),
@@ -298,7 +303,7 @@ def build(
         transport,
         executor,
         lambda: will.current,
-        lambda: stored.has_unread or installer.is_busy or owner.is_busy,
+        lambda: stored.has_unread or installer.is_busy or owner.is_busy or announcer.is_busy,
     )
     programs.builtins.update(upkeep.programs)
     sampler = TelemetrySampler(
@@ -364,6 +369,8 @@ def build(
             ProgramAllowlistWatcher(programs, context.clock, will.post),
             installer.periodic_task,
             owner,
+            activity,
+            *(() if settings.built_in else (announcer,)),  # It would get the server's channels.
             Sidecars(settings.data_dir, mounts.rules.local_broker_file),
             log.periodic_task,
             LogRequestHandler(

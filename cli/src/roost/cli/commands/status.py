@@ -1,18 +1,25 @@
-"""`roost status`: one screen about a running site."""
+"""`roost status`: one screen about a running site, or about this device."""
 
 import os
 import shutil
 import sys
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from math import ceil
+from pathlib import Path
 from typing import Final
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
-from roost.client.errors import NoBroker
+from roost.cli.spellings import device_dir_option
+from roost.client.errors import NoBroker, UsageError
 from roost.client.state.problems import format_problem
+from roost.site.device.local_proplets import (
+    LocalProplet,
+    find_local_proplets,
+    require_enrolled_device,
+)
 from roost.site.lockout import find_lockout
 from roost.site.status import SiteStatus, read_status
 from roost.wire.name_lists import abbreviate_names
@@ -25,14 +32,22 @@ _MAIL_SIZE: Final = 30, 10_000
 
 
 @click.command("status")
+@click.option("--on", "proplet", metavar="NAME", help="Show this local proplet instead.")
+@device_dir_option("directory")
 @with_broker_options
-def status(call: CommandContext) -> int:
+def status(call: CommandContext, proplet: str | None, directory: Path | None) -> int:
     """Show the services, devices, running work, served models and open problems.
 
     Exits with 1 if a problem is open, a service does not respond, enrolled devices are locked out
     or a restore has turned off alerts or backups, and with 3 if the broker is unreachable. With
     --json, it lists all problems.
+
+    On an enrolled device, it shows what waits for your decision, what runs on your data, the
+    remaining privacy budgets and the device's problems. That needs no server. It exits with 1 if a
+    problem is open or the proplet is not running.
     """
+    if (device := _select_device(call, proplet, directory)) is not None:
+        return _show_device(call, device)
     state = None if call.broker or os.environ.get("ROOST_BROKER") else call.state
     try:
         with call.connect() as connection:
@@ -49,14 +64,40 @@ def status(call: CommandContext) -> int:
     return 0 if site.is_healthy else 1
 
 
+def _select_device(
+    call: CommandContext, name: str | None, directory: Path | None
+) -> LocalProplet | None:
+    """Return the device whose status to show, or None for the site's."""
+    if name is None:
+        return None if directory is None else require_enrolled_device(directory.absolute())
+    proplets = find_local_proplets(call.state, directory)
+    if (found := next((item for item in proplets if item.name == name), None)) is None:
+        names = abbreviate_names([item.name for item in proplets], _MAX_NAMES) or "none"
+        raise UsageError(
+            f"{name} is not on this machine, which has {names}. For another machine's device, run "
+            f"`roost status` there, or `roost device show {name}` here"
+        )
+    return found
+
+
+def _show_device(call: CommandContext, device: LocalProplet) -> int:
+    from roost.cli.device import status_screen  # noqa: PLC0415 - not for a site
+    from roost.site.device.device_status import folder_option, read_device_status  # noqa: PLC0415
+
+    found = read_device_status(device)
+    rows = status_screen.list_rows(found, folder_option(device))
+    call.out.result(status_screen.to_fields(found), _format_rows(rows))
+    return 0 if found.is_healthy else 1
+
+
 def format_status(site: SiteStatus, height: int = 22, width: int = 80) -> str:
     """Format a status for a screen, with the problems that fit, and at least one."""
     problems = _interleave_codes(site.problems.problems)
-    total = len(problems) + sum(site.problems.omitted.values())
+    total = len(problems) + len(site.local_problems) + sum(site.problems.omitted.values())
     rows = [*_summary_rows(site), ("problems", f"{total:,}" if total else "none")]
     last = [("warning", str(warning)) for warning in (site.restored, site.lockout) if warning]
     free, shown = height - 1 - sum(_height(text, width) for _, text in (*rows, *last)), 0
-    for text in map(format_problem, problems):
+    for text in (*map(format_problem, problems), *map(str, site.local_problems)):
         free -= _height(text, width)
         if free < 0 and shown:
             break
@@ -64,7 +105,11 @@ def format_status(site: SiteStatus, height: int = 22, width: int = 80) -> str:
         shown += 1
     if total > shown:
         rows.append(("", f"and {total - shown:,} more; see `roost status --json`"))
-    return "\n".join(f"{name:<{_LABEL_WIDTH}}{text}" for name, text in (*rows, *last))
+    return _format_rows((*rows, *last))
+
+
+def _format_rows(rows: Iterable[tuple[str, str]]) -> str:
+    return "\n".join(f"{name:<{_LABEL_WIDTH}}{text}" for name, text in rows)
 
 
 def _summary_rows(site: SiteStatus) -> Iterator[tuple[str, str]]:

@@ -9,6 +9,7 @@ from roost.client.models import list_serving_devices
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind, ReadModel
+from roost.site.device.device_problems import LocalProblem, find_machine_problems
 from roost.site.lockout import Lockout, describe_restored_options, find_lockout
 from roost.site.service_status import DOWN, check_services
 from roost.site.state_dir import StateDir
@@ -39,6 +40,8 @@ class SiteStatus:
         problems: The open problems.
         lockout: The enrolled devices for which `roost up` has opened no port, or None.
         restored: The warning that backups or alerts have been off since a restore, or None.
+        local_problems: The problems of this machine's own devices that `problems` lacks, because
+            their owner has not allowed reports.
     """
 
     services: Mapping[str, str]
@@ -49,11 +52,12 @@ class SiteStatus:
     problems: ProblemList
     lockout: Lockout | None = None
     restored: str | None = None
+    local_problems: tuple[LocalProblem, ...] = ()
 
     @property
     def is_healthy(self) -> bool:
         """Whether no service is down, no problem is open and there is no warning."""
-        has_warning = self.lockout or self.restored
+        has_warning = self.lockout or self.restored or self.local_problems
         return not (DOWN in self.services.values() or self.problems.problems or has_warning)
 
 
@@ -66,15 +70,19 @@ def read_status(connection: BrokerConnection, state: StateDir | None = None) -> 
     """
     site = load_snapshot(connection, *_KINDS)
     devices = site.summaries(EntityKind.PROPLET).values()
+    problems = fetch_problems(connection)
+    listed = {(problem.code, problem.subject) for problem in problems.problems}
+    local = () if state is None else find_machine_problems(state)
     return SiteStatus(
         services=check_services(connection, state),
         devices=dict(Counter(str(row.status) for row in devices)),
         experiments=tuple(row.id for row in site.unfinished(EntityKind.EXPERIMENT)),
         tasks=dict(Counter(_task_statuses(site))),
         models=tuple(_served_models(connection)),
-        problems=fetch_problems(connection),
+        problems=problems,
         lockout=None if state is None else find_lockout(state),
         restored=None if state is None else describe_restored_options(state),
+        local_problems=tuple(p for p in local if (p.code, p.subject) not in listed),
     )
 
 

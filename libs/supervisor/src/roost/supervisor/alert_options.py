@@ -1,16 +1,13 @@
-"""The alert channels of a state folder: the site's name in alerts, checks and a test alert."""
+"""The alert channels of a state folder: the site's name in alerts, and checks."""
 
 import os
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, Final
 
 from pydantic import ValidationError
 from roost.chassis.alerts import apprise_sender
-from roost.chassis.alerts.channels import Channel, create_channels, needs_apprise
-from roost.chassis.alerts.senders import DeliveryError
+from roost.chassis.alerts.channels import needs_apprise
 from roost.chassis.alerts.settings import AlertSettings
 from roost.chassis.alerts.urls import classify_url, decode_urls
 from roost.client.errors import RoostError, UsageError
@@ -23,15 +20,6 @@ ALERTING_SERVICES: Final = ("manager", "coordinator", "model-server")
 TEST_TEXT: Final = "This is a test alert from `roost site test-alert`. It needs no action."
 _SITE_VARIABLE: Final = "ROOST_ALERT_SITE"
 _URL_VARIABLE: Final = "ROOST_ALERT_URL"
-
-
-@dataclass(frozen=True)
-class ChannelAnswer:
-    """A channel's name, and its answer to a test alert."""
-
-    channel: str
-    is_delivered: bool
-    text: str
 
 
 def with_site_name(state: StateDir, variables: Mapping[str, str]) -> dict[str, str]:
@@ -71,17 +59,3 @@ def describe_missing_extra(variables: Mapping[str, str]) -> str | None:
     if not kinds or apprise_sender.is_installed():
         return None
     return f"alerts cannot reach {', '.join(kinds)}, because {apprise_sender.MISSING_EXTRA}"
-
-
-def send_test_alert(settings: AlertSettings) -> list[ChannelAnswer]:
-    """Send one alert on all channels at once, without retries, and return their answers."""
-    channels = create_channels(settings)
-    with ThreadPoolExecutor(max(1, len(channels))) as pool:
-        return list(pool.map(_test_channel, channels))
-
-
-def _test_channel(channel: Channel) -> ChannelAnswer:
-    try:
-        return ChannelAnswer(channel.name, is_delivered=True, text=channel.deliver(TEST_TEXT))
-    except DeliveryError as error:
-        return ChannelAnswer(channel.name, is_delivered=False, text=error.details)

@@ -3,7 +3,7 @@
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from math import inf
@@ -16,6 +16,7 @@ from roost.chassis.logs import get_logger
 from roost.chassis.storage.disk_faults import describe_disk_error, is_storage_error
 from roost.chassis.transfer.transport import Transport
 from roost.images.cancellation import CancelToken
+from roost.proplet.adapters.activity import DataUse
 from roost.proplet.adapters.cancellation import run_interruptibly
 from roost.proplet.adapters.checkpoints import (
     CheckpointWatch,
@@ -142,6 +143,7 @@ class Executor:
         grace_s: The grace period of services and streams, in seconds.
         sidecars: Updates the datasets that sidecars write.
         readers: Stops the runs that read a removed dataset.
+        record_use: Records a run for the owner's status while the returned context lasts.
     """
 
     folders: TaskFolders
@@ -169,6 +171,7 @@ class Executor:
     grace_s: float = GRACE_S
     sidecars: SidecarSync = field(default_factory=lambda: SidecarSync(None))
     readers: DatasetReaders = field(default_factory=DatasetReaders)
+    record_use: Callable[[DataUse], AbstractContextManager[object]] = nullcontext
     _warnings: WarningLogger = field(default_factory=WarningLogger)
     _lock: threading.Condition = field(default_factory=threading.Condition)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -597,6 +600,7 @@ class Executor:
         self._end_unused_session(effect)
         with ExitStack() as stack:
             stack.enter_context(self.sidecars.using(effect.task_id))
+            stack.enter_context(self.record_use(_describe_use(effect, ready)))
             if not ready.guard.withholds_details:
                 on_output = stack.enter_context(self.followers.stream_task(effect.task_id))
                 on_output = stack.enter_context(self.output_log.capture(effect.task_id, on_output))
@@ -743,6 +747,18 @@ class _Ready:
     left_s: float
     kills: int
     charged: threading.Event = field(default_factory=threading.Event)
+
+
+def _describe_use(effect: Execute, ready: _Ready) -> DataUse:
+    stream = effect.spec.stream
+    return DataUse(
+        effect.task_id,
+        ready.runnable.identity,
+        datasets=tuple(ready.run.mounts),
+        local_topics=stream.local_topics if stream else (),
+        output_topic=stream.to if stream else None,
+        requested_by=effect.spec.requested_by,
+    )
 
 
 def _permitted_progress(image: str, guard: DataGuard, send: OnProgress) -> OnProgress | None:

@@ -20,6 +20,7 @@ from roost.chassis.storage.store import STORE_NAME, open_readonly
 from roost.proplet.adapters.fleet_pace import PaceFollower
 from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
 from roost.proplet.adapters.last_will import clean_shutdown_presence
+from roost.proplet.adapters.owner_alerts import CHANNELS_FILE
 from roost.proplet.adapters.owner_requests import REQUESTS_DIR
 from roost.proplet.device_resources import DISK_RESERVE_MB
 from roost.proplet.guest.derived_cache import DERIVED_DIR, DerivedCache, source_files
@@ -97,6 +98,7 @@ class IdleWatcher:
         files = [*program_files, *([] if data is None else [data, data / "mounts.toml"])]
         files.append(ProjectStore(settings.state_dir).decisions_file)
         files.append(settings.state_dir / REQUESTS_DIR)
+        files.append(settings.state_dir.absolute() / CHANNELS_FILE)
         derived = settings.state_dir / DERIVED_DIR
         DerivedCache(derived, self.clock).sweep()  # The idle process sees only later changes.
         files += source_files(derived)

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from roost.proplet.core.privacy_ledger import PrivacyBudgetLedger, PrivacyLedger
 from roost.protocol.task.privacy_budgets import format_epsilon
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets, mount_rules
+from roost.site.device.budgets import summarize_budget
 
 
 @dataclass(frozen=True)
@@ -179,19 +180,8 @@ def _show(call: CommandContext, mounts: Sequence[_BudgetedMount]) -> None:
 
 
 def _row(mount: _BudgetedMount, ledger: PrivacyBudgetLedger) -> dict[str, object]:
-    spent = float(format_epsilon(ledger.budget(mount.limit).spent))
-    return {
-        "proplet": mount.proplet,
-        "mount": mount.name,
-        "epsilon": mount.limit.epsilon,
-        "delta": mount.limit.delta,
-        "spent": spent,
-        "left": None
-        if ledger.integrity_problem
-        else max(0.0, round(mount.limit.epsilon - spent, 6)),
-        "tasks": len(ledger.entries),
-        "problem": ledger.integrity_problem,
-    }
+    fields = asdict(summarize_budget(mount.name, mount.limit, ledger))
+    return {"proplet": mount.proplet, "mount": fields.pop("dataset"), **fields}
 
 
 def _task_rows(mount: _BudgetedMount) -> Iterator[dict[str, object]]:

@@ -52,6 +52,7 @@ _UNSUPPORTED_ARCHS = ("armv6l", "armv7l", "armv8l", "i386", "i686")
     lazy={
         "label": ("devices.proplet_label", "label"),
         "leave": ("devices.proplet_leave", "leave_"),
+        "notify": ("devices.device_notify", "notify"),
         "phone": ("devices.phone", "group"),
         "remove": ("devices.device_remove", "remove"),
         "show": ("devices.device_show", "show"),

@@ -118,6 +118,11 @@ class AlertDispatcher(BackgroundComponent):
                     raise InterruptedError(text)
                 self._changed.wait()
 
+    @property
+    def has_queued(self) -> bool:
+        """Whether any channel has an alert that is still being retried."""
+        return any(queue.alerts for queue in self._record.queues.values())
+
     def failing_channels(self) -> tuple[FailingChannel, ...]:
         """Return the channels whose last attempt failed."""
         at, queues = self._clock(), self._record.queues

@@ -19,6 +19,8 @@ class ProblemCode(StrEnum):
     SERVICE_NOT_STARTED = "service_not_started"
     SERVICE_ERRORS = "service_errors"
     SERVICE_INPUT_MISSING = "service_input_missing"
+    SERVICE_FLAGGING = "service_flagging"
+    SERVICE_OUT_OF_RANGE = "service_out_of_range"
     LOCAL_BROKER_DOWN = "local_broker_down"
     INPUT_MISSING = "input_missing"
     LABELS_UNMATCHED = "labels_unmatched"

@@ -15,13 +15,11 @@ from roost.protocol.task.failure_remedies import describe_failure, suggest_remed
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.release import UPDATE
 from roost.protocol.task.services.health import Health
+from roost.protocol.task.services.output_rules import find_broken_rule
 from roost.protocol.task.state import TaskStatus
-from roost.protocol.task.stream_topics import LOCAL_PREFIX
 
 START_GRACE_S: Final = 300.0
 """How long a service may take to start, for example to download and compile its image."""
-MISSING_GRACE_S: Final = 600.0
-"""How long all answers of a service may lack an input."""
 FAILED_FOR_S: Final = 86_400.0
 """How long a service that failed permanently remains a problem, unless it is relaunched."""
 
@@ -51,7 +49,7 @@ def _running_faults(state: TypedChanges, at: float) -> Iterator[Fault]:
             if task.deployment is not None and not task.deployment.desired:
                 yield _not_started(task, "has no device", task.message, START_GRACE_S)
             continue
-        if fault := _crash_loop(state, task, at) or _output_errors(task) or _missing_inputs(task):
+        if fault := _crash_loop(state, task, at) or _output_fault(task):
             yield fault
         elif task.status is not TaskStatus.RUNNING and not is_device_absent(state, task):
             yield _not_started(task, f"has not started{_on(task)}", task.message, START_GRACE_S)
@@ -90,27 +88,18 @@ def _crash_loop(state: TypedChanges, task: Task, at: float) -> Fault | None:
     return Fault(ProblemCode.SERVICE_CRASHING, "service", _service(task), text, fix, cause, since)
 
 
-def _output_errors(task: Task) -> Fault | None:
-    if task.error_rate is None or (since := task.error_rate.high_since) is None:
+def _output_fault(task: Task) -> Fault | None:
+    rates = {
+        ProblemCode.SERVICE_ERRORS: task.error_rate,
+        ProblemCode.SERVICE_INPUT_MISSING: task.incomplete_rate,
+        ProblemCode.SERVICE_FLAGGING: task.flagged_rate,
+        ProblemCode.SERVICE_OUT_OF_RANGE: task.warning_rate,
+    }
+    if (broken := find_broken_rule(rates)) is None:
         return None
-    text = f"mostly answers with errors{_on(task)}"
-    fix = f"Read the errors on the topic {_describe_output_topic(task)}"
-    return Fault(ProblemCode.SERVICE_ERRORS, "service", _service(task), text, fix, since=since)
-
-
-def _missing_inputs(task: Task) -> Fault | None:
-    if task.incomplete_rate is None or (since := task.incomplete_rate.high_since) is None:
-        return None
-    code, text = ProblemCode.SERVICE_INPUT_MISSING, f"answers without some of its inputs{_on(task)}"
-    fix = f"Repair the inputs that its answers name on the topic {_describe_output_topic(task)}"
-    return Fault(code, "service", _service(task), text, fix, None, since, MISSING_GRACE_S)
-
-
-def _describe_output_topic(task: Task) -> str:
-    topic = task.stream.to if task.stream else ""
-    if topic.startswith(LOCAL_PREFIX):
-        return f"'{topic.removeprefix(LOCAL_PREFIX)}' of that device's local broker"
-    return f"'{topic}'"
+    rule, since = broken
+    text, fix = rule.text + _on(task), rule.describe_fix(task.stream.to if task.stream else "")
+    return Fault(rule.code, "service", _service(task), text, fix, None, since, rule.grace_s)
 
 
 def _not_started(task: Task, text: str, cause: str | None, grace_s: float) -> Fault:

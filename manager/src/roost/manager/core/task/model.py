@@ -12,7 +12,6 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
-from roost.manager.core.task.error_rate import ErrorRate
 from roost.manager.core.task.group import (
     PROPLET_FIELD,
     GroupExpanded,
@@ -24,6 +23,7 @@ from roost.protocol.task.report import FailureReason, Report, Usage
 from roost.protocol.task.request import TaskInput, TaskOutput, TaskRequest, TaskStream
 from roost.protocol.task.services.deployment import Deployment
 from roost.protocol.task.services.health import ServiceStatus
+from roost.protocol.task.services.output_rules import ErrorRate
 from roost.protocol.task.services.rolling_update import UpdateStatus
 from roost.protocol.task.state import FailedAttempt, Launch, Tally, TaskStatus
 from roost.protocol.task.timeouts import FOREVER_S
@@ -188,6 +188,8 @@ class Task:
         replaced_inputs: The followed inputs of the version that last ran before an update.
         error_rate: For a stream task, the share of errors in its recent output.
         incomplete_rate: Likewise, the share of answers that name a missing input.
+        flagged_rate: Likewise, the share of readings that it flags.
+        warning_rate: Likewise, the share of answers with other warnings.
         has_handled: For a service on a device, whether its version has handled a message there.
         fallbacks: For a service, the versions to roll back to, oldest first (TASK-208).
         is_failure_held: Whether its last attempt failed, and its launch's consumer has yet to
@@ -235,6 +237,8 @@ class Task:
     is_failure_held: bool = False
     error_rate: ErrorRate | None = None
     incomplete_rate: ErrorRate | None = None
+    flagged_rate: ErrorRate | None = None
+    warning_rate: ErrorRate | None = None
     has_handled: bool = False
     fallbacks: tuple[ServiceVersion, ...] = ()
 

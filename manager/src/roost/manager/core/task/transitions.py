@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.manager.core.task import group
-from roost.manager.core.task.error_rate import update_error_rate, update_incomplete_rate
 from roost.manager.core.task.group import GroupExpanded, MemberEnded, TooFewPropletsMatched
 from roost.manager.core.task.guest_fallback import is_refused_before_start
 from roost.manager.core.task.model import (
@@ -40,6 +39,7 @@ from roost.manager.core.task.retries import (
 from roost.protocol.task.reason_codes import PROPLET_REMOVED, MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
+from roost.protocol.task.services import output_rules
 from roost.protocol.task.services.health import CRASH_LOOP_WINDOW_S, ServiceStatus
 from roost.protocol.task.state import Tally, TaskStatus
 
@@ -263,8 +263,10 @@ def _reported(task: Task, event: AttemptReported) -> Task:
         message_code=report.message_code if report.message else kept_code,
         service=_service_status(task, event),
         ends=_crash_loop_times(task, event),
-        error_rate=update_error_rate(task.error_rate, counts, event.at),
-        incomplete_rate=update_incomplete_rate(task.incomplete_rate, counts, event.at),
+        error_rate=output_rules.ERRORS.judge(task.error_rate, counts, event.at),
+        incomplete_rate=output_rules.MISSING_INPUTS.judge(task.incomplete_rate, counts, event.at),
+        flagged_rate=output_rules.FLAGS.judge(task.flagged_rate, counts, event.at),
+        warning_rate=output_rules.WARNINGS.judge(task.warning_rate, counts, event.at),
         has_handled=task.has_handled or bool(report.service and report.service.has_handled),
     )
     if not report.status.final:

@@ -8,6 +8,7 @@ import binascii
 import contextlib
 import json
 import os
+import re
 import sys
 import threading
 import time
@@ -27,8 +28,12 @@ _MAX_PIPE_BYTES: Final = 17 * _PIPE_BYTES
 """More than a pipe holds, which is 16 pages of up to 64 KiB."""
 _POLL_S: Final = 0.01
 UNREAD: Final = "the program stopped before it read all messages"
-_MARKERS: Final = {b'{"error":': "error_lines", b'{"warnings":': "warning_lines"}
-_INCOMPLETE: Final = b'"missing":["'
+_MARKERS: Final = {
+    "error_lines": re.compile(rb'\{"error":').match,
+    "warning_lines": re.compile(rb'\{"warnings":(?! ?(?:\[\]|null))').match,
+    "incomplete_lines": re.compile(rb'"missing":\["').search,
+    "flagged_lines": re.compile(rb'"(?:flagged|anomaly)": ?true').search,
+}
 
 
 @dataclass(slots=True)
@@ -78,6 +83,11 @@ class StreamStats:
                 progress |= {"dropped": self.dropped, "trouble": self.trouble}
             return progress | self._marked
 
+    def line_counts(self) -> dict[str, int]:
+        """Return the counts of lines alone, named as in `to_progress`."""
+        with self._lock:
+            return {"read": self.read, "printed": self.printed, **self._marked}
+
     def count_stdin_line(self) -> None:
         """Count a line delivered to the program."""
         if not self.read:
@@ -87,13 +97,11 @@ class StreamStats:
             self._waited_s -= self.clock()
 
     def count_stdout_line(self, payload: bytes = b"") -> None:
-        """Count a published line, and whether it reports an error, warnings or missing inputs."""
+        """Count a published line, and its error, warnings, missing inputs or flag."""
         with self._lock:
-            for prefix, name in _MARKERS.items():
-                if payload.startswith(prefix):
+            for name, find in _MARKERS.items():
+                if find(payload):
                     self._marked[name] += 1
-            if _INCOMPLETE in payload:
-                self._marked["incomplete_lines"] += 1
             self.printed += 1
             self._waited_s += self.clock()
 

@@ -55,12 +55,17 @@ class TaskStreamManager:
         self.held = HeldInputs()
         self._recorded: frozenset[str] = frozenset()
         self._shared_streams = 0
+        self._stats: dict[str, StreamStats] = {}
         self._lock = threading.RLock()
 
     @property
     def has_backlog(self) -> bool:
         """Whether spooled lines wait for either broker."""
         return any(link and link.spool.has_backlog for link in (self._site, self.local.link))
+
+    def line_counts(self) -> dict[str, dict[str, int]]:
+        """Return the counts of each open stream by task id, even those that must stay private."""
+        return {task_id: stats.line_counts() for task_id, stats in self._stats.copy().items()}
 
     def sweep(self) -> None:
         """Remove the subscriptions of an earlier process, and publish the lines that it spooled."""
@@ -123,6 +128,8 @@ class TaskStreamManager:
             stdin = held or StreamInput(identity)
             connections = sum(link.session.generation for link in links)
             stats = stack.enter_context(spool.attach(name))
+            self._stats[task_id] = stats
+            stack.callback(self._forget_stats, task_id, stats)
             stats.on_first_read = stack.enter_context(watch).record_input
             stack.enter_context(_reporting(report, on_progress))
             stack.callback(spool.wait_for_broker, name)
@@ -145,6 +152,10 @@ class TaskStreamManager:
             on_exit: Callable[[bool], None] = writer.record_exit if writer else lambda _: None
             yield StdioPipes(read_end, stdout.take, (writer or stdin).end_input, on_exit)
             stdout.flush()
+
+    def _forget_stats(self, task_id: str, stats: StreamStats) -> None:
+        if self._stats.get(task_id) is stats:  # The task's next run may have begun.
+            del self._stats[task_id]
 
     def _receive(
         self, task_id: str, stream: TaskStream, stdin: StreamInput, message: ReceivedMessage

@@ -1,0 +1,140 @@
+"""The alerts that tell a device's owner about a project that waits for a decision (PROJ-100)."""
+
+import json
+import os
+import shlex
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from roost.chassis.files import write_atomic
+from roost.chassis.logs import get_logger
+from roost.chassis.service import PeriodicTask
+from roost.projects.errors import ProjectError
+from roost.proplet.runtimes.program.project_records import ProjectRecord
+from roost.proplet.runtimes.program.project_store import ProjectStore
+from roost.protocol.task.projects import ProjectState, format_project
+from roost.wire.refusal import sanitize_text
+
+if TYPE_CHECKING:
+    from roost.chassis.alerts.dispatcher import AlertDispatcher
+    from roost.chassis.alerts.settings import AlertSettings
+
+CHANNELS_FILE: Final = "alert-channels.json"
+"""The owner's channels, in the state folder. Its keys are fields of `AlertSettings`."""
+POLL_S: Final = 2.0
+_KEYS: Final = ("alert_command", "alert_url")
+_ANNOUNCED_FILE: Final = "announced.json"
+
+
+def load_alert_settings(
+    state_dir: Path, device: str, variables: Mapping[str, str]
+) -> "AlertSettings":
+    """Return a device's alert settings: those in `CHANNELS_FILE`, else in its variables.
+
+    Raises:
+        OSError: If the file is unreadable.
+        ValueError: If a setting is invalid. The message may quote a secret.
+    """
+    from roost.chassis.alerts.settings import AlertSettings  # noqa: PLC0415 - rarely needed
+
+    channels: dict[str, Any] = {key: variables.get(f"ROOST_{key.upper()}") or None for key in _KEYS}
+    with suppress(FileNotFoundError):
+        channels |= json.loads((state_dir / CHANNELS_FILE).read_bytes())
+    return AlertSettings(**channels, state_dir=state_dir, alert_site=device, store_url=None)
+
+
+def describe_request(digest: str, record: ProjectRecord) -> str:
+    """Describe who sent a project and what it requests, as a noun phrase."""
+    requests = [f"to read {', '.join(record.datasets)}"] if record.datasets else []
+    requests += ["for network access"] * record.network + ["for the GPUs"] * record.gpu
+    sender = f" from {record.requested_by}" if record.requested_by else ""
+    asks = f", which asks {' and '.join(requests)}" if requests else ""
+    return sanitize_text(f"project {format_project(record.name, digest)}{sender}{asks}")
+
+
+class ProjectAnnouncer(PeriodicTask):
+    """A watcher that sends one alert for each version that waits for the owner's decision.
+
+    It reads the channels again whenever they change, so that the owner need not restart anything.
+    """
+
+    def __init__(self, state_dir: Path, device: str, clock: Callable[[], float]) -> None:
+        """Set up the watcher of one proplet's projects."""
+        super().__init__(POLL_S, "announcements", self.poll)
+        self._state, self._device, self._clock = state_dir.absolute(), device, clock
+        self._store = ProjectStore(state_dir)
+        self._dispatcher: AlertDispatcher | None = None
+        self._settings: AlertSettings | None = None
+        self._stamp: object = None
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether an alert is still to be delivered, which an idle proplet would not retry."""
+        return self._dispatcher is not None and self._dispatcher.has_queued
+
+    def stop(self) -> None:
+        """Stop watching and delivering."""
+        super().stop()
+        if self._dispatcher is not None:
+            self._dispatcher.stop()
+
+    def poll(self) -> None:
+        """Announce the versions that have begun to wait, if the projects or channels changed."""
+        files = (self._store.records_file, self._store.decisions_file, self._state / CHANNELS_FILE)
+        stamp = tuple(map(_stamp, files))
+        if stamp == self._stamp or stamp[0] is None:
+            return
+        try:
+            self._announce()
+        except (ValueError, TypeError):
+            get_logger().warning("alerts.invalid", next="roost device notify --alert-url URL")
+        except (OSError, ProjectError):  # The installer logs an unreadable store.
+            return
+        self._stamp = stamp
+
+    def _announce(self) -> None:
+        if (dispatcher := self._update_dispatcher()) is None:
+            return
+        decisions, file = self._store.decisions(), self._store.root / _ANNOUNCED_FILE
+        waiting = {
+            digest: record
+            for digest, record in self._store.records().items()
+            if decisions.state_of(digest, record) is ProjectState.PENDING
+        }
+        announced: list[str] = []
+        with suppress(FileNotFoundError, ValueError):
+            announced = json.loads(file.read_bytes())
+        folder = shlex.quote(str(self._state.parent))
+        for digest, record in waiting.items():
+            if digest not in announced:
+                dispatcher.send(
+                    f"{self._device} needs your decision on {describe_request(digest, record)}. "
+                    f"On that device, run `roost device page --dir {folder}`, or "
+                    f"`roost program review {record.name} --dir {folder}`"
+                )
+        if announced != [*waiting]:
+            write_atomic(file, json.dumps([*waiting]).encode())
+
+    def _update_dispatcher(self) -> "AlertDispatcher | None":
+        """Return a running dispatcher for the current channels, or None if there are none."""
+        settings = load_alert_settings(self._state, self._device, os.environ)
+        if settings != self._settings:
+            if self._dispatcher is not None:
+                self._dispatcher.stop()
+            self._settings, self._dispatcher = settings, None
+            if settings.alert_after_s is not None:
+                from roost.chassis.alerts.dispatcher import AlertDispatcher  # noqa: PLC0415
+
+                self._dispatcher = AlertDispatcher(settings, self._clock)
+                self._dispatcher.start()
+        return self._dispatcher
+
+
+def _stamp(file: Path) -> tuple[int, int] | None:
+    try:
+        status = file.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns
