@@ -15,6 +15,7 @@ from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.spellings import device_dir_option
 from roost.client.errors import NoBroker, UsageError
 from roost.client.state.problems import format_problem
+from roost.site.device.device_login import find_device_login
 from roost.site.device.local_proplets import (
     LocalProplet,
     find_local_proplets,
@@ -68,8 +69,10 @@ def _select_device(
     call: CommandContext, name: str | None, directory: Path | None
 ) -> LocalProplet | None:
     """Return the device whose status to show, or None for the site's."""
+    if name is None and directory is not None:
+        return require_enrolled_device(directory.absolute())
     if name is None:
-        return None if directory is None else require_enrolled_device(directory.absolute())
+        return find_device_login(call.state, call.broker)
     proplets = find_local_proplets(call.state, directory)
     if (found := next((item for item in proplets if item.name == name), None)) is None:
         names = abbreviate_names([item.name for item in proplets], _MAX_NAMES) or "none"

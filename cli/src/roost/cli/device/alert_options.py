@@ -1,5 +1,7 @@
 """The options that set a device's alert channels, and their test."""
 
+from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -7,7 +9,6 @@ from roost.cli.options import combine_options
 
 if TYPE_CHECKING:
     from roost.chassis.alerts.probe import ChannelAnswer
-    from roost.site.device.local_proplets import LocalProplet
 
 _TEST_TEXT: Final = (
     "This is a test alert from {device}, which will announce here each project that waits for "
@@ -30,9 +31,15 @@ device_alert_options = combine_options(
 )
 
 
-def send_test_alerts(device: "LocalProplet") -> list["ChannelAnswer"]:
-    """Send a test alert on each of a device's channels, and return their answers."""
+def set_and_test_channels(
+    folder: Path, command: str | None, urls: Sequence[str]
+) -> list["ChannelAnswer"]:
+    """Store any given channels of the device enrolled in a folder, and test all of its channels."""
     from roost.chassis.alerts.probe import send_test_alert  # noqa: PLC0415 - not for --help
-    from roost.site.device.alert_channels import read_alert_settings  # noqa: PLC0415
+    from roost.site.device import alert_channels, local_proplets  # noqa: PLC0415
 
-    return send_test_alert(read_alert_settings(device), _TEST_TEXT.format(device=device.name))
+    device = local_proplets.require_enrolled_device(folder)
+    if command or urls:
+        alert_channels.set_alert_channels(device, command, urls)
+    settings = alert_channels.read_alert_settings(device)
+    return send_test_alert(settings, _TEST_TEXT.format(device=device.name))

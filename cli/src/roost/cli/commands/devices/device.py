@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from roost.cli.device.alert_options import device_alert_options, set_and_test_channels
 from roost.cli.lazy_group import LazyGroup
 from roost.cli.options import (
     CommandContext,
@@ -243,8 +244,17 @@ def invite(  # noqa: PLR0913 - one for each option
 @click.argument("line")
 @device_folder_option
 @click.option("--run", is_flag=True, help="Start the proplet now, and run it until Ctrl-C.")
+@device_alert_options
 @with_local_options
-def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) -> None:
+def join(
+    call: CommandContext,
+    line: str,
+    directory: Path | None,
+    alert_command: str | None,
+    alert_url: tuple[str, ...],
+    *,
+    run: bool,
+) -> None:
     """Enroll this device as a proplet, using the invitation LINE.
 
     `roost device invite` prints the invitation. Pass - as LINE to read it from standard input,
@@ -261,9 +271,11 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
             "needs a 64-bit system (aarch64 or x86-64), which a Raspberry Pi 3 or newer can run"
         )
     from roost.site import device_enrollment  # noqa: PLC0415 - not for `list`
+    from roost.site.device.alert_channels import check_alert_urls  # noqa: PLC0415
     from roost.site.device.machine_report import report_limitations  # noqa: PLC0415
     from roost.site.invitations import InvitationUrl  # noqa: PLC0415
 
+    check_alert_urls(alert_url)  # A typo must not use up the invitation.
     invitation = InvitationUrl.parse(sys.stdin.readline() if line == "-" else line)
     device = device_enrollment.DeviceFolder((directory or call.state.device_dir).absolute())
     if device.is_enrolled(invitation):
@@ -277,6 +289,10 @@ def join(call: CommandContext, line: str, directory: Path | None, *, run: bool) 
 
     if (limitation := guests_unsupported_reason()) is not None:
         call.out.note(limitation)
+    if alert_command or alert_url:
+        for answer in set_and_test_channels(device.root, alert_command, alert_url):
+            fix = f"; change it with `roost device notify --dir {shlex.quote(str(device.root))}`"
+            call.out.note(f"test alert, {answer}{'' if answer.is_delivered else fix}")
     steps = _format_steps_after_join(device, is_running=run)
     call.out.result(
         {"proplet": joined.name, "broker": joined.broker, "folder": str(device.root)},

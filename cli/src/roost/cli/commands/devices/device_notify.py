@@ -3,11 +3,9 @@
 from pathlib import Path
 
 import click
-from roost.cli.device.alert_options import device_alert_options, send_test_alerts
+from roost.cli.device.alert_options import device_alert_options, set_and_test_channels
 from roost.cli.options import CommandContext, device_folder_option, with_local_options
 from roost.client.errors import UsageError
-from roost.site.device.alert_channels import set_alert_channels
-from roost.site.device.local_proplets import require_enrolled_device
 
 
 @click.command("notify")
@@ -25,15 +23,12 @@ def notify(
     The command stores the channels that you give, and sends a test alert on all channels. It exits
     with 1 if one fails. The value `off` removes a type of channel.
     """
-    device = require_enrolled_device((directory or call.state.device_dir).absolute())
-    is_changed = alert_command is not None or bool(alert_url)
-    if is_changed:
-        set_alert_channels(device, alert_command, alert_url)
-    answers = send_test_alerts(device)
-    if not answers and not is_changed:
-        raise UsageError(f"{device.name} has no alert channel; add --alert-url or --alert-command")
+    folder = (directory or call.state.device_dir).absolute()
+    answers = set_and_test_channels(folder, alert_command, alert_url)
+    if not answers and not (alert_command or alert_url):
+        raise UsageError("this device has no alert channel; add --alert-url or --alert-command")
     if not answers:
-        call.out.note(f"{device.name} sends no alerts")
+        call.out.note("this device sends no alerts")
     for answer in answers:
         call.out.result(answer.to_fields(), str(answer))
     return 0 if all(answer.is_delivered for answer in answers) else 1

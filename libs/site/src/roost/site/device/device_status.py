@@ -14,6 +14,7 @@ from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.stream_topics import LOCAL_PREFIX
+from roost.site.device import proplet_requests
 from roost.site.device.alert_channels import (
     find_failing_channels,
     list_channels,
@@ -23,7 +24,6 @@ from roost.site.device.budgets import BudgetStatus, read_budgets
 from roost.site.device.device_problems import LocalProblem, find_input_problems
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.project_approvals import DeviceProjects, Version
-from roost.site.state_dir import lock_holder_pid
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
         UsageError: If a file is unreadable or invalid.
     """
     try:
-        is_running = lock_holder_pid(proplet.state) is not None
+        is_running = proplet_requests.is_running(proplet)
         activity = read_activity(proplet.state)
     except OSError as error:
         raise UsageError(f"cannot read {error.filename}: {error.strerror}; try sudo") from error
