@@ -28,7 +28,8 @@ _NAMES: Final = {
     r"|(boot|msg|outage) count|(counts|aenergy) .*)",
     IDENTIFIER: r"(.* )?(ids?|serial|ssid|source|address|friendly name)",
     METADATA: r"(.* )?(rssi|snr|lqi|linkquality|wifi|version|unit|heap|battery|batt?|vbat|vcc|vdd"
-    r"|calibration|sensitivity|signal strength|loop time)( .*)?|update( .*)?|(.* )?connected|method|dst|src",
+    r"|calibration|sensitivity|signal strength|loop time)( .*)?"
+    r"|update( .*)?|(.* )?connected|method|dst|src",
 }
 """The names of housekeeping fields whose values look like measurements or states."""
 _TOTAL: Final = re.compile(r"\b(total|energy|kwh|count|time)\b")

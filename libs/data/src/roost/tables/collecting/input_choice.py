@@ -9,6 +9,7 @@ from roost.tables.collecting.input_names import (
     VALUE_KEYS,
     Field,
     find_inputs,
+    last_component,
     name_fields,
     names_field,
 )
@@ -35,9 +36,12 @@ class InputChoice(NamedTuple):
 
 
 def is_left_out(name: str, source: InputSource, leave_out: Collection[str]) -> bool:
-    """Return whether `--leave-out` names an input, its topic or its field."""
+    """Return whether `--leave-out` names an input, its last key, its topic or its field."""
     field = Field(source.topic, source.path)
-    return any(option in (name, field.topic) or names_field(option, field) for option in leave_out)
+    return any(
+        option in (name, field.topic, last_component(name)) or names_field(option, field)
+        for option in leave_out
+    )
 
 
 def select_inputs(
