@@ -45,6 +45,9 @@ _REFUSED: Final = "its owner's policy does not allow it to report its columns"
 _NO_SITES: Final = "it is a whole site, which cannot take part in a private request"
 _UNMASK_S: Final = 60.0
 """The sum server gives the committee a minute to unmask the total."""
+_MERGE_S, _MERGE_TIMEOUTS = 120.0, 4
+"""A device may take this long to merge its collected rows before a task (STREAM-041). A short
+timeout allows only a multiple of itself."""
 _ANNOUNCE_S: Final = 2.0
 """The time that a proplet may take to announce a new mount."""
 
@@ -106,7 +109,8 @@ def query_devices(
         query: What to ask.
         mount: The name of the data.
         devices: The devices to ask. A child site replies for all of its devices.
-        timeout_s: How long to wait for them.
+        timeout_s: How long to wait for them. A device that has received the query also gets time
+            to merge its collected rows.
         schema: For a fit check, the result of `schema_for_devices`.
         min_category_rows: For `describe`, the fewest rows of a category whose name is sent; None
             uses the guest's default.
@@ -141,7 +145,7 @@ def query_devices(
             inputs=() if schema is None else (TaskInput(name=SCHEMA_INPUT, text=schema),),
             mounts=(f"{mount}?",),
             outputs=(TaskOutput(file="table", topic=topic),),
-            deadline_s=timeout_s,
+            deadline_s=_with_merge_time(timeout_s),
         )
         wire.publish(LAUNCH.template, request)
     _collect(wire, replies, topics, tasks, sites, timeout_s)
@@ -166,13 +170,13 @@ def _collect(
     timeout_s: float,
 ) -> None:
     """Wait until every queried device has replied or failed."""
-    deadline = time.monotonic() + timeout_s
+    started, waits_s = time.monotonic(), dict.fromkeys(tasks.values(), timeout_s)
     while pending := {*tasks.values()} - replies.answers.keys() - replies.problems.keys():
-        received = wire.next(deadline - time.monotonic())
+        received = wire.next(started + max(map(waits_s.__getitem__, pending)) - time.monotonic())
         if received is None:
-            replies.problems |= dict.fromkeys(
-                sorted(pending), f"no response within {timeout_s:g} s"
-            )
+            replies.problems |= {
+                name: f"no response within {waits_s[name]:g} s" for name in sorted(pending)
+            }
         elif received.topic in topics:
             name = topics[received.topic]
             try:
@@ -181,9 +185,15 @@ def _collect(
                 replies.problems[name] = str(problem)
         elif (state := decode_received(STATE, received, TaskState)) and state.task_id in tasks:
             name = tasks[state.task_id]
+            if state.state in (TaskStatus.DISPATCHED, TaskStatus.RUNNING):
+                waits_s[name] = _with_merge_time(timeout_s)
             _record_failure(replies, name, state, sites)
             if state.state is TaskStatus.SUCCEEDED and name in pending:  # Its reply was lost.
                 wire.publish(RESEND.format(task_id=state.task_id), b"")
+
+
+def _with_merge_time(timeout_s: float) -> float:
+    return timeout_s + min(_MERGE_S, _MERGE_TIMEOUTS * timeout_s)
 
 
 def _images(query: TableQuery) -> str:
