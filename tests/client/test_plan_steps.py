@@ -91,6 +91,8 @@ def create_model(model_type, classes):
             "architecture": model_type.name,
             "graph": json.dumps(GRAPH),
         }
+    if model_type.extension and model_type.extension.holds_moments:
+        classes = ()
     model = model_from_schema(Schema((InputColumn("x"),), OutputColumn("y", classes)), (), 0)
     return model.tensors, {**model.metadata, "architecture": model_type.name}
 
@@ -385,7 +387,8 @@ def test_the_plan_promises_categories_only_to_a_model_that_gains_them(step, arch
     fields = {"model_uri": "fl/models/m_v0", "task_wasm_image": "guest", "rounds": 1, "k_of_n": 1}
     request = ExperimentStart.model_construct(**fields, participants=(), architecture=architecture)
     plan = ExperimentPlan.of(request, "newest", (step,), (step,), ())
-    assert str(plan).count(f"for a new {gain}, publish") == 2
+    scale = " or scale" if (step, architecture) == (Step.SURVEY_TABLES, None) else ""
+    assert str(plan).count(f"for a new {gain}{scale}, publish") == 2
 
 
 @pytest.mark.parametrize(

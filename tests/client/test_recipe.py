@@ -62,7 +62,11 @@ def complete(monkeypatch):
 
 
 def test_an_experiment_leaves_the_settings_to_the_coordinator(complete):
-    assert complete(experiment_id="e") == REQUEST | {"experiment_id": "e", "recipe": ALL}
+    assert complete(experiment_id="e") == REQUEST | {
+        "experiment_id": "e",
+        "recipe": ALL,
+        "refit": ["scales"],
+    }
 
 
 def test_a_single_round_gets_its_settings(complete):
@@ -92,14 +96,35 @@ def test_a_device_with_an_earlier_guest_still_takes_part(complete, other, parts)
 def test_own_settings_turn_the_recipe_off_and_say_so(complete):
     notes = []
     hyperparams = {"lr": 1, "dataset": "train"}
-    request = complete(experiment_id="e", hyperparams=hyperparams, recipe=ALL, notes=notes)
-    assert "recipe" not in request
+    request = complete(
+        experiment_id="e", hyperparams=hyperparams, recipe=ALL, refit=["scales"], notes=notes
+    )
+    assert not {"recipe", "refit"} & request.keys()
     assert "your settings (lr) instead of the default recipe" in notes[0]
 
 
-def test_schedules_forecasts_and_other_guests_keep_their_defaults(complete):
+def test_a_schedule_gets_the_recipe_without_scaffold(complete):
+    """RECIPE-001, RECIPE-002."""
+    assert complete(experiment_id="e", cron="0 2 * * *")["recipe"] == ALL[:2]
+
+
+@pytest.mark.parametrize(
+    ("fields", "parts"),
+    [
+        ({"promote": True}, ["scales", "final_fit"]),
+        ({}, ["scales"]),
+        ({"promote": True, "hyperparams": {"holdout": 0.2}}, ["scales"]),
+        ({"promote": True, "epsilon": 3}, None),
+    ],
+)
+def test_a_promoted_series_gets_a_final_fit(complete, fields, parts):
+    """SERIES-030."""
+    forecast = model_from_schema(Schema(SCHEMA.inputs, OutputColumn("co2:change@+6")), [16], 0)
+    assert complete(experiment_id="e", metadata=forecast.metadata, **fields).get("refit") == parts
+
+
+def test_forecasts_and_other_guests_keep_their_defaults(complete):
     forecast = Schema(SCHEMA.inputs, OutputColumn("co2:change@+6"))
-    assert "recipe" not in complete(experiment_id="e", cron="0 2 * * *")
     assert "recipe" not in complete(experiment_id="e", task_wasm_image="blob:operator/" + "1" * 64)
     assert "recipe" not in complete(metadata=model_from_schema(forecast, [16], 0).metadata)
 

@@ -220,6 +220,27 @@ def test_an_evaluation_prefers_the_trained_detector_and_counts_anomalies(detecto
     assert new["anomaly_rate"] == 0.01
 
 
+def test_an_input_that_never_varied_raises_no_alarm(tmp_path):
+    """SERIES-025. Regression: one step of a battery's voltage made every answer an alarm."""
+
+    def with_battery(readings, voltage, mode="auto"):
+        return [row | {"voltage": voltage, "mode": mode} for row in readings]
+
+    old = store(ANOMALIES, with_battery(cut_samples(ANOMALIES, boiler(400)), 3025), tmp_path / "a")
+    model = train(first_model([old]), [old], holdout=0)
+    rows = with_battery([*boiler(20, seed=1), {"heat": 66, "flow": 2.5}], 3015, "manual")
+    *normal, leak = answers = serve(model, rows)
+    assert not any(answer["anomaly"] for answer in normal)
+    assert (leak["anomaly"], leak["cause"]) == (True, "flow")
+    local = [predict_record(model, row)["anomaly_score"] for row in rows]
+    assert local == pytest.approx([answer["anomaly_score"] for answer in answers], abs=0.01)
+
+    new = store(ANOMALIES, with_battery(cut_samples(ANOMALIES, boiler(400)), 3015), tmp_path / "b")
+    before, after = evaluate(model, new), evaluate(train(model, [old, new], holdout=0), new)
+    assert before["anomaly_rate"] == 0
+    assert after["loss"] < before["loss"], "a version that has seen the step can be promoted"
+
+
 def test_a_detector_refuses_what_it_cannot_do(detector, tmp_path):
     """SERIES-023."""
     for argv in ("train", "evaluate"):

@@ -1,6 +1,7 @@
 """The production alias: moves, retention and recovery."""
 
 import itertools
+from dataclasses import replace
 
 import pytest
 from roost.chassis.core import Disconnected
@@ -76,6 +77,16 @@ def test_the_current_and_previous_targets_are_kept():
     core.add(*[100] * 5)
     assert core.numbers() == [0, 2, 3, 6, 7, 8]
     assert "previous production" in request(core, "delete", versions=(3,)).reason
+
+
+def test_the_parent_of_a_final_fit_in_production_is_kept():
+    """SERIES-031."""
+    core = with_versions(keep=3)
+    key = "version", f"{NAME}/3"
+    core.states.put(key, replace(core.version(3), publish_id="e:0001.final", parent=2))
+    promote(core, 3)
+    core.add(*[100] * 5)
+    assert core.numbers() == [0, 2, 3, 6, 7, 8]
 
 
 def test_the_alias_stops_announcing_withdrawn_chunks():

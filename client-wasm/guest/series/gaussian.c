@@ -15,6 +15,9 @@ static const double ridge = 1e-3;
 /* A Gaussian sample is this far beyond the typical distance less than 4 times in a million. */
 static const double margin = 5;
 
+/* A variance within these tolerances is the rounding error of averaged float32 moments. */
+static const double absolute_tolerance = 1e-5, relative_tolerance = 1e-6;
+
 static const char what[] = "the covariance of the inputs";
 
 gaussian open_gaussian(const model *m) {
@@ -33,6 +36,11 @@ static double covariance(const gaussian *g, size_t i, size_t k) {
     const layer *l = g->moments;
     return (double)l->weights.values[weight_index(l, i, k)] -
            (double)l->bias.values[i] * (double)l->bias.values[k];
+}
+
+static bool never_varied(const gaussian *g, size_t i) {
+    double mean = (double)g->moments->bias.values[i];
+    return covariance(g, i, i) <= absolute_tolerance + relative_tolerance * mean * mean;
 }
 
 /* Each row of the Cholesky factor follows from the inverse of the rows before it. */
@@ -65,11 +73,13 @@ double gaussian_distance(gaussian *g, const float *sample) {
     size_t n = g->moments->inputs;
     const float *mean = g->moments->bias.values;
     double squares = 0;
+    g->ignored_squares = 0;
     for (size_t i = 0; i < n; i++) {
         double sum = 0;
         for (size_t k = 0; k <= i; k++) {
             sum += g->whitening[i * n + k] * ((double)sample[k] - (double)mean[k]);
         }
+        if (never_varied(g, i)) g->ignored_squares += sum * sum, sum = 0;
         g->whitened[i] = sum;
         squares += sum * sum;
     }
@@ -86,7 +96,7 @@ size_t most_unusual_input(const gaussian *g, double *deviation) {
             double w = g->whitening[i * n + k];
             slope += w * g->whitened[i], precision += w * w;
         }
-        if (g->is_missing[k] || !(slope * slope / precision > largest)) continue;
+        if (never_varied(g, k) || !(slope * slope / precision > largest)) continue;
         largest = slope * slope / precision, worst = k, *deviation = slope / precision;
     }
     return worst;
@@ -134,8 +144,7 @@ metrics score_gaussian(const model *m, const dataset *data, const sample_set *s)
         log_volumes += g.log_volume;
         anomalies += distance > g.threshold;
         /* Otherwise one fault among the samples would decide which version is better. */
-        distance = fmin(distance, g.threshold);
-        squares += distance * distance;
+        squares += fmin(distance * distance + g.ignored_squares, g.threshold * g.threshold);
     }
     free(x), free(g.is_missing), free(g.whitening), free(g.whitened);
     return (metrics){.loss = (squares + log_volumes) / count / 2 / (double)data->features,

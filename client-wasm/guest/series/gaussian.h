@@ -12,6 +12,7 @@ typedef struct {
     bool *is_missing; /* the inputs that are left out; call factor_gaussian() after a change */
     double *whitening; /* the inverse of the covariance's Cholesky factor, by rows */
     double *whitened; /* the last sample's whitened residual */
+    double ignored_squares; /* its squares in the inputs that never varied, which raise no alarm */
     double log_volume; /* the log-determinant of the covariance, above its smallest possible value */
     double threshold; /* the distance above which a sample is an anomaly */
 } gaussian;
@@ -21,7 +22,7 @@ gaussian open_gaussian(const model *m);
 /* Computes the distribution of the inputs that are not missing. */
 void factor_gaussian(gaussian *g);
 
-/* Returns a sample's Mahalanobis distance from the mean. */
+/* Returns a sample's Mahalanobis distance from the mean, in the inputs that have varied. */
 double gaussian_distance(gaussian *g, const float *sample);
 
 /* Returns the input of the last sample that deviates most from the value that the others imply.

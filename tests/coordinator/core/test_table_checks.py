@@ -105,7 +105,8 @@ class _Tables(_Site):
     def pass_check(self, *, extends=False):
         self.read()
         self.reply(a="{}", b="{}")
-        self.conclude(**{"digest": sha(str(self.now)), "summary": "adds jam"} if extends else {})
+        added = {"digest": sha(str(self.now)), "summary": "adds jam", "is_extended": True}
+        self.conclude(**added if extends else {})
 
     def extend_manually(self, parent):
         entry = version(len(self.versions), sha("manual"), "extend-manual")
@@ -431,7 +432,7 @@ def test_a_class_that_an_ancestor_learned_counts(earlier):
 
 def test_a_detector_that_lacks_a_device_of_the_incumbent_is_not_promoted():
     """EXP-076."""
-    site = start(_Tables(architecture="gaussian"), k_of_n=1)
+    site = start(_Tables(architecture="gaussian"), k_of_n=1, hyperparams={})
     site.advance_time(1280 - site.now)
     send_noisy_update(site, "e:0001", "a")
     assert site.night() == "promoted"
@@ -449,7 +450,7 @@ def test_a_detector_that_lacks_a_device_of_the_incumbent_is_not_promoted():
 
 def test_a_detector_is_still_guarded_once_the_incumbents_participants_are_evicted():
     """EXP-076."""
-    site = start(_Tables(architecture="gaussian"), k_of_n=1, rounds=10)
+    site = start(_Tables(architecture="gaussian"), k_of_n=1, rounds=10, hyperparams={})
     site.advance_time(1280 - site.now)
     send_noisy_update(site, "e:0001", "a")
     assert site.night() == "promoted"

@@ -70,7 +70,7 @@ def check_forecasts(log, week, later):
 def check_anomalies(log, week, later):
     """The last reading has a sensor that is stuck at a value that is normal at other times."""
     *answers, stuck = last_answers(log, later, len(later))
-    pooled = np.vstack([as_matrix(readings(rows[: len(rows) - len(rows) // 10])) for rows in week])
+    pooled = np.vstack([as_matrix(readings(rows)) for rows in week])
     test = as_matrix(readings(later[:-1]))
     reference = EmpiricalCovariance().fit(pooled).mahalanobis(test)
     # Monday's CO2 and humidity are far above those of the week before, which is no false alarm.
@@ -84,7 +84,7 @@ def check_anomalies(log, week, later):
 
 
 def test_both_loops_match_scikit_learn_on_the_following_days(learner):
-    """SERIES-010, SERIES-012, SERIES-020, SERIES-021."""
+    """SERIES-010, SERIES-012, SERIES-020, SERIES-021, SERIES-030."""
     learner.run("roost examples")
     read = runpy.run_path(str(ROOT / "examples/sensors/replay.py"))["read"]
     cache, ports = learner.home / "downloads", {device: free_port() for device in DEVICES}

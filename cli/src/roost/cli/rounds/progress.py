@@ -356,12 +356,18 @@ def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) 
     """Return a warning line that names a request's unknown fields; empty if it has none."""
     # The user did not write the markers that an earlier coordinator ignores.
     ignored = report.ignored_fields or ()
-    names = ", ".join(repr(name) for name in ignored if name not in (TIMEOUT_IS_DEFAULT, "recipe"))
+    markers = TIMEOUT_IS_DEFAULT, "recipe", "refit"
+    names = ", ".join(repr(name) for name in ignored if name not in markers)
     lines = [f"warning: ignored unknown request fields: {names}"] if names else []
     if "recipe" in ignored and isinstance(report, ExperimentState):
         lines.append(
             "warning: the coordinator is too old for the MLP's default recipe, so each round "
             "trains for one epoch, which is less accurate; upgrade the server to Roost 0.6.0"
+        )
+    elif "refit" in ignored:
+        lines.append(
+            "warning: the coordinator is too old to update a model's scales, or to fit a series "
+            "to its newest rows; upgrade the server"
         )
     return lines
 

@@ -32,6 +32,7 @@ _DERIVED_FIELDS: Final = (
     "histogram_image",
     "deadline_s",
     "recipe",
+    "refit",
 )
 
 

@@ -94,7 +94,9 @@ class ModelExtender:
             model = parse_model(self.models.path(effect.digest).read_bytes())
             if effect.dictionary is None:
                 surveys = _parse(effect.surveys)
-                extension = plan_extension(schema, surveys, is_scaled=rules.scales_inputs)
+                extension = plan_extension(
+                    schema, surveys, is_scaled=rules.scales_inputs, rescales=effect.rescales
+                )
             else:
                 dictionary = self._read_dictionary(effect.check_id, effect.dictionary)
                 extension = plan_dictionary_extension(schema, scope, dictionary)
@@ -108,13 +110,15 @@ class ModelExtender:
                 extension,
                 rules.untrained_tensors,
                 parent=effect.version,
+                holds_moments=rules.holds_moments,
             )
         except TableError as error:
             return {"problem": f"It cannot fit the tables: {error}"}
         file, new_digest = self.models.incoming_path(effect.check_id), digest(tensors)
         file.write_bytes(encode_safetensors(tensors, metadata))
         self.models.add_fetched_file(file, new_digest)
-        return {"digest": new_digest, "summary": extension.describe()}
+        is_extended = schema.is_extended or bool(extension.classes)
+        return {"digest": new_digest, "summary": extension.describe(), "is_extended": is_extended}
 
     def _read_dictionary(
         self, check_id: str, announced: AnnouncedDictionary

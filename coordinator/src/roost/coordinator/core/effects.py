@@ -53,6 +53,7 @@ class ExtendModel:
     If ``surveys`` is None, the model is only read. ``needs_two_classes`` forbids a third class.
     ``version`` is the number of ``model_uri``, which an extension records with its new classes.
     With a ``dictionary``, the model is fitted to that instead, and ``surveys`` is empty.
+    With ``rescales``, the inputs get the surveys' scales even without a new class.
     """
 
     check_id: str
@@ -63,6 +64,7 @@ class ExtendModel:
     needs_two_classes: bool = False
     version: int | None = None
     dictionary: AnnouncedDictionary | None = None
+    rescales: bool = False
 
     lane = "fetch"
 

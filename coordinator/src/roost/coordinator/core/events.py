@@ -441,7 +441,8 @@ class TableModelChecked:
         needs_statistics: If it was only read, whether a new class could rescale an input.
         is_private: If it was only read, whether devices withhold their classes from it.
         extensible_inputs: If it was only read, the inputs that can get new categories.
-        is_extended: If it was only read, whether it has gained a class since it was created.
+        is_extended: Whether it, or its extended version, has gained a class since it was created.
+        has_scales: If it was only read, whether it has a standardized input.
         digest: The digest of the cached extended model, or None if there is none.
         summary: What that model changes.
         problem: Why the model could not be read or extended, or None.
@@ -455,6 +456,7 @@ class TableModelChecked:
     extensible_inputs: tuple[str, ...] = ()
     is_private: bool = False
     is_extended: bool = False
+    has_scales: bool = False
     digest: str | None = None
     summary: str = ""
     problem: str | None = None

@@ -53,7 +53,7 @@ The labels are JSON keys of the REST API, so they cannot be reworded. The page t
 """
 _DISPLAY_ORDER: Final = {name: place for place, name in enumerate(_LABELS)}
 _GROUPS: Final = ("hyperparams", "strategy_settings", "until")
-_HIDDEN_FIELDS: Final = ("v", "rounds", "timeout_is_default", "recipe")
+_HIDDEN_FIELDS: Final = ("v", "rounds", "timeout_is_default", "recipe", "refit")
 _UNSET: Final = "not set"
 _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
     ("update_type", "sum"): "secure aggregation",

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "21c2fb8c4d43c9b5b9f327b6d88ff6f5808db9fe7f515c0e42db364506bb593a";
+    return "b915fa451e179323c713b8dfb68d40130de0112ade57bc92a1ed40159415c01f";
 }

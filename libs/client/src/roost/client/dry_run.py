@@ -36,7 +36,7 @@ from roost.client.tabular.model_extension import (
     read_table_traits,
 )
 from roost.client.training_requests import plan_request, report_experiment_notes, resolve_alias
-from roost.protocol.round.messages import ExperimentStart, ExperimentState, ModelIndex
+from roost.protocol.round.messages import ExperimentStart, ExperimentState, ModelIndex, RefitPart
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.planning.approvals import RECEIVING, Approval, assess_approval
 from roost.protocol.round.planning.base_version import follow_extensions
@@ -64,6 +64,7 @@ from roost.protocol.round.planning.steps import (
 from roost.protocol.round.privacy import subtract_mechanisms
 from roost.protocol.round.protection import find_protection_error
 from roost.protocol.round.published_dictionaries import find_announced_dictionary
+from roost.protocol.round.refit import find_incumbent
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import PresenceStatus
@@ -192,7 +193,7 @@ def _choose_resumed_base(
     line = index.models.get(model_name(last)) if last else None
     ended = state.rounds_completed + (state.rounds_failed or 0) + (state.rounds_replaced or 0)
     is_returning = returns_to_production(state.promotion, ended, is_scheduled=is_scheduled)
-    if not (is_returning and line and (production := line.production)):
+    if not (is_returning and line and (production := find_incumbent(line))):
         return last, "last"
     if state.privacy is not None:  # Its epsilon must cover that version's spend.
         spend = inherit_spend(wire, production)
@@ -244,6 +245,9 @@ def _plan_later_round(
         has_owner_terms=has_owner_terms(holders, mount),
         earlier=earlier,
         has_dictionary=dictionary is not None,
+        rescales=table is not None
+        and table.has_scales
+        and RefitPart.SCALES in (request.refit or ()),
     )
     return plan_steps(facts)
 

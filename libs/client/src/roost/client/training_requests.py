@@ -60,6 +60,7 @@ from roost.client.tabular.model_extension import (
     read_table_traits,
     select_base_version,
     survey_tables,
+    takes_present_scales,
 )
 from roost.client.trees.request import check_tree_options, draft_fit
 from roost.protocol.round.feature_compatibility import Features
@@ -279,6 +280,7 @@ def _plan_tables(draft: Draft, mount: str) -> PlannedRequest:
         has_owner_terms=has_owner_terms(holders, mount),
         base="new" if draft.is_new else "exact",
         has_dataset=True,
+        rescales=is_extensible and takes_present_scales(draft),
         has_dictionary=fetch_common_dictionary(context, holders, mount) is not None,
     )
     if draft.participants and draft.unchecked.issuperset(draft.participants):

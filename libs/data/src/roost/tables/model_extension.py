@@ -13,6 +13,12 @@ from roost.tables.diagnostics import TableError
 from roost.tables.parsing.categories import CategoryLookup, canonical_spellings
 from roost.tables.parsing.columns import MAX_CATEGORIES
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary, PublicColumns
+from roost.tables.rescaling import (
+    find_present_scaling,
+    find_recoding,
+    rescale_moments,
+    rescale_network,
+)
 from roost.tables.schemas.merge import is_table_summary, pool_moments, sort_categories
 from roost.tables.schemas.reconciliation import has_other_class_coding, restate_summary
 from roost.tables.schemas.schema import InputColumn, Schema, schema_from_json
@@ -38,11 +44,14 @@ class Extension:
         classes: The classes to add.
         scalings: The new mean and scale, by input name.
         categories: The categories to add, by input name. Only boosted trees can get them.
+        is_refit: Whether the scalings are those of the present rows (TABLE-081), instead of a
+            user's or those that accompany a new class (TABLE-072).
     """
 
     classes: tuple[str, ...] = ()
     scalings: Mapping[str, tuple[float, float]] = field(default_factory=dict)
     categories: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    is_refit: bool = False
 
     def __bool__(self) -> bool:
         return bool(self.classes or self.scalings or self.categories)
@@ -84,6 +93,7 @@ class SurveyScope(NamedTuple):
         needs_statistics: Whether a new class could rescale an input.
         is_private: Whether devices withhold their classes from the model.
         is_extended: Whether the model has gained a class since it was created.
+        has_scales: Whether it has a standardized input, which retraining could rescale.
     """
 
     classes: int = 0
@@ -91,6 +101,7 @@ class SurveyScope(NamedTuple):
     needs_statistics: bool = False
     is_private: bool = False
     is_extended: bool = False
+    has_scales: bool = False
 
 
 def read_survey_scope(metadata: Mapping[str, Any], rules: ExtensionRules) -> SurveyScope:
@@ -102,6 +113,7 @@ def read_survey_scope(metadata: Mapping[str, Any], rules: ExtensionRules) -> Sur
         needs_statistics(schema, is_scaled=rules.scales_inputs),
         schema_origin(metadata) not in rules.surveyed_origins,
         schema.is_extended,
+        rules.scales_inputs and any(column.kind != "words" for column in schema.inputs),
     )
 
 
@@ -160,18 +172,22 @@ def _is_unlearned(schema: Schema, column: InputColumn) -> bool:
     return is_numeric and (column.scale == 1 or len(schema.output.classes) == 1)
 
 
-def plan_extension(schema: Schema, surveys: Iterable[_Summary], *, is_scaled: bool) -> Extension:
+def plan_extension(
+    schema: Schema, surveys: Iterable[_Summary], *, is_scaled: bool, rescales: bool = False
+) -> Extension:
     """Decide how a model must change to fit the devices' tables.
 
-    An MLP changes only for a new class. Trees also get the inputs' new categories (TABLE-078).
+    An MLP gets new classes and scales. Trees also get the inputs' new categories (TABLE-078).
 
     Args:
         schema: The model's schema.
         surveys: Each device's common classes and rounded statistics. Malformed surveys, and those
             of tables with another label, are ignored.
         is_scaled: Whether the model scales its inputs, which trees do not.
+        rescales: Whether the scales follow the present rows. Otherwise they change only with a new
+            class.
     """
-    known, surveys = schema.output.classes, [*surveys]
+    known, surveys = schema.output.classes, [*map(_with_label_statistics, surveys)]
     surveys = [restate_summary(schema, s) if is_table_summary(s) else s for s in surveys]
     tables = [
         table
@@ -181,6 +197,9 @@ def plan_extension(schema: Schema, surveys: Iterable[_Summary], *, is_scaled: bo
         if not (known and has_other_class_coding(table["output"]["classes"], known))
     ]
     classes = find_new_classes(schema, (table["output"]["classes"] for table in tables if known))
+    if rescales and is_scaled:
+        present = ((c, find_present_scaling(c, own)) for c, own in _numeric_inputs(schema, tables))
+        return Extension(classes, {c.name: new for c, new in present if new}, is_refit=True)
     if not (classes and needs_statistics(schema, is_scaled=is_scaled)):
         columns = (
             pair for table in surveys if not is_scaled for pair in _categories(schema, table)
@@ -189,9 +208,17 @@ def plan_extension(schema: Schema, surveys: Iterable[_Summary], *, is_scaled: bo
     scalings = {
         column.name: scaling
         for column, statistics in _numeric_inputs(schema, tables)
-        if (scaling := _rescale(column, statistics, len(known)))
+        if _is_unlearned(schema, column) and (scaling := _rescale(column, statistics, len(known)))
     }
     return Extension(classes, scalings)
+
+
+def _with_label_statistics(survey: _Summary) -> _Summary:
+    """Make a regression's survey a valid summary. A survey has no statistics of the label."""
+    try:
+        return {**survey, "output": {"sum": 0, "squares": 0, "count": 0, **survey["output"]}}
+    except (KeyError, TypeError):
+        return survey
 
 
 def plan_dictionary_extension(
@@ -220,7 +247,7 @@ def _categories(schema: Schema, survey: _Summary) -> list[tuple[str, Sequence[st
 def _numeric_inputs(
     schema: Schema, tables: Sequence[_Summary]
 ) -> Iterator[tuple[InputColumn, list[_Summary]]]:
-    """Yield each unlearned input that devices have values of, with their statistics."""
+    """Yield each numeric input that devices have values of, with their statistics."""
     by_name = [{column["name"]: column for column in table["inputs"]} for table in tables]
     for column in schema.inputs:
         statistics = [
@@ -229,7 +256,7 @@ def _numeric_inputs(
             if (own := columns.get(column.name)) and own["kind"] != "words" and own["count"]
             if own.get("unit", "") == column.unit or not column.unit
         ]
-        if statistics and _is_unlearned(schema, column):
+        if statistics and column.kind != "words":
             yield column, statistics
 
 
@@ -263,6 +290,7 @@ def extend_model(
     untrained_trees: Callable[[int, int], Tensors] | None = None,
     *,
     parent: int | None = None,
+    holds_moments: bool = False,
 ) -> tuple[dict[str, NDArray[Any]], dict[str, Any]]:
     """Return the tensors and metadata of a table model with an extension applied.
 
@@ -276,6 +304,7 @@ def extend_model(
         untrained_trees: For boosted trees, returns the tensors of an untrained model, given the
             numbers of inputs and classes. None for an MLP.
         parent: The model's version number, or None if it has none.
+        holds_moments: Whether the model is a detector, whose tensors are its inputs' moments.
 
     Raises:
         TableError: If the model is not a table model, or would have too many classes or categories.
@@ -288,7 +317,11 @@ def extend_model(
             f"{schema.output.name} would have {len(after)} classes, but an extended model can have "
             f"{MAX_CLASSES}; if it is a number, import it with --predict number for a new model"
         )
-    if untrained_trees is None:
+    if holds_moments:
+        tensors = rescale_moments(tensors, find_recoding(schema.inputs, extension.scalings))
+    elif extension.is_refit:
+        tensors = rescale_network(tensors, find_recoding(schema.inputs, extension.scalings))
+    elif untrained_trees is None:
         tensors = _compensate_scales(tensors, schema, extension)
     elif extension.categories and _NODES in tensors:
         tensors = _route_new_categories(tensors, schema, extension)

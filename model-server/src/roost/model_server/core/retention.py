@@ -5,7 +5,7 @@ These versions are retained:
 * The newest versions, the best version, the last experiment's best version and version 0.
 * The base model of each unfinished round, and the version that the round produced.
 * The base model of an experiment's next round, and the models that its stragglers are training.
-* The version in production, and the one that it replaced.
+* The version in production and the one that it replaced, and the parent of a final fit among them.
 * For a while, each version created by a rollback.
 
 The newest versions are limited in number and in bytes (MODEL-038).
@@ -24,7 +24,7 @@ from roost.model_server.core.events import ExperimentStateReceived, RoundStateRe
 from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.model_index import best_version
 from roost.model_server.core.states import PinnedVersions, Version
-from roost.protocol.round.publish_ids import is_rollback_publish_id
+from roost.protocol.round.publish_ids import is_final_fit_id, is_rollback_publish_id
 from roost.protocol.round.topics import unquantized_topic
 from roost.wire.ids import DERIVED_SEPARATOR
 
@@ -136,7 +136,9 @@ def versions_to_evict(
     kept = newest[: min(limits.versions, MIN_NEWEST_VERSIONS)] + _newest_and_best(versions)
     if any(version.proposed_by for version in versions):  # Administrators ignore proposals.
         kept += _newest_and_best([version for version in versions if not version.proposed_by])
-    kept += [version for version in versions if production.is_current_or_previous(version, view)]
+    promoted = [version for version in versions if production.is_current_or_previous(version, view)]
+    parents = {version.parent for version in promoted if is_final_fit_id(version.publish_id)}
+    kept += promoted + [version for version in versions if version.version in parents]
     cutoff = newest[0].version - ROLLBACK_RETENTION_VERSIONS
     awaited += [e for e in versions if e.version > cutoff and is_rollback_publish_id(e.publish_id)]
     evictable = [

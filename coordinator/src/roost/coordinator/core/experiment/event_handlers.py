@@ -379,7 +379,8 @@ def apply_change(changes: StateChanges, change: ExperimentChange, at: float) -> 
     """Store and publish a changed experiment, and evict the oldest finished ones."""
     change = promotion.start_when_due(changes, change, at)
     change = table_checks.start_when_due(changes, change, at)
-    change = assign_steps(changes, plan_clients(changes, change, at))
+    if change[0].comparison is None:  # A final fit's request is complete.
+        change = assign_steps(changes, plan_clients(changes, change, at))
     after, effects = local_baselines.start_when_due(changes, change, at)
     after = round_limit.update_advice(changes, after)
     if published_status(after).final:

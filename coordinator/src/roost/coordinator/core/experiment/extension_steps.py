@@ -1,5 +1,6 @@
 """The default number of training steps in a scheduled round of an extended MLP (TABLE-079).
 
+It applies only without the recipe, as in an experiment that an earlier release started.
 A schedule runs one round before each promotion. One epoch on a few hundred rows is only about ten
 steps, which is too few to learn a new class. The default is in steps rather than epochs, because a
 table may have grown many times over since the last round, and so many more steps overfit it.

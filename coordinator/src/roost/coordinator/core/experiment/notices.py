@@ -100,6 +100,7 @@ def list_notices(experiment: Experiment) -> Iterator[Notice]:
     """Yield the stored notices and, once the experiment has ended, those about the whole run."""
     yield from experiment.diagnostics.notices
     yield from _last_value_notices(experiment)
+    yield from _promoted_baseline_notices(experiment)
     if not (experiment.status.final and experiment.diagnostics.contributed):
         return
     if absent := sorted(
@@ -139,6 +140,23 @@ def _last_value_notices(experiment: Experiment) -> Iterator[Notice]:
             NoticeCode.LAST_VALUE,
             f"{topic} is {describe_forecast(metrics)}. Collect for longer, add inputs that "
             "change earlier, or forecast further ahead",
+        )
+
+
+def _promoted_baseline_notices(experiment: Experiment) -> Iterator[Notice]:
+    """Warn of a promoted classifier that does not beat the majority class (EXP-099)."""
+    decision, best = experiment.promotion.decision, experiment.results.best
+    if not (decision and decision.evidence and decision.outcome == PromotionOutcome.PROMOTED):
+        return
+    if isinstance(experiment.phase, Ended) and best and is_at_baseline(best.metrics):
+        return  # `_majority_class_notice` reports it.
+    score, is_accuracy = decision.evidence.candidate, decision.evidence.objective == "max:accuracy"
+    if is_accuracy and score.value <= (score.baseline_accuracy or -1):
+        yield Notice.of(
+            NoticeCode.MAJORITY_CLASS,
+            f"{decision.candidate} is in production, but its accuracy of {score.value:.4g} is no "
+            f"better than predicting only the majority class ({score.baseline_accuracy:.4g}). "
+            "Check the inputs and the labels, or collect for longer, before you act on its answers",
         )
 
 

@@ -13,6 +13,7 @@ from roost.coordinator.core.effects import SendAlert
 from roost.coordinator.core.experiment import (
     conclusion,
     fedbuff,
+    final_fit,
     lifecycle,
     phases,
     promotion_scoring,
@@ -31,15 +32,24 @@ from roost.coordinator.core.experiment.state import Comparing, Experiment, Table
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
+from roost.coordinator.core.round.reports import base_evaluation
 from roost.coordinator.core.state_changes import StateChanges
-from roost.protocol.round.messages import ModelAction, ModelIndex, ModelLine, ModelRequest
+from roost.protocol.round.messages import (
+    ModelAction,
+    ModelIndex,
+    ModelLine,
+    ModelRequest,
+    RefitPart,
+)
 from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.objective import Split, sign_of
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.planning.resumed_base import is_in_lineage
 from roost.protocol.round.privacy import subtract_mechanisms
 from roost.protocol.round.promotion import PromotionDecision, PromotionEvidence, PromotionOutcome
-from roost.protocol.round.topics import MODEL_PUBLISH, model_name
+from roost.protocol.round.publish_ids import is_final_fit_id
+from roost.protocol.round.refit import find_incumbent
+from roost.protocol.round.topics import MODEL, MODEL_PUBLISH, model_name
 from roost.wire.requester import attributed_topic, sender_properties
 
 MAX_ROUNDS: Final = 6
@@ -84,7 +94,7 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
     is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     comparison = replace(
         comparison,
-        incumbent=line.production.topic if line.production else None,
+        incumbent=promotion_scoring.select_incumbent(line, experiment.model_uri),
         devices=promotion_scoring.select_devices(experiment, training),
     )
     progress = replace(experiment.promotion, sequence=line.promotion_sequence)
@@ -112,10 +122,57 @@ def _find_objection(
 
 def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
     """Continue a comparison after one of its rounds has ended."""
-    is_ours = is_own_round(experiment, context.round)
-    return _record_score(
-        promotion_scoring.record_cost(experiment, context), context, is_ours=is_ours
-    )
+    is_ours, comparison = is_own_round(experiment, context.round), experiment.comparison
+    assert comparison is not None
+    experiment = promotion_scoring.record_cost(experiment, context)
+    if is_final_fit_id(context.round.round_id):
+        return _record_final_fit(experiment, comparison, context, is_ours=is_ours)
+    if comparison.fitted is not None:
+        return _judge_alarms(experiment, comparison, context, is_ours=is_ours)
+    return _record_score(experiment, context, is_ours=is_ours)
+
+
+def _end_if_interrupted(experiment: Experiment, context: RoundContext) -> ExperimentChange | None:
+    if not experiment.is_stopping and experiment.restored_uri is None:
+        return None
+    reason = "it was rolled back" if experiment.restored_uri else "the experiment was stopped"
+    return _decide(context.changes, experiment, context.at, PromotionOutcome.SUPERSEDED, reason)
+
+
+def _record_final_fit(
+    experiment: Experiment, comparison: Comparison, fit: RoundContext, *, is_ours: bool
+) -> ExperimentChange:
+    """Check a detector's final fit, and request the promotion of any other."""
+    if interrupted := _end_if_interrupted(experiment, fit):
+        return interrupted
+    if not is_ours or fit.round.outcome.model_topic is None:
+        reason = f"its final fit failed; run `roost round show {fit.round.round_id}`"
+        return _decide(fit.changes, experiment, fit.at, PromotionOutcome.UNSCORED, reason)
+    comparison = replace(comparison, fitted=fit.round.outcome.model_topic)
+    if _is_detector(comparison):
+        return final_fit.request_alarm_check(experiment, comparison, fit)
+    return _request_promotion(fit.changes, experiment, comparison, fit.at)
+
+
+def _judge_alarms(
+    experiment: Experiment, comparison: Comparison, check: RoundContext, *, is_ours: bool
+) -> ExperimentChange:
+    """Request a detector's promotion, unless it flags most of its newest rows (SERIES-032)."""
+    if interrupted := _end_if_interrupted(experiment, check):
+        return interrupted
+    changes, at = check.changes, check.at
+    rate = base_evaluation(check).get(final_fit.ANOMALY_RATE) if is_ours else None
+    if rate is None:
+        reason = f"its alarms were not counted; run `roost round show {check.round.round_id}`"
+        return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
+    if rate > final_fit.MAX_ANOMALY_RATE:
+        reason = final_fit.describe_alarms(rate)
+        return _decide(changes, experiment, at, PromotionOutcome.MOSTLY_ALARMS, reason)
+    return _request_promotion(changes, experiment, comparison, at, rate)
+
+
+def _is_detector(comparison: Comparison) -> bool:
+    return comparison.new is not None and comparison.new.score.anomaly_rate is not None
 
 
 def _record_score(
@@ -128,9 +185,8 @@ def _record_score(
         experiment.comparison,
     )
     assert comparison is not None
-    if experiment.is_stopping or experiment.restored_uri is not None:
-        reason = "it was rolled back" if experiment.restored_uri else "the experiment was stopped"
-        return _decide(changes, experiment, at, PromotionOutcome.SUPERSEDED, reason)
+    if interrupted := _end_if_interrupted(experiment, context):
+        return interrupted
     objective = comparison.new.objective if comparison.new else experiment.results.objective
     if not is_ours or (measured := promotion_scoring.measure(context, objective)) is None:
         reason = unscored_candidates.describe_missing_score(experiment, context, objective)
@@ -157,22 +213,56 @@ def _record_score(
 def _compare(
     changes: StateChanges, experiment: Experiment, comparison: Comparison, at: float
 ) -> ExperimentChange:
-    """Reject a worse candidate, and otherwise request its promotion."""
-    new, old = comparison.new, comparison.old
+    """Reject a worse candidate, and otherwise request its final fit or its promotion."""
+    evidence = _build_evidence(experiment, comparison)
+    has_final_fit = RefitPart.FINAL_FIT in (experiment.request.refit or ())
+    if _is_worse(evidence, has_final_fit=has_final_fit):
+        experiment = phases.update(experiment, Comparing(replace(comparison, evidence=evidence)))
+        return _decide(changes, experiment, at, PromotionOutcome.REJECTED, evidence.describe())
+    if has_final_fit and (training := fedbuff.last_training_round(changes, experiment, at)):
+        return final_fit.request_fit(experiment, comparison, training)
+    return _request_promotion(changes, experiment, comparison, at)
+
+
+def _is_worse(evidence: PromotionEvidence, *, has_final_fit: bool) -> bool:
+    """Return whether a candidate has lost its comparison.
+
+    Neither detector has seen a new normal state in the held-out rows, so chance would decide
+    whether the final fit may learn it (SERIES-031).
+    """
+    new, old = evidence.candidate, evidence.incumbent
+    if old is None or sign_of(evidence.objective) * (new.value - old.value) >= 0:
+        return False
+    if not has_final_fit or old.anomaly_rate is None:
+        return True
+    return not (evidence.is_within_noise or old.anomaly_rate > final_fit.MAX_ANOMALY_RATE)
+
+
+def _build_evidence(experiment: Experiment, comparison: Comparison) -> PromotionEvidence:
+    new, old, fitted = comparison.new, comparison.old, MODEL.match(comparison.fitted or "")
     assert new is not None
     split = Split.TEST if experiment.request.test_on else Split.HELD_OUT
-    evidence = PromotionEvidence(
+    return PromotionEvidence(
         experiment_id=experiment.experiment_id,
         objective=new.objective,
         population=describe_population(split, comparison.devices),
         candidate=new.score,
         incumbent=old.score if old else None,
+        final_fit=int(fitted["version"]) if fitted else None,
     )
+
+
+def _request_promotion(
+    changes: StateChanges,
+    experiment: Experiment,
+    comparison: Comparison,
+    at: float,
+    anomaly_rate: float | None = None,
+) -> ExperimentChange:
+    evidence = _build_evidence(experiment, comparison)
+    evidence = evidence.model_copy(update={"final_anomaly_rate": anomaly_rate})
     comparison = replace(comparison, evidence=evidence, deadline=at + RESPONSE_TIMEOUT_S)
-    experiment = phases.update(experiment, Comparing(comparison))
-    if old and sign_of(new.objective) * (new.score.value - old.score.value) < 0:
-        return _decide(changes, experiment, at, PromotionOutcome.REJECTED, evidence.describe())
-    return retry_request(changes, experiment, at)
+    return retry_request(changes, phases.update(experiment, Comparing(comparison)), at)
 
 
 def awaits_model_server(experiment: Experiment) -> bool:
@@ -188,7 +278,7 @@ def _build_request(experiment: Experiment) -> ModelRequest:
         action=ModelAction.PROMOTE,
         request_id=f"promote-{hashlib.sha256(identity.encode()).hexdigest()[:16]}",
         name=model_name(experiment.model_uri),
-        versions=(evidence.candidate.version,),
+        versions=(evidence.final_fit or evidence.candidate.version,),
         evidence=evidence,
         if_sequence=experiment.promotion.sequence,
     )
@@ -243,7 +333,8 @@ def _decide(
         fedbuff.last_training_round(changes, experiment, at),
     )
     assert comparison is not None
-    candidate = (training.round.outcome.model_topic if training else None) or experiment.model_uri
+    trained = training.round.outcome.model_topic if training else None
+    candidate = comparison.fitted or trained or experiment.model_uri
     verbs = {PromotionOutcome.PROMOTED: "was", PromotionOutcome.UNCONFIRMED: "may not have been"}
     decision = PromotionDecision(
         round=experiment.rounds_ended,
@@ -295,7 +386,7 @@ def continue_from_incumbent(changes: StateChanges, experiment: Experiment) -> Ex
     A private experiment does not switch to a version whose spend its budget does not cover.
     """
     line = _line(changes, experiment)
-    incumbent = line.production
+    incumbent = find_incumbent(line)
     if incumbent is None or incumbent.topic == experiment.model_uri:
         return experiment
     if experiment.privacy is not None:

@@ -6,6 +6,7 @@ from typing import Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import phases
+from roost.coordinator.core.experiment.final_fit import ANOMALY_RATE
 from roost.coordinator.core.experiment.promotion_state import Comparison, Measurement
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
@@ -35,6 +36,7 @@ from roost.protocol.round.planning.evaluation_rounds import (
 )
 from roost.protocol.round.promotion import VersionScore
 from roost.protocol.round.publish_ids import is_extension_publish_id
+from roost.protocol.round.refit import find_incumbent
 
 _ALL_ROWS_HYPERPARAM: Final = "roost.all_rows"
 """Makes an incumbent split the same rows as a candidate with more classes (TABLE-076)."""
@@ -88,10 +90,23 @@ def _extends_incumbent(line: ModelLine, topic: str, parent: int | None = None) -
 
     With `parent`, only an extension of that version counts.
     """
-    newer = (
-        v for v in _lineage(line, topic) if line.production and v.version > line.production.version
-    )
+    incumbent = find_incumbent(line)
+    newer = (v for v in _lineage(line, topic) if incumbent and v.version > incumbent.version)
     return any(is_extension_publish_id(v.publish_id) and parent in (None, v.parent) for v in newer)
+
+
+def select_incumbent(line: ModelLine, candidate: str) -> str | None:
+    """Return the topic of the version with which a candidate is compared, or None (SERIES-031).
+
+    A detector's loss depends on its scales, so the incumbent is scored in the candidate's.
+    """
+    incumbent = find_incumbent(line)
+    rules = type_of_version(incumbent).extension
+    if incumbent and rules and rules.holds_moments:
+        for version in reversed(_lineage(line, candidate)):
+            if version.parent == incumbent.version and is_extension_publish_id(version.publish_id):
+                incumbent = version
+    return incumbent.topic if incumbent else None
 
 
 def describe_untested_class(
@@ -189,6 +204,8 @@ def measure(context: RoundContext, declared: str | None) -> Measurement | None:
         round_id=round_.round_id,
         forecast_mae=mean.get(FORECAST_MAE),
         last_value_mae=mean.get(LAST_VALUE_MAE),
+        anomaly_rate=mean.get(ANOMALY_RATE),
+        baseline_accuracy=mean.get(BASELINE),
     )
     data = hashlib.sha256(repr(counts).encode()).hexdigest()
     # Noisy label shares do not show whether a class is absent.

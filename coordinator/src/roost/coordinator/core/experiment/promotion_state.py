@@ -34,6 +34,7 @@ class Comparison:
         rounds: The number of its evaluation rounds that have ended.
         new: The candidate's measurement, once it has one.
         old: The incumbent's measurement, once it has one.
+        fitted: The topic of the candidate's final fit, once it has one.
         evidence: The evidence that was sent to the model server, or None until then.
         deadline: The time in epoch seconds by which the model server must respond.
     """
@@ -47,6 +48,7 @@ class Comparison:
     old: Measurement | None = None
     evidence: PromotionEvidence | None = None
     deadline: float = 0.0
+    fitted: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,7 @@ def apply_recipe(changes: StateChanges, experiment: Experiment, start: RoundStar
         previous=previous,
         follows_failure=bool(experiment.rounds_ended and previous and previous.round_id != last_id),
         rounds=request.rounds if request.cron is None else None,
+        is_scheduled=request.cron is not None,
         remaining=max(0, request.rounds - experiment.completed - 1),
     )
     planned = plan_round(parts, position)

@@ -25,6 +25,7 @@ from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.planning import evaluation_rounds
 from roost.protocol.round.planning.device_speeds import update_scale_factors
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind
+from roost.protocol.round.publish_ids import is_final_fit_id
 from roost.protocol.round.topics import (
     ROUND_EVALUATE,
     ROUND_START,
@@ -79,7 +80,10 @@ def publish_round_start(experiment: Experiment, at: float) -> tuple[Effect, ...]
     """Publish the current round's start request, and set a retry timer in case it is lost."""
     if awaits_fit(experiment):  # The timer starts it, since the manager would launch training.
         return (SetTimer(timer_key(experiment.experiment_id), at),)
-    topic = (ROUND_START if isinstance(experiment.phase, Training) else ROUND_EVALUATE).template
+    trains = isinstance(experiment.phase, Training) or is_final_fit_id(
+        experiment.current_round or ""
+    )
+    topic = (ROUND_START if trains else ROUND_EVALUATE).template
     start = Publish(
         attributed_topic(experiment.requester, topic),
         build_start_payload(experiment),

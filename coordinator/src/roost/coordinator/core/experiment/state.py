@@ -84,7 +84,7 @@ class TableCheck:
         name: The phase.
         deadline: When that phase times out, in epoch seconds.
         summary: What the extended version changes, once that is known.
-        is_extended: Whether the version that it checks had already gained a class.
+        is_extended: Whether the version that it checks or publishes has gained a class.
     """
 
     training: Training

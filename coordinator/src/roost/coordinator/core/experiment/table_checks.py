@@ -1,7 +1,7 @@
 """The plan of a scheduled or a resumed round of a table model (TABLE-073).
 
 The coordinator reads the model and derives the plan. If a survey or the devices' dictionary shows a
-new class or category, it publishes an extended version, from which the round starts.
+new class, category or scale, it publishes an extended version, from which the round starts.
 A check that fails or times out never prevents the round.
 """
 
@@ -27,7 +27,7 @@ from roost.coordinator.core.round.privacy_accounting import add_spend, total_spe
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.initial_model import build_creation_request
-from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.messages import ModelIndex, ModelVersion, RefitPart
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM, select_surveying_images
 from roost.protocol.round.notices import INFO, Notice, NoticeCode
@@ -128,9 +128,7 @@ def _start_round(changes: StateChanges, experiment: Experiment, at: float) -> Ex
         return _begin_again(changes, experiment, at)
     changes.put(SURVEY, experiment.experiment_id, None)
     after, training = _adopt_extension(changes, experiment, at), check.training
-    if check.is_extended or (
-        check.name == "publishing" and after.model_uri != experiment.model_uri
-    ):
+    if check.is_extended:
         training = replace(training, default_steps=choose_default_steps(changes, after))
     return next_round.start_training(phases.leave_table_check(after), training, at)
 
@@ -148,7 +146,7 @@ def _adopt_extension(changes: StateChanges, experiment: Experiment, at: float) -
         return replace(experiment, model_uri=extended.topic)
     if last := fedbuff.last_training_round(changes, experiment, at):
         fedbuff.cancel_stragglers(last)
-    # Earlier scores were measured without the new class, so later ones cannot be compared to them.
+    # Earlier scores were measured without the extension, so later ones cannot be compared to them.
     results = replace(experiment.results, best=None, majority=0, skipped=None, last_tested=None)
     experiment = _with_class_count(experiment, 0)  # It is unknown until the next check.
     return next_round.continue_from_rollback(
@@ -168,14 +166,22 @@ def on_model_checked(
     assert check.base is not None
     if event.digest is not None:
         _publish(changes, experiment, check.base, event.digest, at)
-        return _step(experiment, replace(check, name="publishing", summary=event.summary), at)
+        check = replace(check, summary=event.summary, is_extended=event.is_extended)
+        return _step(experiment, replace(check, name="publishing"), at)
     if event.problem is not None:
         experiment = _with_advice(experiment, event.problem)
         return _start_round(changes, _warn(changes, experiment, event.problem), at)
-    if event.had_surveys or not (event.classes or event.extensible_inputs):
+    can_change = event.classes or event.extensible_inputs or _rescales(experiment, event)
+    if event.had_surveys or not can_change:
         return _start_round(changes, experiment, at)
     experiment = phases.update(experiment, replace(check, is_extended=event.is_extended))
     return _run_plan(changes, experiment, event)
+
+
+def _rescales(experiment: Experiment, model: TableModelChecked | None = None) -> bool:
+    """Return whether an experiment takes the present rows' scales, and its `model` has any."""
+    is_wanted = RefitPart.SCALES in (experiment.request.refit or ())
+    return is_wanted and (model is None or model.has_scales)
 
 
 def _run_plan(
@@ -224,6 +230,7 @@ def _build_plan_request(
         model,
         has_owner_terms=has_owner_terms,
         has_dictionary=has_dictionary,
+        rescales=_rescales(experiment, model),
     )
 
 
@@ -266,7 +273,8 @@ def _survey(
     if not devices:
         return _start_round(changes, experiment, at)
     hyperparams: dict[str, Any] = {"dataset": dataset_name(request), _SURVEY_HYPERPARAM: True}
-    hyperparams |= {_STATISTICS_HYPERPARAM: True} if model.needs_statistics else {}
+    if model.needs_statistics or _rescales(experiment, model):
+        hyperparams[_STATISTICS_HYPERPARAM] = True
     if model.extensible_inputs:
         hyperparams[CATEGORIES_HYPERPARAM] = [*model.extensible_inputs]
     name = model_name(experiment.model_uri)
@@ -315,6 +323,7 @@ def _extend(
         needs_two_classes=bool(experiment.request.hyperparams.get("auc")),
         version=check.base.version,
         dictionary=dictionary,
+        rescales=_rescales(experiment),
     )
     return _step(experiment, replace(check, name="extending"), at, effect)
 

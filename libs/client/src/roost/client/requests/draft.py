@@ -41,6 +41,7 @@ class Draft:
         participants: The devices that train; None for all that match once the request is completed.
         dataset: The dataset that the user named, or None.
         is_fresh: Whether training restarts from the first version of the model.
+        names_version: Whether the user named an exact version instead of a model.
         is_new: Whether a step must create the model.
         architecture: The type of a table model that a step builds; None for the default.
         awaits_approval: Whether the devices have yet to approve the request's project.
@@ -55,6 +56,7 @@ class Draft:
     participants: Sequence[str] | None
     dataset: str | None
     is_fresh: bool
+    names_version: bool = False
     is_new: bool = False
     architecture: str | None = None
     awaits_approval: bool = False
@@ -79,7 +81,7 @@ class Draft:
         model, participants = options.pop("model_uri", ""), options.pop("participants", None)
         is_fresh = bool(options.pop("fresh", None))
         others.setdefault("architecture", options.get("architecture"))
-        return cls(context, options, model, participants, dataset, is_fresh, **others)
+        return cls(context, options, model, participants, dataset, is_fresh, "/" in model, **others)
 
     @property
     def fields(self) -> RequestFields:

@@ -24,7 +24,7 @@ _SHOWN_ELSEWHERE: Final = frozenset(
     {"v", "model_uri", "task_wasm_image", "participants", "among", "rounds"}
     | {"participants_per_round", "k_of_n", "at_least", "sum_of", "epsilon"}
     | {"timeout_s", "timeout_is_default", "deadline_s", "histogram_image", "unmasked_histograms"}
-    | {"recipe"}
+    | {"recipe", "refit"}
 )
 
 

@@ -13,38 +13,56 @@ from roost.client.requests.guest_compatibility import (
 from roost.client.state.service_faults import Notify
 from roost.modeling.default_hyperparams import HYPERPARAMS_KEY, RECIPE_KEY
 from roost.protocol.round.feature_compatibility import SITE_IMAGE, Features
-from roost.protocol.round.messages import ModelVersion, RecipePart, RoundComplete
+from roost.protocol.round.messages import ModelVersion, RecipePart, RefitPart, RoundComplete
 from roost.protocol.round.model_types.registry import (
     DEFAULT_ARCHITECTURE,
     find_model_type,
     type_of_version,
 )
 from roost.protocol.round.recipe import OPTIMIZATION_SETTINGS, RoundPosition, plan_round
+from roost.protocol.round.refit import choose_refit
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
+from roost.tables import TableError, schema_from_json
+from roost.tables.series_rows import is_series_label
 
 NEW_MODEL_METADATA: Final = {"architecture": DEFAULT_ARCHITECTURE, RECIPE_KEY: "1"}
 """The metadata to assume for a table model that has yet to be built."""
 _FETCH_TIMEOUT_S: Final = 120.0
+_CHOSEN_FIELDS: Final = ("recipe", "refit")
+"""The fields that are chosen again for a copy of an earlier request."""
 
 
 def find_recipe(
     request: Mapping[str, Any], metadata: Mapping[str, Any], extra: Features = frozenset()
 ) -> frozenset[RecipePart] | None:
     """Return the parts of a model's recipe that a request's options allow; None for no recipe."""
-    images = set(str(request.get("task_wasm_image", "")).split()) - {SITE_IMAGE}
-    # The recipe was not measured on data that drifts between scheduled rounds. A model from a
-    # dictionary takes it anyway, because its mean risk depends on SCAFFOLD.
-    keeps_schedule_defaults = request.get("cron") and HYPERPARAMS_KEY not in metadata
-    if (
-        RECIPE_KEY not in metadata
-        or keeps_schedule_defaults
-        or not all(map(is_training_guest, images))
-        or find_model_type(request.get("architecture")).is_fitted
-    ):
+    if RECIPE_KEY not in metadata or not _uses_training_guest(request):
         return None
-    return find_model_type(metadata.get("architecture")).choose_recipe(request, extra)
+    parts = find_model_type(metadata.get("architecture")).choose_recipe(request, extra)
+    # Last night's drift is stale on tonight's rows. A model from a dictionary corrects it anyway,
+    # because its mean risk depends on SCAFFOLD.
+    if parts and request.get("cron") and HYPERPARAMS_KEY not in metadata:
+        return parts - {RecipePart.SCAFFOLD}
+    return parts
+
+
+def find_refit(request: Mapping[str, Any], metadata: Mapping[str, Any]) -> tuple[RefitPart, ...]:
+    """Return how a request follows the present rows of the tables that a model was built for."""
+    if "schema" not in metadata or not _uses_training_guest(request):
+        return ()
+    try:
+        label = schema_from_json(metadata["schema"]).output.name
+    except TableError:  # The devices report it when they train.
+        return ()
+    return choose_refit(request, is_series=is_series_label(label))
+
+
+def _uses_training_guest(request: Mapping[str, Any]) -> bool:
+    images = set(str(request.get("task_wasm_image", "")).split()) - {SITE_IMAGE}
+    is_fitted = find_model_type(request.get("architecture")).is_fitted
+    return all(map(is_training_guest, images)) and not is_fitted
 
 
 def apply_recipe(
@@ -54,21 +72,23 @@ def apply_recipe(
     extra: Features,
     tell: Notify | None,
 ) -> dict[str, Any]:
-    """Add `recipe` to a request that has its model, image and participants.
+    """Add `recipe` and `refit` to a request that has its model, image and participants.
 
     A single round also gets its settings, which the coordinator chooses in an experiment. `base`
     is None for a table model that has yet to be built. `tell` receives a note if the request's own
     settings replace the recipe.
     """
-    request = {name: value for name, value in request.items() if name != "recipe"}  # A copy's.
+    request = {name: value for name, value in request.items() if name not in _CHOSEN_FIELDS}
     if tell is None and not OPTIMIZATION_SETTINGS.isdisjoint(_list_names(request, "hyperparams")):
         return request  # Neither the recipe nor its note can apply, so no model is downloaded.
     if base is None:
         metadata: Mapping[str, Any] = NEW_MODEL_METADATA
-    elif type_of_version(base).has_dense_layers:
+    elif (rules := type_of_version(base).extension) and rules.scales_inputs:
         metadata = fetch_header(wire, base, _FETCH_TIMEOUT_S).metadata
     else:
         return request
+    if refit := find_refit(request, metadata):
+        request["refit"] = [*refit]
     allowed = find_recipe(request, metadata, extra)
     if allowed is None:
         _report_own_settings(request, metadata, extra, tell)

@@ -52,5 +52,7 @@ def may_recommend(state: ExperimentState, topic: str, line: ModelLine | None) ->
         return True
     if line is not None and line.production is not None and line.production.topic == topic:
         return True
+    if decision.evidence is not None and decision.evidence.final_fit is not None:
+        return False  # The scored versions have not seen the newest rows.
     is_scheduled = bool((state.order or {}).get("cron"))
     return decision.outcome == PromotionOutcome.PROMOTED and not is_scheduled

@@ -19,6 +19,7 @@ from roost.client.models import (
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import select_trainers
 from roost.client.requests.draft import Draft
+from roost.client.requests.recipe import find_refit
 from roost.client.state.queries import experiment_states, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
@@ -31,6 +32,7 @@ from roost.protocol.round.model_types.survey import describe_unreported_categori
 from roost.protocol.round.planning.base_version import follow_extensions, select_base_topic
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.publish_ids import EXTEND
+from roost.protocol.round.refit import find_incumbent
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
@@ -94,20 +96,35 @@ def has_owner_terms(holders: Sequence[Presence], mount: str) -> bool:
     return any(mount in holder.budgets or holder.sums_of.get(mount) for holder in holders)
 
 
+def takes_present_scales(draft: Draft) -> bool:
+    """Return whether a survey would give a request's model the present rows' scales (TABLE-081).
+
+    A version that the user named is trained as it is.
+    """
+    base = None if draft.names_version else select_base_version(draft)
+    if base is None or (rules := type_of_version(base).extension) is None:
+        return False
+    metadata = draft.read_metadata(base)
+    return (
+        bool(find_refit(draft.fields, metadata)) and read_survey_scope(metadata, rules).has_scales
+    )
+
+
 def survey_tables(draft: Draft, mount: str) -> None:
     """Survey the tables whose columns fit, and extend the request's model for them (TABLE-071)."""
     context, wire, timeout_s = draft.context, draft.context.wire, draft.context.timeout_s
     holders = list_table_holders(wire, mount, draft.fields)
     devices, tell_once = [holder.proplet_id for holder in holders], cache(context.tell)
+    rescales = takes_present_scales(draft)
 
     def survey(schema: Schema, scope: SurveyScope, rules: ExtensionRules) -> Extension:
         text, inputs = schema_for_devices(schema), scope.extensible_inputs
         check = partial(find_incompatible_devices, wire, TableQuery.PRIVATE_CHECK, mount)
         unfit = [*check(devices, timeout_s, text)]
         left_out = check(unfit, timeout_s, text, evaluators=unfit)  # Any class fits an evaluator.
-        if len(left_out) == len(unfit) and not inputs:
+        if len(left_out) == len(unfit) and not (inputs or rescales):
             return Extension()
-        query = TableQuery.SURVEY if scope.needs_statistics else TableQuery.CLASSES
+        query = TableQuery.SURVEY if scope.needs_statistics or rescales else TableQuery.CLASSES
         query = TableQuery.CATEGORIES if inputs else query
         fitting = [name for name in devices if name not in left_out]
         surveys = query_devices(wire, query, mount, fitting, timeout_s, inputs=inputs).answers
@@ -115,7 +132,7 @@ def survey_tables(draft: Draft, mount: str) -> None:
             name = model_name(unquantized_topic(draft.model)) if "/" in draft.model else draft.model
             tell_once(describe_unreported_categories(name))
         tables = (surveys[name] for name in sorted(surveys))
-        return plan_extension(schema, tables, is_scaled=rules.scales_inputs)
+        return plan_extension(schema, tables, is_scaled=rules.scales_inputs, rescales=rescales)
 
     _extend_base(draft, mount, survey)
     base = select_base_version(draft)
@@ -216,7 +233,7 @@ def publish_extension(
     named = [
         find_version(wire, name, chosen) if chosen else find_newest_trusted_version(wire, name)
     ]
-    if chosen is None and (production := index.models[name].production):
+    if chosen is None and (production := find_incumbent(index.models[name])):
         named.insert(0, production)  # The latest version's extension must remain the latest.
     sources = {
         follow_extensions(index, version.topic, wire.requester): version for version in named
@@ -293,7 +310,7 @@ def _find_running_base(wire: BrokerConnection, name: str) -> str | None:
 
 
 def _read_schema(wire: BrokerConnection, version: ModelVersion, timeout_s: float) -> Schema | None:
-    """Return a version's schema, or None unless it is an MLP or trees with one."""
+    """Return a version's schema, or None unless its type can be extended and it has one."""
     if type_of_version(version).extension is None:
         return None
     text = fetch_header(wire, version, timeout_s).metadata.get("schema")
@@ -307,7 +324,12 @@ def _publish(
     rules = type_of_version(source).extension
     untrained = rules.untrained_tensors if rules else None
     tensors, metadata = extend_model(
-        model.tensors, without_label(model.metadata), extension, untrained, parent=source.version
+        model.tensors,
+        without_label(model.metadata),
+        extension,
+        untrained,
+        parent=source.version,
+        holds_moments=bool(rules and rules.holds_moments),
     )
     label = read_label(model.form, model.metadata).model_copy(
         update={

@@ -11,6 +11,7 @@ from roost.modeling.table_metadata import read_schema
 from roost.protocol.round.formats.model import Model, Tensors
 from roost.protocol.round.model_types.detector import DETECTOR
 from roost.tables import Schema
+from roost.tables.rescaling import find_constant_inputs
 from roost.tables.series_rows import is_anomaly_label
 
 _MAX_INPUTS: Final = 500
@@ -45,9 +46,14 @@ class DetectorRuntime(ModelRuntime):
         )
 
     def score_rows(self, model: Model, x: NDArray[np.float64]) -> Floats:
-        """Return each row's standardized Mahalanobis distance from the mean, as one column."""
+        """Return each row's standardized Mahalanobis distance from the mean, as one column.
+
+        Inputs that never varied are left out (SERIES-025).
+        """
         mean, output = model.tensors["layers.0.bias"].astype(np.float64), read_schema(model).output
-        variances, axes = np.linalg.eigh(model.tensors["layers.0.weight"] - np.outer(mean, mean))
-        whitened = (x - mean) @ axes / np.sqrt(np.maximum(variances, 0) + _RIDGE)
+        covariance = model.tensors["layers.0.weight"] - np.outer(mean, mean)
+        varied = ~find_constant_inputs(mean, covariance)
+        variances, axes = np.linalg.eigh(covariance[np.ix_(varied, varied)])
+        whitened = (x - mean)[:, varied] @ axes / np.sqrt(np.maximum(variances, 0) + _RIDGE)
         distances = np.linalg.norm(whitened, axis=1, keepdims=True)
         return np.asarray((distances - output.mean) / output.scale)

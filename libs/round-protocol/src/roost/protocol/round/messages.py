@@ -136,6 +136,13 @@ class RecipePart(StrEnum):
     SCAFFOLD = "scaffold"
 
 
+class RefitPart(StrEnum):
+    """A way in which an experiment on a table follows the table's present rows."""
+
+    SCALES = "scales"
+    FINAL_FIT = "final_fit"
+
+
 class RoundPolicy(MessagePart):
     """The settings of a round: image, participants, quorum and timeouts."""
 
@@ -923,6 +930,11 @@ class ExperimentStart(Message, RoundPolicy):
         default=None,
         description="put the final version in production, or with cron each new one, if it scores "
         "no worse than the version in production on the same devices and data",
+    )
+    refit: tuple[Annotated[RefitPart, Field(strict=False)], ...] | None = Field(
+        default=None,
+        description="scales: surveys update the inputs' scales; final_fit: a series is trained "
+        "on its held-out rows before its promotion. Set by clients for a table",
     )
     among: Among | None = Field(
         default=None,

@@ -32,6 +32,13 @@ class VersionScore(MessagePart):
         default=None, description="the same error of repeating the last value"
     )
 
+    anomaly_rate: float | None = Field(
+        default=None, description="the share of the samples that a detector flags"
+    )
+    baseline_accuracy: float | None = Field(
+        default=None, description="the accuracy of predicting the majority class"
+    )
+
     def forecast_metrics(self) -> dict[str, float]:
         """Return a forecast's error and its baseline; empty for any other model."""
         if self.forecast_mae is None or self.last_value_mae is None:
@@ -47,6 +54,12 @@ class PromotionEvidence(MessagePart):
     population: Population
     candidate: VersionScore
     incumbent: VersionScore | None = Field(default=None, description="omitted if there was none")
+    final_fit: Count | None = Field(
+        default=None, description="version that then trained the candidate on all rows of a series"
+    )
+    final_anomaly_rate: float | None = Field(
+        default=None, description="the share of the newest rows that a detector's final fit flags"
+    )
 
     def describe(self) -> str:
         """Summarize the comparison in one line."""
@@ -56,10 +69,24 @@ class PromotionEvidence(MessagePart):
         digits = 8 if is_close else 4
         against = f" against {old.value:.{digits}g} for version {old.version}" if old else ""
         forecast = describe_forecast(new.forecast_metrics())
+        fitted = "" if self.final_fit is None else ", before its final fit on all rows"
+        if self.final_anomaly_rate is not None:
+            fitted += f"; it now flags {self.final_anomaly_rate:.0%} of the newest rows"
         return (
             f"{metric_of(self.objective)} {new.value:.{digits}g}{against} "
-            f"on {new.samples} {split} samples"
+            f"on {new.samples} {split} samples{fitted}"
         ) + (f"; {forecast}" if forecast else "")
+
+    @property
+    def is_within_noise(self) -> bool:
+        """Whether sampling noise explains the difference between the two scores."""
+        new, old = self.candidate, self.incumbent
+        if old is None:
+            return False
+        if metric_of(self.objective) != "accuracy":
+            return abs(new.value - old.value) <= _RELATIVE_NOISE * abs(old.value)
+        variance = sum(s.value * (1 - s.value) / max(s.samples, 1) for s in (new, old))
+        return abs(new.value - old.value) <= _STANDARD_ERRORS * sqrt(max(variance, 0.0))
 
 
 class Promotion(MessagePart):
@@ -94,6 +121,7 @@ class PromotionOutcome(StrEnum):
     UNCONFIRMED = "unconfirmed"
     SINGLE_CLASS = "single_class"
     UNTESTED_CLASS = "untested_class"
+    MOSTLY_ALARMS = "mostly_alarms"
 
 
 class PromotionDecision(MessagePart):
@@ -113,11 +141,5 @@ class PromotionDecision(MessagePart):
     @property
     def is_within_noise(self) -> bool:
         """Whether the candidate was rejected for a difference that sampling noise explains."""
-        evidence = self.evidence
-        if self.outcome != PromotionOutcome.REJECTED or not (evidence and evidence.incumbent):
-            return False
-        new, old = evidence.candidate, evidence.incumbent
-        if metric_of(evidence.objective) != "accuracy":
-            return abs(new.value - old.value) <= _RELATIVE_NOISE * abs(old.value)
-        variance = sum(s.value * (1 - s.value) / max(s.samples, 1) for s in (new, old))
-        return abs(new.value - old.value) <= _STANDARD_ERRORS * sqrt(max(variance, 0.0))
+        is_rejected = self.outcome == PromotionOutcome.REJECTED
+        return is_rejected and self.evidence is not None and self.evidence.is_within_noise

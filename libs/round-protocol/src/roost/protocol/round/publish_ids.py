@@ -5,6 +5,7 @@ from typing import Final
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 
 _ROLLBACK: Final = "rollback"
+_FINAL_FIT: Final = ".final"
 CONFIGURE: Final = "configure"
 """The prefix of the publish_id of a version that changes only metadata (MODEL-122)."""
 EXTEND: Final = "extend"
@@ -14,6 +15,16 @@ EXTEND: Final = "extend"
 def experiment_id_of(round_id: str) -> str:
     """Return the id of the experiment that a round, or its version, would belong to."""
     return round_id.rpartition(DERIVED_SEPARATOR)[0]
+
+
+def final_fit_id(round_id: str) -> str:
+    """Return the id of the round, and so of the version, that finally fits a round's version."""
+    return round_id + _FINAL_FIT
+
+
+def is_final_fit_id(publish_id: str) -> bool:
+    """Return whether a round or a version with this id is a final fit (SERIES-030)."""
+    return publish_id.endswith(_FINAL_FIT) and DERIVED_SEPARATOR in publish_id
 
 
 def rollback_publish_id(rollback_id: str) -> str:

@@ -43,6 +43,8 @@ _FULL_ROUNDS: Final = 10
 _PROGRESS_PER_ROW: Final = 0.005
 """A round's steps times the rate. More overfits a small table, and less underfits a large one."""
 _MIN_STEPS, _MAX_STEPS = 30, 600
+_MIN_SCHEDULED_STEPS: Final = 300
+"""A scheduled round is the only one before its version is served, so it must learn a new class."""
 _MAX_EPOCHS: Final = 100
 _DECAY_ROWS, _MAX_DECAY = 15, 0.02
 """The guest also decays biases, so more decay would move the intercept into the categories."""
@@ -76,6 +78,7 @@ class RoundPosition:
         previous: The latest completed round of the model, or None.
         rounds: The length of its experiment; None for a single or a scheduled round.
         remaining: The number of rounds that follow it.
+        is_scheduled: Whether it runs on a schedule.
         follows_failure: Whether a round failed after `previous`, which some devices may have run.
     """
 
@@ -86,6 +89,7 @@ class RoundPosition:
     rounds: int | None = None
     remaining: int = 0
     follows_failure: bool = False
+    is_scheduled: bool = False
 
 
 def choose_parts(
@@ -111,7 +115,8 @@ def plan_round(parts: Collection[RecipePart], position: RoundPosition) -> Recipe
     # A label with little noise supports more training, as a larger table does. The training error
     # also falls by overfitting, hence the root.
     effective_rows = rows / math.sqrt(_unexplained_share(position.previous))
-    wanted = max(_MIN_STEPS, effective_rows * _PROGRESS_PER_ROW / peak_rate)
+    fewest = _MIN_SCHEDULED_STEPS if position.is_scheduled else _MIN_STEPS
+    wanted = max(fewest, effective_rows * _PROGRESS_PER_ROW / peak_rate)
     wanted *= max(1, _FULL_ROUNDS / (position.rounds or _FULL_ROUNDS))
     steps = math.ceil(min(wanted, max(_MAX_STEPS, site_rows / _BATCH_SIZE)))
     rate = _round(peak_rate * _rate_factor(position))

@@ -42,16 +42,19 @@ class ExtensionRules:
     Attributes:
         surveyed_origins: The origins of a model's columns with which devices may be surveyed; see
             `roost.tables.model_extension.schema_origin`.
-        scales_inputs: Whether the model standardizes its inputs, which a new class may rescale.
+        scales_inputs: Whether the model standardizes its inputs, which retraining may rescale.
         gains_categories: Whether its categorical inputs can get new categories.
         untrained_tensors: Returns the tensors of an untrained model, given the numbers of inputs
             and classes. None if the model is dense layers, which a new class only widens.
+        holds_moments: Whether its tensors are the moments of its inputs instead of weights. Its
+            loss then depends on its scales.
     """
 
     surveyed_origins: frozenset[str]
     scales_inputs: bool = True
     gains_categories: bool = False
     untrained_tensors: Callable[[int, int], Mapping[str, Any]] | None = None
+    holds_moments: bool = False
 
 
 class ModelType:

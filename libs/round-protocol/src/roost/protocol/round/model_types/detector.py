@@ -4,7 +4,7 @@ from types import MappingProxyType
 from typing import Final
 
 from roost.protocol.round.feature_compatibility import Feature, RoundOption
-from roost.protocol.round.model_types.base import ModelType, TypeConflict
+from roost.protocol.round.model_types.base import ExtensionRules, ModelType, TypeConflict
 
 
 class Detector(ModelType):
@@ -37,6 +37,7 @@ class Detector(ModelType):
         {Feature.BUDGET: "The request is rejected, since a budget needs noise."}
     )
     guest_feature = "collected time series"
+    extension = ExtensionRules(surveyed_origins=frozenset({"plain"}), holds_moments=True)
     describes_participants = True
 
 

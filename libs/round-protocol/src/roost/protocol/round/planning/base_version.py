@@ -10,6 +10,7 @@ from roost.protocol.round.preparation import BaseRule, changed_model_name
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.protection import list_trusted_versions
 from roost.protocol.round.publish_ids import is_extension_publish_id
+from roost.protocol.round.refit import find_incumbent
 from roost.protocol.round.topics import MODEL, model_name, unquantized_topic
 from roost.wire.requester import Requester
 
@@ -63,8 +64,8 @@ def select_base_topic(
 
     An experiment that promotes continues from production, because newer versions were rejected.
     """
-    if promote and not is_fresh and line.production is not None:
-        return line.production.topic
+    if promote and not is_fresh and (incumbent := find_incumbent(line)):
+        return incumbent.topic
     trusted = list_trusted_versions(line, requester) if line.protected else ()
     newest = trusted[-1].version if trusted else line.latest
     return MODEL.format(name=name, version=0 if is_fresh else newest)

@@ -15,6 +15,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.publish_ids import is_final_fit_id
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 
@@ -29,6 +30,7 @@ class EvaluationKind(StrEnum):
     `evaluation` and `test` rounds run on request. A `last` round evaluates the final version if
     the request does not ask for periodic evaluation. A `local` round is a step of the local
     baselines. `candidate` and `incumbent` rounds decide a promotion, and repeats are numbered.
+    An `alarms` round checks a detector after its final fit.
     """
 
     EVALUATION = "evaluation"
@@ -37,6 +39,7 @@ class EvaluationKind(StrEnum):
     LOCAL = "local"
     CANDIDATE = "candidate"
     INCUMBENT = "incumbent"
+    ALARMS = "alarms"
 
 
 def has_evaluation_rounds(request: ExperimentStart) -> bool:
@@ -95,9 +98,9 @@ def is_local_baseline(round_id: str) -> bool:
 
 
 def is_promotion_round(round_id: str) -> bool:
-    """Return whether a round scores a candidate or the incumbent, only to compare them."""
-    pattern = rf"{DERIVED_SEPARATOR}[0-9]{{4,}}\.(candidate|incumbent)[0-9]?\Z"
-    return re.search(pattern, round_id) is not None
+    """Return whether a round only serves a promotion: a comparison, a final fit or its check."""
+    pattern = rf"{DERIVED_SEPARATOR}[0-9]{{4,}}\.(candidate|incumbent|alarms)[0-9]?\Z"
+    return re.search(pattern, round_id) is not None or is_final_fit_id(round_id)
 
 
 def evaluation_round_id(round_id: str, kind: EvaluationKind) -> str:
@@ -109,7 +112,8 @@ def evaluation_kind_of(round_id: str) -> EvaluationKind | None:
     """Return the kind of an experiment's evaluation round, or None for a training round."""
     _, _, last = round_id.rpartition(DERIVED_SEPARATOR)
     _, _, kind = last.partition(_SEPARATOR)
-    return EvaluationKind(kind.rstrip(string.digits)) if kind else None
+    is_training = not kind or is_final_fit_id(round_id)
+    return None if is_training else EvaluationKind(kind.rstrip(string.digits))
 
 
 def build_request(

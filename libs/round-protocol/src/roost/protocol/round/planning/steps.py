@@ -45,7 +45,8 @@ class Step(StrEnum):
         """Describe the step as an imperative clause, for a request with this `architecture`."""
         rules = find_model_type(architecture).extension
         gain = "class or category" if rules and rules.gains_categories else "class"
-        return _DESCRIPTIONS[self].format(gain=gain)
+        scale = " or scale" if rules is None or rules.scales_inputs else ""
+        return _DESCRIPTIONS[self].format(gain=gain, scale=scale)
 
 
 _DESCRIPTIONS: Final = {
@@ -54,7 +55,7 @@ _DESCRIPTIONS: Final = {
     Step.COMPARE_MODEL: "if the code or its settings change the tensors, create a new model",
     Step.BUILD_MODEL: "ask the devices for their columns, build the model, and leave out "
     "other tables",
-    Step.SURVEY_TABLES: "survey the tables; for a new {gain}, publish and train an "
+    Step.SURVEY_TABLES: "survey the tables; for a new {gain}{scale}, publish and train an "
     "extended version",
     Step.APPLY_DICTIONARY: "read the devices' dictionary; for a new {gain}, publish and "
     "train an extended version",
@@ -83,6 +84,10 @@ class TableTraits(Protocol):
         """The names of the inputs that can get new categories."""
 
     @property
+    def has_scales(self) -> bool:
+        """Whether it has a standardized input."""
+
+    @property
     def is_private(self) -> bool:
         """Whether the origin of its columns rules out a survey."""
 
@@ -104,6 +109,7 @@ class PlanRequest:
         has_project: Whether a project must be sent to the devices.
         has_dataset: Whether the user named a dataset, from which a missing model can be built.
         has_dictionary: Whether the devices announce a data dictionary for that dataset.
+        rescales: Whether the request takes the present rows' scales, if it may survey them.
     """
 
     occasion: Occasion
@@ -118,6 +124,7 @@ class PlanRequest:
     has_project: bool = False
     has_dataset: bool = False
     has_dictionary: bool = False
+    rescales: bool = False
 
     @classmethod
     def of(
@@ -196,7 +203,7 @@ def _list_entries(request: PlanRequest) -> Iterator[Step | Notice]:
 
 def _plan_extension(request: PlanRequest, table: TableTraits) -> Iterator[Step | Notice]:
     """Yield the step that finds a model's new classes and categories, or why there is none."""
-    if not (table.classes or table.extensible_inputs):
+    if not (table.classes or table.extensible_inputs or (request.rescales and request.may_survey)):
         return
     # A client uses its own guest, but the coordinator has only the request's images.
     has_current_guest = request.occasion is Occasion.START or select_surveying_images(request.image)

@@ -1,0 +1,193 @@
+"""Scheduled rounds follow the present rows: the recipe, new scales and a series' final fit."""
+
+import pytest
+from roost.coordinator.core.effects import ExtendModel, SendAlert
+from roost.coordinator.core.events import ExperimentStopRequested
+from roost.protocol.round.messages import RecipePart, RefitPart
+from roost.protocol.round.refit import find_incumbent
+from roost.protocol.task.state import TaskStatus
+
+from tests.coordinator.world import sha
+
+from .test_privacy_accounting import send_noisy_update
+from .test_promotion import start_site
+from .test_table_checks import _Tables, start
+
+SCALES, BOTH = (RefitPart.SCALES,), tuple(RefitPart)
+SERIES = {"classes": 0, "has_scales": True}
+
+
+def test_a_scheduled_round_has_at_least_300_steps_of_the_recipe():
+    """RECIPE-003."""
+    site = start(recipe=(RecipePart.CLIPPING, RecipePart.EQUAL_STEPS))
+    site.pass_check()
+    request = site.starts["e:0001"]
+    assert (request.steps, request.hyperparams["lr"]) == ({"a": 300, "b": 300}, 0.075)
+
+
+def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():
+    """TABLE-081."""
+    site = start(refit=SCALES)
+    site.read(**SERIES)
+    assert site.surveys[0]["hyperparams"]["roost.statistics"]
+    site.reply(a="{}", b="{}")
+    assert site.effects_of(ExtendModel)[-1].rescales
+
+
+@pytest.mark.parametrize(
+    ("fields", "model"),
+    [
+        ({}, {}),
+        ({"refit": SCALES}, {"is_private": True}),
+        ({"refit": SCALES}, {"has_scales": False}),
+        ({"refit": SCALES}, {"terms": {"min_sum_devices": {"room": 2}}}),
+    ],
+    ids=["earlier release", "private model", "no numbers", "owner's terms"],
+)
+def test_no_statistics_leave_a_device_unless_a_survey_is_allowed(fields, model):
+    """TABLE-081."""
+    site = start(**fields)
+    site.read(**SERIES | model)
+    assert (site.surveys, site.stored.phase.name) == ([], "training")
+
+
+def start_series(architecture="gaussian", **fields):
+    return start(_Tables(architecture=architecture, accuracy=(0,) * 10), refit=BOTH, **fields)
+
+
+def score(site, loss, anomaly_rate=None):
+    metrics = {"loss": loss} | ({} if anomaly_rate is None else {"anomaly_rate": anomaly_rate})
+    return site.step(a=metrics, b=metrics)
+
+
+def compare(site, new=(2.0, 0.0), old=(2.0, 0.0), *, rescales=False):
+    """Play a night up to the end of its comparison, and return the incumbent's request."""
+    site.read(**SERIES)
+    site.reply(a="{}", b="{}")
+    site.conclude(**{"digest": sha(str(site.now)), "summary": "rescales"} if rescales else {})
+    site.step()
+    score(site, *new)
+    return score(site, *old)
+
+
+def test_a_forecast_is_fitted_to_all_rows_and_compared_on_rows_that_neither_version_has_seen():
+    """SERIES-030, SERIES-031."""
+    site = start_series("mlp", work_s=5.0)
+    compare(site, (1.0,), (2.0,))
+    fit = site.step()
+    assert (fit.round_id, fit.model_uri[-2:], fit.k_of_n) == ("e:0001.final", "v1", 2)
+    assert fit.hyperparams == {"dataset": "room", "holdout": 0}
+    assert (site.served, site.experiment("e").rounds_completed) == ([0, 2], 1)
+    assert "_v2 was promoted: loss 1 against 2" in site.decision.text
+    assert compare(site, (1.01,), (1.0,)).model_uri[-2:] == "v1"
+    assert (site.base_of(2), site.decision.outcome) == (1, "rejected")
+
+
+def test_a_final_fit_whose_parent_was_deleted_is_its_own_incumbent():
+    site = start_series("mlp")
+    compare(site, (1.0,), (2.0,))
+    site.step()
+    del site.versions[1]
+    assert find_incumbent(site.current_index().models["global_model"]).version == 2
+
+
+@pytest.mark.parametrize(
+    ("new", "old", "is_fitted"),
+    [((7.5, 0.9), (7.0, 0.9), True), ((2.02, 0.1), (2.0, 0.1), True), ((3, 0), (2, 0), False)],
+    ids=["new normal state", "within noise", "worse"],
+)
+def test_a_detector_loses_only_clearly_and_to_an_incumbent_that_fits(new, old, is_fitted):
+    """SERIES-031."""
+    site = start_series()
+    compare(site, new, old)
+    assert ("e:0001.final" in site.starts) == is_fitted
+
+
+def test_a_detector_is_compared_with_the_incumbent_in_its_own_scales():
+    """SERIES-031."""
+    site = start_series()
+    incumbent = compare(site, rescales=True)
+    assert (incumbent.model_uri[-2:], site.base_of(1)) == ("v1", 1)
+    assert site.starts["e:0001"].steps is None, "only a new class brings default steps"
+
+
+@pytest.mark.parametrize(
+    ("rate", "outcome", "served"),
+    [(0.5, "promoted", [0, 2]), (0.87, "mostly_alarms", [0]), (None, "unscored", [0])],
+)
+def test_a_detector_that_flags_most_of_its_newest_rows_is_not_promoted(rate, outcome, served):
+    """SERIES-032."""
+    site = start_series()
+    compare(site)
+    for device in "ab":
+        send_noisy_update(site, "e:0001.final", device, num_samples=10_000)
+    check = score(site, 2.0, rate)
+    assert (check.model_uri[-2:], check.hyperparams["holdout"]) == ("v2", 0.005)
+    assert (site.decision.outcome, site.served) == (outcome, served)
+    reason = "_v2 was not promoted: it flags 87% of the newest rows"
+    assert (reason in site.notices()) == (outcome == "mostly_alarms")
+    assert any(reason in alert.text for alert in site.effects_of(SendAlert)) == (rate == 0.87)
+
+
+def test_a_final_fit_needs_every_device():
+    """SERIES-030."""
+    site = start_series(k_of_n=1)
+    site.read(is_private=True, **SERIES)
+    site.step()
+    score(site, 1.0, 0.0)
+    score(site, 2.0, 0.0)
+    devices = site.starts["e:0001.final"].participants
+    site.task(devices[0], TaskStatus.FAILED, "e:0001.final", "exit_code")
+    site.advance_time(60)
+    assert "its final fit failed; run `roost round show e:0001.final`" in site.decision.text
+
+
+@pytest.mark.parametrize("has_fit", [False, True])
+def test_a_stop_request_ends_a_final_fit_without_a_promotion(has_fit):
+    site = start_series()
+    compare(site)
+    if has_fit:
+        site.step()
+    site.handle(ExperimentStopRequested(site.now, "e", "enough"))
+    score(site, 2.0, 0.0)
+    assert (site.decision.outcome, site.served) == ("superseded", [0])
+
+
+def test_a_final_fit_is_a_secure_sum_like_its_experiment(monkeypatch):
+    """SERIES-030."""
+    monkeypatch.setattr(
+        "roost.coordinator.core.experiment.final_fit.all_support_wide", lambda *_: 1
+    )
+    fixed = {
+        "participants": ("a", "b", "c"),
+        "k_of_n": 3,
+        "at_least": None,
+        "cron": None,
+        "rounds": 1,
+    }
+    site = start_site(None, "abc", refit=BOTH, update_type="sum", **fixed)
+    assert [site.step().update_type for _ in range(3)] == ["sum"] * 3
+    assert site.served == [2]
+    fit = site.starts["e:0001.final"]
+    assert (fit.update_type, fit.sum_encoding, fit.k_of_n) == ("sum", "wide", 3)
+
+
+@pytest.mark.parametrize(("accuracy", "warns"), [(0.41, True), (0.7, False)])
+def test_a_first_version_that_does_not_beat_the_majority_class_causes_a_warning(accuracy, warns):
+    """EXP-099."""
+    site = start_site(None)
+    site.step()
+    metrics = {"accuracy": accuracy, "positive_label_share": 0.4}
+    site.step(a=metrics, b=metrics)
+    texts = " ".join(notice.text for notice in site.experiment("e").notices)
+    assert site.served == [1]
+    assert not site.decision.evidence.is_within_noise, "there was no incumbent"
+    assert ("no better than predicting only the majority class (0.6)" in texts) == warns
+
+
+def test_a_completed_experiment_warns_of_the_majority_class_once():
+    """EXP-099."""
+    site = start_site(None, cron=None, rounds=1, test_on="lab")
+    while not site.experiment("e").state.final:
+        site.step(lab={"accuracy": 0.6, "positive_label_share": 0.4})
+    assert [n.code for n in site.experiment("e").notices].count("majority_class") == 1
