@@ -75,6 +75,7 @@ TOPICS = (
     "tables",
     "statistics",
     "mlp",
+    "nightly",
     "trees",
     "dashboard",
 )

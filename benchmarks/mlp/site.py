@@ -3,7 +3,7 @@
 import os
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -61,15 +61,25 @@ class Site:
 
 
 @contextmanager
-def run_site(folder: Path, release: str | None = None) -> Iterator[Site]:
-    """Start a site in a new folder. `release` is a commit, or None for this checkout."""
+def run_site(
+    folder: Path,
+    release: str | None = None,
+    *,
+    devices: int = DEVICES,
+    launcher: str = "roost.cli",
+    variables: Mapping[str, str] | None = None,
+) -> Iterator[Site]:
+    """Start a site in a new folder. `release` is a commit, or None for this checkout.
+
+    The module `launcher` runs `roost up`, with the additional environment `variables`.
+    """
     (folder / "code").mkdir(parents=True)
     code = {"PYTHONPATH": export_release(folder / "code", release=release)} if release else {}
-    environment, log = os.environ | code, folder / "up.log"
-    command = "up", "--proplets", str(DEVICES), "--port", str(free_port())
+    environment, log = {**os.environ, **code, **(variables or {})}, folder / "up.log"
+    command = "up", "--proplets", str(devices), "--port", str(free_port())
     with log.open("w") as file:
         process = subprocess.Popen(
-            [sys.executable, "-m", "roost.cli", *command],
+            [sys.executable, "-m", launcher, *command],
             cwd=folder,
             env=environment,
             stdout=file,
