@@ -73,7 +73,7 @@ def _selects_site(context: click.Context, command: str) -> bool:
             return True
     is_default = context.get_parameter_source("state") is click.core.ParameterSource.DEFAULT
     is_named = options.get("broker") or os.environ.get("ROOST_BROKER")
-    has_folder = command.startswith(("data ", "device ")) and (
+    has_folder = command.startswith(("data ", "device ", "model ")) and (
         options.get("folder") or options.get("directory")
     )
     return bool(not is_default or is_named or has_folder)
