@@ -2,6 +2,7 @@
 
 import os
 import shlex
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -32,7 +33,7 @@ def folder(device, monkeypatch):
 
 def announce(folder):
     """Run a new proplet's announcer until it has delivered its alerts."""
-    announcer = ProjectAnnouncer(folder / "state", "clinic", lambda: 0.0)
+    announcer = ProjectAnnouncer(folder / "state", "clinic", count(0.0, 60.0).__next__)
     announcer.poll()
     wait_until(lambda: not announcer.is_busy)
     announcer.stop()
