@@ -86,6 +86,7 @@ class _Device:
                 if index % 20 == 0 and not intake.awaits_choice:
                     intake._next_proposal = 0
                     intake.try_proposal(("tele/#",))
+            intake._next_proposal = 0
             intake.try_proposal(("tele/#",))
             intake.feed.commit()
             if intake.feed.declaration:
@@ -239,6 +240,16 @@ def test_a_released_label_that_reports_only_changes_is_a_problem_with_a_fix(devi
     assert device.problems == {}
 
 
+def test_a_long_wait_for_the_first_label_is_no_problem(device):
+    def night(now):
+        yield from [("radar", {"presence": True, "linkquality": 9})] * (now.step == 70)
+        yield "air", {"co2": now.co2}
+
+    device.collect("'#' --label presence")
+    device.receive(publish(night, range(75)))
+    assert (load_declaration(device.files.folder).trigger, device.problems) == ("air", {})
+
+
 # Time zones
 
 
@@ -294,6 +305,35 @@ def test_clocks_that_disagree_name_the_key_to_add(device, firmware, hours, keys)
     assert (device.count_wrong_labels("power", start=wrong), device.problems) == (0, {})
 
 
+def prompt_labels(zone):
+    """Return a feed whose labels follow their readings at once, with times in `zone`."""
+
+    def feed(now):
+        yield "air", {"co2": now.co2, "Time": now.local}
+        yield "busy", {"value": now.busy, "Time": now._replace(zone=zone).local}
+
+    return feed
+
+
+def test_local_times_of_labels_disagree_with_the_arrival_of_readings(device):
+    label = {"name": "busy", "topic": "busy", "path": "value", "time": "Time"}
+    device.declare(inputs={"co2": {"topic": "air", "path": "co2"}}, trigger="air", label=label)
+    device.receive(publish(prompt_labels(feeds.DENVER), range(9)))
+    assert 'Set "zone": "America/Denver"' in device.problems["clocks_disagree"].fix
+
+
+def test_labels_that_are_either_late_or_in_utc_get_a_hint(device):
+    feed, zone = prompt_labels(UTC), timezone(timedelta(hours=1))
+    device.collect("'#' --label busy")
+    rows = device.receive(publish(feed, range(50), zone=zone)).table.rows
+    with device.editing() as samples:
+        samples.update(
+            json.loads("{" + re.search("at once, add (.*) to", device.collect())[1] + "}")
+        )
+    device.receive(publish(feed, range(50, 80), zone=zone))
+    assert (device.count_wrong_labels("co2", start=rows), device.problems) == (0, {})
+
+
 def test_a_label_from_the_future_shows_a_wrong_zone_in_a_replay(device):
     start(device, feeds.tasmota, zone=timezone(timedelta(hours=-10)), is_replay=True)
     assert "clocks_disagree" in device.problems
@@ -310,7 +350,10 @@ FLEET = {
 
 @pytest.mark.parametrize("name", ["room2", "0x00158d0001a2b3c4"])
 def test_one_declaration_with_wildcards_fits_each_device(device, name):
-    device.declare(**FLEET).receive(publish(feeds.zigbee2mqtt, range(-1, 40), name=name))
+    with device.editing() as samples:
+        samples.update(FLEET)
+    device.collect()
+    device.receive(publish(feeds.zigbee2mqtt, range(-1, 40), name=name))
     assert (device.table.rows, device.count_wrong_labels("co2"), device.problems) == (40, 0, {})
     assert "40 stored, 0 pending, 0 rejected" in device.collect()
 

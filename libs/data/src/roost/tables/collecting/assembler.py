@@ -126,7 +126,13 @@ class Assembler:
         self._queue = WaitingSamples(label, self.counts) if isinstance(label, TopicLabel) else None
         if self._queue and state and state["queue"]:
             self._queue.restore(state["queue"])
-        self._has_wildcards = any({*pattern} & {*"*+#"} for pattern in declaration.patterns)
+        holds_values = (
+            declaration.readings_per_sample > 1
+            or bool(self._queue)
+            or any(source.hold_s for source in declaration.inputs.values())
+        )
+        wildcards = {WILDCARD, "+", "#"} if holds_values else {WILDCARD}
+        self._has_wildcards = any(wildcards & {*pattern} for pattern in declaration.patterns)
         self._sources: dict[str, dict[str, InputSource]] = {}
         for name, source in declaration.inputs.items():
             self._sources.setdefault(source.topic, {})[name] = source

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from roost.tables.collecting.time_zones import MAX_CLOCK_ERROR_S, round_offset
+from roost.tables.collecting.time_zones import MAX_CLOCK_ERROR_S, offset_of, round_offset
 
 _MIN_GAP_S: Final = 1500.0
 _MIN_STREAK: Final = 5
@@ -84,11 +84,11 @@ class ClockWatch:
         """Return the skew of a topic's last message; None before the first."""
         return Stamp(*self.stamps[topic]).skew_s if topic in self.stamps else None
 
-    def find_disagreement(self) -> Disagreement | None:
+    def find_disagreement(self, device_zone: str) -> Disagreement | None:
         """Return a disagreement that a zone can fix, if any."""
         stamps = self._read_stamps()
         for topic, stamp in sorted(stamps.items()):
-            if self._has_wrong_zone(topic, stamp):
+            if self._has_wrong_zone(topic, stamp, device_zone):
                 for other, reference in sorted(stamps.items()):
                     is_alike = reference.zone == stamp.zone and (
                         reference.is_label or abs(reference.skew_s - stamp.skew_s) < _MIN_GAP_S
@@ -105,13 +105,23 @@ class ClockWatch:
                     return Disagreement(topic, other, stamp.offset_s + error_s, stamp.time)
         return None
 
-    def _has_wrong_zone(self, topic: str, stamp: Stamp) -> bool:
-        """Return whether a topic's readings are live, but in another zone than the declared one."""
+    def find_doubtful_label(self) -> str:
+        """Return the topic of labels that are either late by their zone's offset, or in UTC."""
+        for topic, stamp in self._read_stamps().items():
+            is_live_in_utc = abs(stamp.skew_s + stamp.offset_s) <= MAX_CLOCK_ERROR_S
+            if stamp.is_label and stamp.offset_s > 0 and is_live_in_utc:
+                return topic
+        return ""
+
+    def _has_wrong_zone(self, topic: str, stamp: Stamp, device_zone: str) -> bool:
+        """Return whether a topic's messages are live, but in another zone than the declared one."""
         _, since, length = self.steady[topic]
         offset_s = stamp.offset_s + stamp.skew_s
+        # A label may be late instead, but hardly by exactly the offset of the device's zone.
+        is_local = not stamp.zone and round_offset(offset_s) == offset_of(device_zone, stamp.at)
         return (
             stamp.zone is not None
-            and not stamp.is_label
+            and (is_local or not stamp.is_label)
             and length >= _MIN_STREAK
             and stamp.at - since >= _MIN_STEADY_S
             and abs(stamp.skew_s) > _MIN_GAP_S

@@ -172,6 +172,8 @@ class SampleFeed:
         while self._undeclared:
             event = self._undeclared.popleft()
             self._keep(event, self._apply(event))
+        if self.assembler:  # The proposal may have waited long for the first label.
+            self.assembler.watch.labeled = self.assembler.watch.unlabeled = 0.0
         self.commit(checkpoint=True, changes=changes)
 
     def take_over_pending(self, topic: str, at: float) -> None:

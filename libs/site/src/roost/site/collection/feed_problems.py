@@ -36,7 +36,7 @@ def find_feed_problems(
 ) -> Iterator[LocalProblem]:
     """Yield the problems of the dataset in `folder`. Their texts rarely change."""
     declaration, watch, file = assembler.declaration, assembler.watch, mapping_file(folder)
-    if disagreement := assembler.clocks.find_disagreement():
+    if disagreement := assembler.clocks.find_disagreement(device_zone):
         yield _explain_clocks(assembler, disagreement, file, device_zone)
     if ambiguous := watch.ambiguous_sensors:
         user, topics = next(iter(ambiguous.items()))

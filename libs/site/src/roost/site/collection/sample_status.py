@@ -26,6 +26,10 @@ _COUNTS: Final = {
     "discarded": "messages dropped before the proposal",
 }
 _CONSTANT: Final = "not varied yet: {} (if one is a setting, drop it with --leave-out)"
+_LATE_OR_UTC: Final = (
+    "the labels are late by exactly the offset of their zone; if they are sent at once, add "
+    '"zones": {{"{}": "UTC"}} to the declaration'
+)
 _OVERFLOW: Final = (
     "too many samples wait for a label, so only some are kept; in the declaration, lower the "
     'label\'s "wait_s" or raise "stride"'
@@ -54,6 +58,7 @@ class SampleStatus:
         counts: The assembler's counts, and the number of `waiting` samples.
         first_messages: The number of messages that wait for a proposal.
         constant_inputs: The inputs that have had only one value.
+        doubtful_label: The topic of labels that are either late or in UTC; empty for none.
     """
 
     declaration: SampleDeclaration | None = None
@@ -61,6 +66,7 @@ class SampleStatus:
     counts: dict[str, int] = field(default_factory=dict)
     first_messages: int = 0
     constant_inputs: tuple[str, ...] = ()
+    doubtful_label: str = ""
 
     @classmethod
     def read(cls, files: CollectionFiles) -> Self:
@@ -75,7 +81,10 @@ class SampleStatus:
         published = find_published_topics(files.folder.parent)
         left_out = {name: why for name, why in feed.left_out.items() if name not in published}
         constant = feed.assembler.watch.constant_inputs if feed.assembler else ()
-        return cls(feed.declaration, left_out, counts, len(feed.first_messages), (*constant,))
+        doubtful = feed.assembler.clocks.find_doubtful_label() if feed.assembler else ""
+        return cls(
+            feed.declaration, left_out, counts, len(feed.first_messages), (*constant,), doubtful
+        )
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields for `--json`."""
@@ -102,6 +111,7 @@ class SampleStatus:
             *(["samples: " + ", ".join(outcomes)] if outcomes else []),
             *(["missing values: " + ", ".join(missing)] if missing else []),
             *([_CONSTANT.format(", ".join(self.constant_inputs))] if self.constant_inputs else []),
+            *([_LATE_OR_UTC.format(self.doubtful_label)] if self.doubtful_label else []),
             *([_OVERFLOW] if self.counts.get("overflowed") else []),
             *([gap_advice] if self.counts.get("interrupted") else []),
             *([_NO_EVENT_TIME] if needs_time else []),
