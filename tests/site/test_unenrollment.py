@@ -69,3 +69,11 @@ def test_leave_succeeds_with_a_revoke_hint_if_the_site_is_unreachable(
     assert "run `roost device remove attic` there" in capsys.readouterr().err
     assert not board.root.exists()
     assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 2
+
+
+def test_leave_saves_the_history_of_decisions(board: DeviceFolder) -> None:
+    at = ["--dir", str(board.root)]
+    assert app.main(["stats", "allow", "--dataset", "cohort", "--note", "vote 17", *at]) == 0
+    assert app.main(["device", "leave", "--yes", *at]) == 0
+    (record,) = board.root.parent.glob("*-history-*.csv")
+    assert "vote 17" in record.read_text("utf-8")

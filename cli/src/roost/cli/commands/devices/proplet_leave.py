@@ -5,10 +5,12 @@ import shlex
 import shutil
 import subprocess
 import sys
+import time
 from importlib.metadata import distributions
 from pathlib import Path
 
 import click
+from roost.chassis.files import write_atomic
 from roost.cli.options import CommandContext, device_folder_option, with_local_options
 from roost.client.errors import RoostError, UsageError
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
@@ -25,7 +27,7 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
     """Unenroll this device and uninstall Roost from it.
 
     This removes its service, state, private data and allowed programs. Files that its programs
-    wrote elsewhere are kept.
+    wrote elsewhere are kept, and the history of your decisions is saved beside its folder.
     """
     from roost.site.device_enrollment import DeviceFolder, unenroll  # noqa: PLC0415 - slow
 
@@ -38,6 +40,8 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
         click.confirm(
             f"Remove {' and '.join(to_remove)}, including this device's data?", abort=True, err=True
         )
+    if (record := _save_history(device.root)) is not None:
+        call.out.note(f"saved the history of your decisions in {record}")
     _remove_service(call)
     settings = device.read_settings()
     name = settings["ROOST_PROPLET_ID"]
@@ -59,6 +63,22 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
         if command.is_symlink() and command.readlink().is_relative_to(environment):
             command.unlink()
     shutil.rmtree(environment, ignore_errors=True)
+
+
+def _save_history(folder: Path) -> Path | None:
+    """Export a device's record beside its folder. Return the file; None if the record is empty."""
+    from roost.site.device import local_proplets, owner_record  # noqa: PLC0415 - slow
+
+    device = local_proplets.require_enrolled_device(folder)
+    if not (entries := owner_record.read_record(device)):
+        return None
+    file = folder.with_name(f"{folder.name}-history-{time.strftime('%Y%m%d-%H%M%S')}.csv")
+    try:
+        write_atomic(file, owner_record.export_record(entries, "csv"), mode=0o600)
+    except OSError:  # Only the folder itself may be writable.
+        file = Path.home() / file.name
+        write_atomic(file, owner_record.export_record(entries, "csv"), mode=0o600)
+    return file
 
 
 def _dedicated_venv() -> Path | None:
