@@ -179,6 +179,7 @@ def crowded(now):
 
 
 def test_the_owner_chooses_among_many_candidates_whose_names_stay_on_the_device(device):
+    """TABLE-060."""
     device.collect("'zigbee2mqtt/#' --label occupancy")
     problem = device.receive(publish(crowded, range(-1, 40))).problems["inputs_unchosen"]
     assert "secret3.pressure" in problem.text
