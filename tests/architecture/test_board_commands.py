@@ -6,6 +6,7 @@ import tomllib
 
 import pytest
 from packaging.requirements import Requirement
+from roost.chassis.server_imports import explain_missing_package
 from roost.cli.app import main
 
 from tests.support.uv import ROOT
@@ -30,6 +31,7 @@ OTHER_COMMANDS = (
     "examples", "up", "workload", "kafka", "phone", "top", "energy", "log", "record", "user",
     "audit", "broker", "backup", "restore", "store", "clean", "proplet", "site", "device show",
     "device remove", "device update", "device leave", "device phone list", "site move",
+    "device page",
 )  # fmt: skip
 
 HIDE_PACKAGES = """
@@ -97,8 +99,31 @@ def test_services_start_as_in_0_2_0_or_name_the_full_package() -> None:
     assert all('pip install "roost @ git+URL"' in line for line in lines)
 
 
+@pytest.mark.system
+def test_the_owner_extra_suffices_for_the_page_and_for_models() -> None:
+    board = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())["project"]
+    root = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extra = board["optional-dependencies"]["owner"]
+    assert set(extra) <= {*root["dependencies"], *root["optional-dependencies"]["alerts"]}
+    names = {Requirement(line).name for line in extra}
+    for name in names - {"apprise"}:
+        assert '"roost-board[owner] @ ' in explain_missing_package(name)
+    missing = " ".join(dependencies(".") - dependencies("deploy/board") - names - {"h11"})
+    modules = [f"roost.cli.{name}" for name in ("owner_page.views", "owner_page.server")]
+    argv = [
+        sys.executable,
+        "-c",
+        IMPORT_MODULES,
+        missing,
+        *modules,
+        "roost.cli.commands.models.model",
+    ]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stdout) == (0, ""), result.stderr
+
+
 def test_up_without_server_dependencies_names_the_fix_before_starting(capsys, monkeypatch):
-    monkeypatch.setitem(sys.modules, "msgpack", None)
+    monkeypatch.setitem(sys.modules, "fastapi", None)
     monkeypatch.setattr("roost.cli.commands.up.LocalRoost", None)
     assert main(["up"]) == 1
     assert 'pip install "roost @ git+URL"' in capsys.readouterr().err

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from roost.cli.commands.datasets.data_media import describe_dataset
+from roost.cli.device.dataset_descriptions import describe_dataset
 from roost.datasets import SeriesOptions, Tokenizer, import_images, import_series, import_text
 
 from tests.client_wasm.runner import random_layers, safetensors_model

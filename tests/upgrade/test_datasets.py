@@ -9,7 +9,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.cli.commands.datasets.data_media import describe_dataset
+from roost.cli.device.dataset_descriptions import describe_dataset
 from roost.datasets import ModelInput, import_images, import_series, import_text, prepare_image
 
 from tests.datasets.graphs import evaluate

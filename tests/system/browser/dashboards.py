@@ -15,6 +15,11 @@ from .deployment import running_service
 from .webdriver import SMALL, Browser, missing_requirement, running
 
 SAID: Final = "document.querySelector(args[0])?.innerText.includes(args[1])"
+AXE: Final = Path(__file__).parents[3] / "web/node_modules/axe-core/axe.min.js"
+_RUN_AXE: Final = """
+axe.run().then(({ violations }) => arguments[0](
+  violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`))));
+"""
 FITS: Final = "return document.documentElement.scrollWidth <= innerWidth"
 _HAS_FIELD: Final = """
 ((field) => field && (!field.options || [...field.options].some(({ value }) => value === args[1])))(
@@ -61,3 +66,8 @@ def fill(page: Browser, **fields: str) -> None:
     for name, text in fields.items():
         page.when(_HAS_FIELD, name, text)
         page.fill(name, text)
+
+
+def find_axe_violations(browser: Browser) -> list[str]:
+    """Return the accessibility violations of a page that has run the script `AXE`."""
+    return browser.call("POST", "/execute/async", {"script": _RUN_AXE, "args": []})

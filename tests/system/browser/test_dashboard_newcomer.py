@@ -12,12 +12,11 @@ from tests.support.built_pages import ROOT
 from tests.support.cli import up
 from tests.support.ports import free_port
 
-from .dashboards import FITS, SAID, chromium, fill, visit
+from .dashboards import AXE, FITS, SAID, chromium, fill, find_axe_violations, visit
 from .webdriver import Browser
 
 pytestmark = pytest.mark.system
 COUNTER = ROOT / "examples" / "word-count" / "word-count.wasm"
-AXE = ROOT / "web" / "node_modules" / "axe-core" / "axe.min.js"
 ROWS = 200
 GOOD = 90.0
 CARD = "[data-testid=experiment]"
@@ -25,10 +24,6 @@ ANSWER = "[data-testid=answer]"
 _RESULT = "parseFloat(document.querySelector('[data-testid=trend][data-tone=done]')?.innerText)"
 _SPENT = "/ε ([.0-9]+)/.exec(document.querySelector('.figures').innerText)[1]"
 _BEGAN = "/ v([0-9]+)/.exec(document.querySelector('#settings').innerText)[1] === args[0]"
-_AXE = """
-axe.run().then(({ violations }) => arguments[0](
-  violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`))));
-"""
 _IS_READ = (
     "!/Loading…|Please wait/.test(document.body.innerText) && document.querySelector(args[0])"
 )
@@ -199,8 +194,7 @@ def test_every_view_is_accessible(used_page: Browser, width: int, scheme: str) -
 
     def look(what: str, shown: str) -> None:
         page.when(_IS_READ, shown)
-        found = page.call("POST", "/execute/async", {"script": _AXE, "args": []})
-        assert (found, page.run(FITS)) == ([], True), what
+        assert (find_axe_violations(page), page.run(FITS)) == ([], True), what
 
     for address, shown in {
         "": ".chart svg", "begin": ".drop", "experiments": "#experiments",

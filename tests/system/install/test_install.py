@@ -237,6 +237,7 @@ def test_a_device_runs_guests_without_the_servers_packages(owner):
     line = f"roost-join://127.0.0.1:{free_port()}/{'a' * 22}.{'A' * 43}"
     assert "does the firewall allow" in owner.run(f"roost device join {line} --dir other", code=3)
     assert "the Python package numpy" in owner.run("roost model export", code=1)
+    assert 'pip install "roost-board[owner] @ ' in owner.run("roost device page", code=1)
 
 
 def test_a_device_owner_follows_the_manual(site, owner):

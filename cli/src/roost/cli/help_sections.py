@@ -26,8 +26,9 @@ class SectionedGroup(click.Group):
             with formatter.section(heading):
                 formatter.write_dl(
                     [
-                        (name, self.commands[name].get_short_help_str(formatter.width))
+                        (name, command.get_short_help_str(formatter.width))
                         for name in names.split()
+                        if (command := self.get_command(ctx, name))
                     ]
                 )
 

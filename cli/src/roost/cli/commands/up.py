@@ -186,8 +186,8 @@ def up(
     devices can enroll: invite one with `roost device invite`. With --phones, phones can enroll:
     this command invites the first, and `roost device phone invite` invites more.
     """
-    if find_spec("msgpack") is None:  # On roost-board, fail before any process starts.
-        raise ModuleNotFoundError(name="msgpack")
+    if find_spec("fastapi") is None:  # On roost-board, fail before any process starts.
+        raise ModuleNotFoundError(name="fastapi")
     state = call.state
     if detach:
         argv = [sys.executable, "-m", "roost.cli", "up", *_arguments()]

@@ -37,23 +37,33 @@ def is_trees_grant(grant: DataAccessGrant) -> bool:
 
 def describe_settings(grant: DataAccessGrant) -> str:
     """Describe the settings of an entry, which its programs enforce."""
+    return "; ".join(list_setting_rules(grant, "the statistics guest"))
+
+
+def list_setting_rules(grant: DataAccessGrant, guest: str) -> list[str]:
+    """Describe an entry's settings one by one. `guest` is the words for the statistics guest."""
     settings = grant.settings or {}
     if is_trees_grant(grant):
-        return "the statistics guest computes histograms for boosted trees"
+        return [f"{guest} computes histograms for boosted trees"]
     if is_statistics_grant(grant):
         if grant.budget is not None:  # The guest adds noise instead of applying these thresholds.
             settings = {key: settings[key] for key in settings if key not in _THRESHOLDS}
-        return f"the statistics guest answers {'; '.join(_describe_statistics(settings))}"
+        first, *others = _describe_statistics(settings)
+        return [f"{guest} answers {first}", *others]
     programs = ", ".join(map(format_image, sorted(grant.images)))
-    return f"{programs} receives these settings and must enforce them: {json.dumps(settings)}"
+    return [f"{programs} receives these settings and must enforce them: {json.dumps(settings)}"]
 
 
-def replaced_thresholds(grants: Sequence[DataAccessGrant], mount: str) -> list[str]:
-    """Return the names of a mount's statistics thresholds that its privacy budget turns off."""
-    if mount not in privacy_budgets_by_mount(grants):
-        return []
+def describe_replaced_thresholds(grants: Sequence[DataAccessGrant], mount: str) -> str | None:
+    """Warn of a mount's statistics thresholds that its budget turns off; None if there are none."""
     entries = [grant for grant in grants if grant.mount == mount and is_statistics_grant(grant)]
-    return [name for name in _THRESHOLDS if any(name in (e.settings or {}) for e in entries)]
+    names = [name for name in _THRESHOLDS if any(name in (e.settings or {}) for e in entries)]
+    if not names or mount not in privacy_budgets_by_mount(grants):
+        return None
+    return (
+        f"warning: the privacy budget of {mount!r} turns off {' and '.join(names)}. Only noise "
+        "protects small groups, so keep epsilon small"
+    )
 
 
 def describe_column_gap(grants: Sequence[DataAccessGrant], mount: str) -> str | None:

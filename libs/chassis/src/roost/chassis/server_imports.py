@@ -5,23 +5,24 @@ from contextlib import contextmanager
 
 from roost.chassis.import_gc import gc_paused_for_imports
 
+_OWNER_EXTRA = ("jinja2", "markupsafe", "msgpack", "numpy", "safetensors", "starlette", "uvicorn")
+
 
 def explain_missing_package(name: str | None) -> str | None:
     """Return what to install to get the module `name`; None if its absence is a bug in Roost."""
     if name is None or name.startswith("roost."):
         return None
-    packages = ("msgpack", "numpy", "safetensors")
-    for_models = (
-        f". For predictions, `pip install {' '.join(packages)}` is enough"
-        if name in packages
-        else ""
+    for_owners = (
+        "For models and the owner's page, run `pip install \"roost-board[owner] @ "
+        'git+URL#subdirectory=deploy/board"`. For a server, install'
+        if name in _OWNER_EXTRA
+        else "Install it, or install"
     )
     # The two packages share files, so removing or upgrading one breaks the other.
     return (
-        f"this command needs the Python package {name}, which is not installed; install it, or "
-        "install the full roost package instead of roost-board: run `pip uninstall roost "
-        'roost-board`, then `pip install "roost @ git+URL"` with the URL of the repository'
-        f"{for_models}"
+        f"this command needs the Python package {name}, which is not installed. {for_owners} the "
+        "full roost package instead of roost-board: run `pip uninstall roost roost-board`, then "
+        '`pip install "roost @ git+URL"` with the URL of the repository'
     )
 
 

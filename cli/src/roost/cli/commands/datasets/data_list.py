@@ -1,22 +1,17 @@
 """`roost data list` and `roost data show`: the datasets of this machine's proplets."""
 
-import json
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import click
-from roost.cli.commands.datasets.data_media import describe_dataset
 from roost.cli.details import print_details, select_rows
+from roost.cli.device.dataset_descriptions import describe_folder
 from roost.cli.options import CommandContext, combine_options, with_local_options
 from roost.cli.output import DATASET_HEADINGS
 from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
-from roost.datasets.writer import DESCRIPTION_FILE
 from roost.proplet.adapters.data.mounts import find_mounts
-from roost.site.collection.sync import count_merged_rows
 from roost.site.device import local_proplets
-from roost.tables.folder import ANALYSIS, DESCRIPTION
 
 _COLUMNS = ("proplet", "mount", "kind", "contents")
 _NO_DATA = "no local proplet has data; add some with `roost data import`"
@@ -89,16 +84,4 @@ def _find_datasets(
 def _rows(proplet: str, data: Path) -> Iterator[dict[str, object]]:
     for mount in sorted(find_mounts(data)):
         folder = data / mount
-        yield {"proplet": proplet, "mount": mount, "folder": str(folder), **_describe(folder)}
-
-
-def _describe(folder: Path) -> dict[str, object]:
-    unusable = suppress(OSError, ValueError, LookupError, TypeError)
-    with unusable:
-        description = json.loads((folder / DESCRIPTION_FILE).read_bytes())
-        return {**description, "contents": describe_dataset(description)}
-    for name in (ANALYSIS, DESCRIPTION):
-        with unusable:
-            rows = count_merged_rows(folder, json.loads((folder / name).read_bytes())["rows"])
-            return {"kind": "table", "samples": rows, "contents": f"{rows} rows"}
-    return {"kind": "arrays" if (folder / "x.npy").exists() else "files", "contents": ""}
+        yield {"proplet": proplet, "mount": mount, "folder": str(folder), **describe_folder(folder)}

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import click
 from click.core import ParameterSource
+from roost.cli.device.dataset_descriptions import describe_dataset
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.spellings import flag_of
 from roost.client.errors import UsageError
@@ -302,23 +303,6 @@ def select_importer(
             paths[0], folder, model, windows, reading, reset_mapping=reset_mapping
         )
     return None
-
-
-def describe_dataset(description: Mapping[str, Any]) -> str:
-    """Summarize a `dataset.json`, as in `120 images of 3 × 32 × 32, 20 held out`."""
-    kind, samples = str(description["kind"]).partition(":")[0], description["samples"]
-    noun = {"image": "image", "text": "sequence", "series": "window"}[kind] + "s" * (samples != 1)
-    parts = [f"{samples} {noun} of {' × '.join(map(str, description['shape']))}"]
-    if "tokenizer" in description:
-        purpose = "classification" if "classes" in description else "next-token prediction"
-        parts = [f"{parts[0]} tokens ({description['tokenizer']}) for {purpose}"]
-    if "columns" in description:
-        parts = [f"{parts[0]} ({', '.join(description['columns'])})"]
-    if "targets" in description:
-        parts.append(f"forecasting {', '.join(description['targets'])}")
-    if "held_out" in description:
-        parts.append(f"{description['held_out']} held out")
-    return ", ".join(parts)
 
 
 def report_dataset(

@@ -13,10 +13,10 @@ from roost.cli.device.policy_descriptions import (
     describe_column_gap,
     describe_exemption,
     describe_partner_exemption,
+    describe_replaced_thresholds,
     describe_requester_gap,
     exempt_programs,
     programs_without_partners,
-    replaced_thresholds,
 )
 from roost.cli.options import CommandContext
 from roost.cli.spellings import dir_option
@@ -199,11 +199,8 @@ def warn_of_gaps(call: CommandContext, proplet: str | None, rules_file: Path, mo
         call.out.note(gap)
     if gap := describe_requester_gap(grants, mount):
         call.out.note(f"{gap} in {rules_file}")
-    if thresholds := replaced_thresholds(grants, mount):
-        call.out.note(
-            f"warning: the privacy budget of {mount!r} turns off {' and '.join(thresholds)}. Only "
-            "noise protects small groups, so keep epsilon small"
-        )
+    if warning := describe_replaced_thresholds(grants, mount):
+        call.out.note(warning)
     if not rules_file.parent.joinpath(mount).is_dir():
         call.out.note(f"there is no data in {rules_file.parent / mount} yet")
 

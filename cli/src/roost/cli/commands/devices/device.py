@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 from roost.cli.device.alert_options import device_alert_options, set_and_test_channels
+from roost.cli.help_sections import SectionedGroup
 from roost.cli.lazy_group import LazyGroup
 from roost.cli.options import (
     CommandContext,
@@ -47,13 +48,19 @@ if TYPE_CHECKING:
 _UNSUPPORTED_ARCHS = ("armv6l", "armv7l", "armv8l", "i386", "i686")
 
 
+class _DeviceGroup(SectionedGroup, LazyGroup):
+    """A group with headings in its help, which imports some commands on demand."""
+
+
 @click.group(
     name="device",
-    cls=LazyGroup,
+    cls=_DeviceGroup,
+    sections={"On the device": "join page notify leave"},
     lazy={
         "label": ("devices.proplet_label", "label"),
         "leave": ("devices.proplet_leave", "leave_"),
         "notify": ("devices.device_notify", "notify"),
+        "page": ("devices.device_page", "page"),
         "phone": ("devices.phone", "group"),
         "remove": ("devices.device_remove", "remove"),
         "show": ("devices.device_show", "show"),

@@ -1,0 +1,352 @@
+"""The owner's page, without a browser: who may use it, what it shows, and what it changes."""
+
+import asyncio
+import csv
+import html
+import io
+import json
+import re
+import signal
+import socket
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+from roost.cli.owner_page import model_files
+from roost.cli.owner_page.access import MAX_BODY_BYTES, Session
+from roost.cli.owner_page.views import create_app
+from roost.client.errors import NoBroker
+from roost.client.models import create_model
+from roost.modeling.onnx_export import export_model
+from roost.protocol.round.formats.model import encode_model, parse_model
+from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
+from roost.site.device import device_models
+from roost.site.device.local_proplets import find_local_proplets
+from roost.site.state_dir import StateDir
+
+from tests.projects.conftest import device, index  # noqa: F401 - fixtures
+from tests.support.enrolled_devices import command
+from tests.support.package_index import write_files
+from tests.support.waiting import DEADLINE_S
+
+PORT = 8123
+ORIGIN = f"http://127.0.0.1:{PORT}"
+SECTIONS = ("", "datasets", "projects", "history", "export")
+
+
+class Visitor:
+    """A browser with its own cookies, which sends requests to the page in this process."""
+
+    def __init__(self, app, session):
+        self.app, self.session, self.cookies = app, session, httpx.Cookies()
+
+    def request(self, method, url, **options):
+        """Send a request, and follow its redirects."""
+
+        async def send():
+            transport = httpx.ASGITransport(self.app)
+            async with httpx.AsyncClient(
+                transport=transport, cookies=self.cookies.jar, follow_redirects=True
+            ) as client:
+                return await client.request(method, url, **options)
+
+        return asyncio.run(send())
+
+    def get(self, path, **fields):
+        """Follow a link of the page."""
+        return self.request("GET", f"{ORIGIN}{self.session.root}/{path}", params=fields)
+
+    def post(self, path, fields, headers=(("Origin", ORIGIN),)):
+        """Submit a form of the page."""
+        url = f"{ORIGIN}{self.session.root}/{path}"
+        return self.request("POST", url, data=fields, headers=headers)
+
+    def review(self, digest):
+        """Open a review, and return the hidden fields of its form."""
+        page = self.get("review", digest=digest).text
+        return dict(re.findall(r'type="hidden" name="(\w+)" value="(.*?)"', page))
+
+
+def text_of(response):
+    """Return what a person reads on a page."""
+    body = response.text.partition("<main")[2].partition(">")[2]
+    return " ".join(html.unescape(re.sub(r"<[^>]*>", "", body)).split())
+
+
+@pytest.fixture
+def stranger(device, tmp_path, monkeypatch):  # noqa: F811
+    """A browser that has not opened the link."""
+    monkeypatch.chdir(tmp_path)
+    (proplet,) = find_local_proplets(StateDir.at(tmp_path / "none"))
+    session = Session(PORT)
+    return Visitor(create_app(proplet, session), session)
+
+
+@pytest.fixture
+def owner(stranger):
+    """The browser that opened the link."""
+    visitor = Visitor(stranger.app, stranger.session)
+    assert visitor.request("GET", visitor.session.link).status_code == 200
+    return visitor
+
+
+@pytest.fixture
+def clinic(device):  # noqa: F811
+    return device
+
+
+def test_nothing_is_shown_or_changed_without_the_token(owner, stranger, clinic):
+    """OWNER-030."""
+    digest = clinic.send({})
+    form, [cookie] = owner.review(digest), owner.cookies
+    for value in (None, "", "0" * 64):
+        if value is not None:
+            stranger.cookies.set(cookie, value)
+        for response in (*map(stranger.get, SECTIONS), stranger.post("approve", form)):
+            assert response.status_code == 403
+            assert not re.search(f"clinic|{owner.session.root}", response.text)
+    assert clinic.state(digest) == "pending"
+    assert [owner.get(path).status_code for path in SECTIONS] == [200] * len(SECTIONS)
+
+
+def test_link_works_once_and_a_wrong_code_does_not_use_it(stranger):
+    link, second = stranger.session.link, Visitor(stranger.app, stranger.session)
+    for wrong in (link[:-1], f"{link}é", link.partition("=")[0]):
+        assert stranger.request("GET", wrong).status_code == 403
+    assert stranger.request("GET", link).status_code == 200
+    assert "The link works once" in text_of(second.request("GET", link))
+    assert "Waiting for your decision" in text_of(stranger.request("GET", link))
+
+
+def test_cookie_is_hidden_from_scripts_pages_and_other_local_servers(stranger):
+    cookie = stranger.request("GET", stranger.session.link).headers["set-cookie"]
+    assert cookie.split("; ")[1:] == [
+        "HttpOnly",
+        f"Path={stranger.session.root}/",
+        "SameSite=strict",
+    ]
+    [token] = stranger.cookies.values()
+    assert token not in stranger.session.link + stranger.get("").text
+
+
+@pytest.mark.parametrize("host", [f"rebound.example:{PORT}", "127.0.0.1:1", "127.0.0.1"])
+def test_another_host_is_refused(owner, host):
+    response = owner.request("GET", owner.session.link, headers={"Host": host})
+    assert response.status_code == 421
+
+
+def test_forms_of_other_origins_are_refused(owner, clinic):
+    """OWNER-031."""
+    digest = clinic.send({})
+    form = owner.review(digest)
+    for origin in (None, "null", "http://127.0.0.1:1", f"{ORIGIN}0", "https://site.example"):
+        assert owner.post("approve", form, {"Origin": origin} if origin else {}).status_code == 403
+    assert owner.get("approve", **form).status_code == 404
+    assert owner.post("approve", {**form, "note": "x" * MAX_BODY_BYTES}).status_code == 413
+    assert clinic.state(digest) == "pending"
+
+
+def test_every_response_forbids_frames_scripts_and_caches(owner, stranger):
+    for response in (owner.get(""), owner.get("export"), owner.get("other"), stranger.get("")):
+        policy = response.headers["content-security-policy"]
+        assert policy.startswith("default-src 'none'; style-src 'sha256-")
+        assert "frame-ancestors 'none'" in policy
+        assert response.headers["cache-control"] == "no-store"
+        assert response.headers["referrer-policy"] == "same-origin"
+
+
+def test_code_names_and_notes_are_shown_as_text(owner, clinic):
+    """OWNER-032."""
+    markup = '<img src=x onerror="alert(1)">'
+    manifest = f"tool.roost.args = ['{markup}']"
+    digest = clinic.send({"main.py": f"# {markup}\u202e\x1b\n=== a\n", "pyproject.toml": manifest})
+    review = owner.get("review", digest=digest)
+    owner.post("reject", {"digest": digest, "note": f"{markup}\u202e\x1b"})
+    for page in (review, owner.get("history"), owner.get("removal", dataset=markup)):
+        assert not re.search("<img|\u202e|\x1b", page.text)
+    for page in (review, owner.get("history")):
+        assert f"{markup}<U+202E><U+001B>" in text_of(page)
+    assert '<div class="added">+=== a</div>' in review.text
+
+
+def test_review_shows_all_that_the_command_shows_and_names_what_it_omits(owner, clinic, roost):
+    owner.post("approve", owner.review(clinic.send({"same.py": "unchanged\n"})))
+    digest = clinic.send({"main.py": "".join(f"step({n})\n" for n in range(500))})
+    changes = text_of(owner.get("review", digest=digest))
+    assert "Only the changes since the approved version study" in changes
+    assert "unchanged" not in changes
+    whole = text_of(owner.get("review", digest=digest, full="yes")).lower()
+    for line in roost("program", "review", "--full").out.splitlines()[1:]:
+        assert re.sub(r"^=== |: +", "", line.strip(), count=1).lower() in whole
+
+
+def test_owner_approves_withdraws_and_exports_the_decisions(owner, clinic):
+    digest = clinic.send({})
+    assert "Sent by ada" in text_of(owner.get(""))
+    approved = owner.post("approve", {**owner.review(digest), "note": "Ethics vote 12/4"})
+    assert f"Approved study {digest[:12]}" in text_of(approved)
+    assert clinic.state(digest) == "ready"
+    assert "No project is waiting" in text_of(owner.get(""))
+    assert "running tasks will stop" in text_of(owner.get("withdrawal", digest=digest))
+    assert "Withdrew the approval" in text_of(owner.post("reject", {"digest": digest}))
+    assert clinic.state(digest) == "rejected"
+    assert re.search("Withdrawn project study.*Ethics vote 12/4", text_of(owner.get("history")))
+    rows = list(csv.DictReader(io.StringIO(owner.get("export").content.decode("utf-8-sig"))))
+    assert [(row["action"], row["note"]) for row in rows] == [
+        ("approved", "Ethics vote 12/4"),
+        ("withdrawn", ""),
+    ]
+    assert json.loads(owner.get("export", format="json").text.splitlines()[0]) == rows[0]
+
+
+def test_approval_covers_only_the_version_on_the_screen(owner, clinic):
+    """PROJ-012."""
+    shown = clinic.send({})
+    form, later = owner.review(shown), clinic.send({"main.py": "print(2)\n"})
+    for digest in (later, shown[:12], "0" * 64, ""):
+        assert "Nothing was approved" in text_of(owner.post("approve", {**form, "digest": digest}))
+    assert "Waiting for you" in text_of(owner.post("approve", form))
+    assert (clinic.state(shown), clinic.state(later)) == ("ready", "pending")
+
+
+@pytest.mark.system
+def test_nothing_is_approved_if_the_plan_changed(owner, clinic, index, roost):  # noqa: F811
+    """OWNER-015."""
+    index.add("alpha", tag="cp313-cp313-win_amd64")
+    digest = clinic.send({"requirements.txt": "alpha"})
+    index.add("alpha", "2.0")
+    stale = owner.review(digest)
+    index.add("alpha", "3.0")
+    assert "alpha==3.0" in roost("program", "review", "--index", index.url + "/").out
+    assert "Nothing was approved" in text_of(owner.post("approve", stale))
+    assert clinic.state(digest) == "pending"
+    owner.post("approve", owner.review(digest))
+    assert clinic.state(digest) == "ready"
+
+
+def test_update_gets_the_earlier_terms_only_on_request(owner, clinic, roost):
+    first = clinic.send({"pyproject.toml": "tool.roost.datasets = ['scans']"})
+    owner.post("approve", owner.review(first))
+    roost("data", "allow", "--on", "clinic", "--dataset", "scans", "--image", f"sha256:{first}")
+    update = clinic.send({"main.py": ""})
+    review = text_of(owner.get("review", digest=update))
+    for text in ("does not let this version read", "has no dataset scans", "on the same terms as"):
+        assert text in review
+    for choice in ({}, {"same_data_policy": "yes"}):
+        owner.post("approve", owner.review(update) | choice)
+        assert (f"The project study {update[:12]}" in text_of(owner.get("datasets"))) == bool(
+            choice
+        )
+
+
+def test_terms_are_described_for_each_program(owner, clinic, roost):
+    write_files(clinic.root / "device/data", {"cohort/1.csv": "", "open/1.csv": ""})
+    scope = ("--on", "clinic", "--dataset")
+    roost("stats", "allow", *scope, "cohort", "--requester", "ada")
+    roost("data", "allow", *scope, "cohort", "--training", "--reports")
+    roost("data", "allow", *scope, "later", "--epsilon", 3)
+    cohort, unguarded, later = re.split(r" (?:open|later) ", text_of(owner.get("datasets")))
+    statistics, training = cohort.split("Built-in training")[:2]
+    for rule in ("Only these users may ask: ada.", "secure sum of at least 3", "fewer than 5"):
+        assert (rule in statistics, rule in training) == (True, False)
+    assert "may send this device's own results" in training
+    assert "may also send its printed text" in training
+    assert "Any user may run built-in training" in cohort
+    assert "earlier release" not in statistics
+    assert "any task can read it" in unguarded
+    assert re.search("Not on this device.*a budget of epsilon 3", later)
+    assert "Epsilon 3 of 3 remains" in text_of(owner.get(""))
+
+
+def test_removal_lists_what_goes_before_it_deletes(owner, clinic):
+    folder = write_files(clinic.root / "device/data/cohort", {"1.csv": ""})
+    assert str(folder) in text_of(owner.get("removal", dataset="cohort"))
+    assert folder.exists()
+    assert "The dataset was not removed" in text_of(owner.post("remove", {"dataset": ".."}))
+    removed = owner.post("remove", {"dataset": "cohort", "note": "Study ended"})
+    assert "Removed the dataset cohort" in text_of(removed)
+    assert not folder.exists()
+    assert re.search("Removed dataset cohort.*Study ended", text_of(owner.get("history")))
+
+
+def test_models_page_reports_an_unreachable_server(owner, monkeypatch):
+    def fail(*_args):
+        raise NoBroker("no route to the broker")
+
+    monkeypatch.setattr(device_models, "list_models", fail)
+    assert re.search("server cannot be reached.*No route", text_of(owner.get("models")))
+
+
+def test_models_are_offered_in_the_formats_of_their_type(owner, monkeypatch, tmp_path):
+    content = encode_model(create_model("mlp", [2, 2], 0))
+
+    def line(name, architecture):
+        version = ModelVersion(
+            version=0, topic=f"fl/models/{name}_v0", digest="0" * 64, sha256="0" * 64, size=9,
+            form="safetensors", publish_id="first", architecture=architecture,
+        )  # fmt: skip
+        return ModelLine(latest=0, versions=(version,))
+
+    types = {"forest": "trees", "network": "mlp", "script": None}
+    models = ModelIndex(models={name: line(name, kind) for name, kind in types.items()})
+    for module in (device_models, model_files):
+        monkeypatch.setattr(module, "list_models", lambda *_: models)
+    monkeypatch.setattr(model_files, "download_model", lambda *args: args[3].write_bytes(content))
+    monkeypatch.setattr("tempfile.tempdir", str(scratch := write_files(tmp_path / "t", {"a": ""})))
+    assert re.findall(r'aria-label="(\w+) file of (\w+)', owner.get("models").text) == [
+        ("ONNX", "forest"), ("XGBoost", "forest"), ("Parameters", "forest"),
+        ("ONNX", "network"), ("Parameters", "network"), ("Parameters", "script"),
+    ]  # fmt: skip
+    exported = owner.get("download", model="network", version=0, format="onnx")
+    assert exported.content == export_model(parse_model(content), "network_v0", "onnx")
+    assert "network_v0.onnx" in exported.headers["content-disposition"]
+    assert owner.get("download", model="script", version=0, format="parameters").content == content
+    assert owner.get("download", model="script", version=0, format="onnx").status_code == 404
+
+    def export_with_note(_model, _name, _format, options):
+        options.note("it gives the probability of 'yes'")
+        return b"trees"
+
+    monkeypatch.setattr(model_files, "export_model", export_with_note)
+    noted = owner.get("download", model="forest", version=0, format="xgboost")
+    assert "It gives the probability of 'yes'" in text_of(noted)
+    [link] = re.findall(r'href="([^"]*/download[^"]*)"', noted.text)
+    assert owner.request("GET", ORIGIN + html.unescape(link)).content == b"trees"
+    assert [path.name for path in scratch.iterdir()] == ["a"]
+
+
+@pytest.fixture
+def enrolled(tmp_path):
+    return write_files(tmp_path / "north", {"proplet.env": "ROOST_PROPLET_ID=north\n"})
+
+
+def test_link_is_not_printed_to_a_file(roost, enrolled):
+    """Here, the captured output is a file."""
+    result = roost("device", "page", "--dir", enrolled)
+    assert (result.code, result.out) == (2, "")
+    assert "in a terminal, without redirecting" in result.err
+
+
+@pytest.mark.system
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_command_serves_on_loopback_until_ctrl_c_and_leaves_no_secret(enrolled, tmp_path):
+    with command("device", "page", "--dir", enrolled, "--json", cwd=tmp_path) as process:
+        try:
+            printed = json.loads(process.stdout.readline())
+            link = httpx.URL(printed["url"])
+            assert f"-L {link.port}:127.0.0.1:{link.port} " in printed["tunnel"]
+            with httpx.Client(trust_env=False, timeout=DEADLINE_S) as client:
+                overview = client.get(link).headers["refresh"].partition("url=")[2]
+                assert "Roost is stopped" in text_of(client.get(link.join(overview)))
+                secrets = [link.params["code"], *client.cookies.values()]
+            files = [Path(f"/proc/{process.pid}/{name}") for name in ("cmdline", "environ")]
+            files += filter(Path.is_file, tmp_path.rglob("*"))
+            assert not [f for f in files for secret in secrets if secret.encode() in f.read_bytes()]
+        finally:
+            process.send_signal(signal.SIGINT)
+            log, _ = process.communicate(timeout=DEADLINE_S)
+    assert (link.host, process.returncode) == ("127.0.0.1", 0)
+    assert [json.loads(line)["note"][:19] for line in log.splitlines()] == ["The page was opened"]
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection((link.host, link.port))
