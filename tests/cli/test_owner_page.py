@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 from pathlib import Path
+from zipfile import ZipFile
 
 import httpx
 import pytest
@@ -313,6 +314,11 @@ def test_models_are_offered_in_the_formats_of_their_type(owner, monkeypatch, tmp
     assert "It gives the probability of 'yes'" in text_of(noted)
     [link] = re.findall(r'href="([^"]*/download[^"]*)"', noted.text)
     assert owner.request("GET", ORIGIN + html.unescape(link)).content == b"trees"
+
+    files = {"config.json": "{}"}
+    monkeypatch.setattr(model_files, "download_model", lambda *args: write_files(args[3], files))
+    folder = owner.get("download", model="script", version=0, format="parameters")
+    assert ZipFile(io.BytesIO(folder.content)).namelist() == [*files]
     assert [path.name for path in scratch.iterdir()] == ["a"]
 
 

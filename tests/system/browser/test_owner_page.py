@@ -201,6 +201,19 @@ def withdraw_and_export(page: Page) -> None:
     assert all(datetime.fromisoformat(row["time"]).tzinfo for row in record)
 
 
+def check_without_server(page: Page, owner: User) -> None:
+    """Set terms and a budget, which the page shows although the server is down."""
+    owner.run("roost data import fruit.csv --label kind --dataset fruit")
+    owner.run("roost stats allow --dataset fruit --requester ada")
+    owner.run("roost data allow --dataset fruit --training --epsilon 3")
+    page.click("Datasets")
+    page.expect("Only these users may ask: ada", "terms")
+    page.click("Overview")
+    page.expect("Epsilon 3 of 3 remains", "budget")
+    page.click("Models")
+    page.expect("The server cannot be reached", "offline")
+
+
 def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
     owner, roost, tmp_path, pictures, monkeypatch
 ):
@@ -220,7 +233,8 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
         monkeypatch.setenv("UV_CACHE_DIR", str(tmp_path / "uv"))
         at = ("--state", tmp_path / "state")
         listen = ("--listen", f"127.0.0.1:{free_port(others=2)}", "--host", "127.0.0.1")
-        stack.enter_context(up(*at, "--proplets", 0, "--port", free_port(), *listen))
+        site = stack.enter_context(ExitStack())
+        site.enter_context(up(*at, "--proplets", 0, "--port", free_port(), *listen))
         invitation = json_result("device", "invite", "north", *at)["line"]
 
         join = f"roost device join --run --alert-url {chat} '{invitation}'"
@@ -246,13 +260,8 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
         check_models(page, owner, roost, at)
         withdraw_and_export(page)
 
-        owner.run("roost data import fruit.csv --label kind --dataset fruit")
-        owner.run("roost stats allow --dataset fruit --requester ada")
-        owner.run("roost data allow --dataset fruit --training --epsilon 3")
-        page.click("Datasets")
-        page.expect("Only these users may ask: ada", "terms")
-        page.click("Overview")
-        page.expect("Epsilon 3 of 3 remains", "budget")
+        site.close()
+        check_without_server(page, owner)
 
         page.browser.open(f"{chat}inbox")
         assert not re.search("cookie|referer: .*code=", "".join(messages), re.IGNORECASE)
