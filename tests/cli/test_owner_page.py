@@ -253,7 +253,7 @@ def test_terms_are_described_for_each_program(owner, clinic, roost):
         assert (rule in statistics, rule in training) == (True, False)
     assert "may send this device's own results" in training
     assert "may also send its printed text" in training
-    assert "Any user may run built-in training" in cohort
+    assert "any user may run built-in training" in cohort
     assert "earlier release" not in statistics
     assert "any task can read it" in unguarded
     assert re.search("Not on this device.*a budget of epsilon 3", later)

@@ -53,8 +53,7 @@ def _format_code(line: str) -> Markup:
 
 def _format_sentence(message: str) -> Markup:
     """Turn a message for the terminal into a sentence, with its commands in code style."""
-    text = message.removeprefix("warning: ")
-    text = text[:1].upper() + text[1:] + ("" if text.endswith(".") else ".")
+    text = message[:1].upper() + message[1:] + ("" if message.endswith(".") else ".")
     lines = (_wrap_matches(line, _COMMAND, Markup("<code>{}</code>")) for line in text.split("\n"))
     return Markup("<br>").join(lines)
 
