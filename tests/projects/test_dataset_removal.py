@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 from roost.client_wasm import guest_digest
+from roost.proplet.adapters.checkpoints import open_checkpoint
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.adapters.data.readers import DatasetReaders
+from roost.proplet.adapters.task_folders import TaskFolders
 from roost.proplet.errors import DataRefusedError
 from roost.proplet.guest import Stopper
 from roost.proplet.guest.derived_cache import DerivedCache
@@ -39,6 +41,9 @@ def use_dataset(root: Path, name: str) -> None:
     run = run_request(root, task_id="study:0001:north", mounts=mounts)
     with LayerStore(state / "programs/layers", 10).use("0" * 64, "study", run) as layer:
         write_files(layer.folder, {"project/best.pt": name})
+    attempt = TaskFolders(state / "tasks").attempt(name, 1)
+    attempt.root.mkdir(parents=True)
+    write_files(open_checkpoint(attempt, guest_digest(), run), {"epoch": name})
     write_files(program_home(state / "programs", "count", mounts), {"notes": name})
 
 
@@ -60,10 +65,10 @@ def test_removal_asks_first_and_spares_the_terms_and_other_datasets(roost, root)
     """OWNER-020, OWNER-023."""
     terms = (root / "data/mounts.toml").read_bytes()
     asked = roost("data", "remove", "cohort")
-    assert (asked.code, count_files(root, "cohort")) == (2, 9)
+    assert (asked.code, count_files(root, "cohort")) == (2, 10)
     assert "writable layer" in asked.err
     assert roost(*REMOVE, "--note", "consent withdrawn").code == 0
-    assert (count_files(root, "cohort"), count_files(root, "visits")) == (0, 9)
+    assert (count_files(root, "cohort"), count_files(root, "visits")) == (0, 10)
     assert not [*root.rglob("*removing*")]
     assert (root / "data/mounts.toml").read_bytes() == terms
     last = json.loads(roost("data", "history", "--json").out.splitlines()[-1])
@@ -124,7 +129,7 @@ def test_the_same_command_finishes_an_interrupted_removal(roost, root, monkeypat
             break
         assert "repeat this command" in result.err
         assert (root / "data/cohort/a/x.csv").exists() == (root / "data/cohort").exists()
-    assert (result.code, count_files(root, "cohort"), count_files(root, "visits")) == (0, 0, 9)
+    assert (result.code, count_files(root, "cohort"), count_files(root, "visits")) == (0, 0, 10)
 
 
 def test_a_removed_datasets_readers_are_stopped_and_cannot_start(tmp_path):
@@ -143,3 +148,23 @@ def test_a_removed_datasets_readers_are_stopped_and_cannot_start(tmp_path):
     assert (reader.stopped, other.stopped) == (True, False)
     with pytest.raises(DataRefusedError), readers.reading(["cohort"], Stopper()):
         pass
+
+
+def test_a_dataset_inside_the_removed_one_is_not_deleted_with_it(roost, root):
+    """OWNER-023."""
+    (root / "data/part").symlink_to(root / "data/visits/a")
+    assert "remove 'part' first" in roost("data", "remove", "visits", "--yes").err
+    assert [roost("data", "remove", name, "--yes").code for name in ("part", "visits")] == [0, 0]
+
+
+def test_withheld_columns_stay_withheld_in_a_new_import(roost, device):
+    """OWNER-020."""
+    rows = "".join(f"{n},{n * 7 % 11},{n % 2}\n" for n in range(40))
+    table = write_files(device.root / "in", {"t.csv": f"salary,age,ill\n{rows}"}) / "t.csv"
+    load = ("data", "import", table, "--dataset", "cohort", "--on", "clinic", "--label", "ill")
+    assert roost(*load, "--leave-out", "salary").code == 0
+    assert "withheld columns also stays" in roost(*REMOVE).out
+    assert "has no dataset" in roost(*REMOVE).err
+    assert roost(*load).code == 0
+    stored = b"".join(f.read_bytes() for f in (device.root / "device/data/cohort").iterdir())
+    assert (b"age" in stored, b"salary" in stored) == (True, False)

@@ -157,3 +157,29 @@ def test_an_approval_covers_only_the_digest_and_plan_of_the_review(device, proje
     assert projects.decisions().approved[digest].plan == review.plan
     assert device.state(digest) == "ready"
     assert project_decisions.reject_project(projects, digest).status == "withdrawn"
+
+
+def test_a_budget_reset_and_an_undone_edit_stay_in_the_history(roost, device):
+    """OWNER-010, OWNER-012."""
+    cohort, rules = (
+        ("--dataset", "cohort", "--on", "clinic"),
+        device.root / "device/data/mounts.toml",
+    )
+    assert roost("data", "allow", *cohort, "--epsilon", 3).code == 0
+    assert roost("data", "budget", *cohort, "--reset", "--yes", "--note", "new people").code == 0
+    terms = rules.read_bytes()
+    rules.write_bytes(b"")
+    roost("data", "history")
+    rules.write_bytes(terms)
+    entries = roost("data", "history", "--json").json
+    assert [entry["action"] for entry in entries] == ["set", "reset", "removed", "set"]
+    assert entries[1]["note"] == "new people"
+
+
+def test_no_secret_of_a_command_line_enters_the_history(roost, device):
+    """OWNER-010."""
+    words = ["--token", "s3cret", "--api-key=s3cret", "postgres://ada:s3cret@db/x", "--rows", "70"]
+    words += ["https://example.org/a?sig=s3cret", "curl --password s3cret -H 'Bearer s3cret'"]
+    assert roost("program", "allow", "sync", "--on", "clinic", "--", "echo", *words).code == 0
+    stored = (device.root / "device/data/.decisions.jsonl").read_text()
+    assert ("s3cret" in stored, "db/x" in stored, "70" in stored) == (False, True, True)

@@ -1,5 +1,6 @@
 """A device tells its owner what waits, what runs on the data and what is wrong."""
 
+import errno
 import os
 import shlex
 from itertools import count
@@ -7,9 +8,13 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.storage.state_lock import lock_state
+from roost.client.errors import RoostError
 from roost.proplet.adapters.activity import ActivityRecorder, DataUse
 from roost.proplet.adapters.owner_alerts import CHANNELS_FILE, ProjectAnnouncer
+from roost.proplet.adapters.owner_requests import OwnerRequest, OwnerRequestServer
 from roost.proplet.adapters.streams.stdio_lines import StreamStats
+from roost.site.device.local_proplets import require_enrolled_device
+from roost.site.device.proplet_requests import request_from_proplet
 
 from tests.support.waiting import wait_until
 
@@ -146,3 +151,31 @@ def test_an_invalid_alert_url_is_refused_without_being_repeated(roost, folder):
     refused = roost("device", "notify", "--alert-url", "ntfy.sh/secret", "--dir", folder)
     assert (refused.code, "secret" in refused.err) == (2, False)
     assert not Path(folder / "state" / CHANNELS_FILE).exists()
+
+
+def test_a_device_that_cannot_reach_its_site_is_not_healthy(roost, folder):
+    now, link = [1_800_000_000.0], [False]
+    recorder = ActivityRecorder(folder / "state", dict, lambda: now[0], lambda: link[0])
+    for seconds, link[0], code in [(2, False, 0), (10, False, 1), (2, True, 0)]:
+        now[0] += seconds
+        recorder.write()
+        shown = roost("status", "--dir", folder)
+        assert (shown.code, "has not reached its site" in shown.out) == (code, bool(code))
+
+
+def test_a_request_whose_reply_cannot_be_written_fails_at_once(folder, monkeypatch):
+    """OWNER-002."""
+
+    def fill_disk(*_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr("roost.proplet.adapters.owner_requests.write_atomic", fill_disk)
+    server = OwnerRequestServer(folder / "state", None, lambda *_: True)
+    request = OwnerRequest(action="release", subject="cohort", timeout_s=1)
+    server.start()
+    with (
+        pytest.raises(RoostError, match="could not respond"),
+        request_from_proplet(require_enrolled_device(folder), request),
+    ):
+        pass
+    server.stop()

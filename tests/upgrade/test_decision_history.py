@@ -14,9 +14,9 @@ def open_device(root: Path) -> LocalProplet:
     return LocalProplet("north", root / "state", root / "data/mounts.toml", (), root / "data")
 
 
-def test_a_stored_history_matches_its_files() -> None:
+def test_a_stored_history_matches_its_files(tmp_path: Path) -> None:
     """An entry without a user would mean that this release describes the same files differently."""
-    record = read_record(open_device(HERE / "decisions/1"))
+    record = read_record(open_device(shutil.copytree(HERE / "decisions/1", tmp_path / "north")))
     assert [(entry.kind, entry.action, entry.user, entry.note) for entry in record] == [
         ("project", "approved", FOUND, None),
         ("project", "rejected", FOUND, None),

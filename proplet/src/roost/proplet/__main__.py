@@ -83,7 +83,7 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.sidecar_sync import SidecarSync
     from roost.proplet.adapters.sidecars import Sidecars
     from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
-    from roost.proplet.adapters.startup_delay import StartupDelay
+    from roost.proplet.adapters.startup_delay import REJECTION_FILE, StartupDelay
     from roost.proplet.adapters.stored_outputs import StoredOutputs
     from roost.proplet.adapters.streams.load_balancing import StreamLoadBalancer
     from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
@@ -267,7 +267,12 @@ def build(
         executor.streams.local.sweep_sessions(folders.root)
 
     sweep_services()
-    activity = ActivityRecorder(settings.state_dir, executor.streams.line_counts, time.time)
+    activity = ActivityRecorder(
+        settings.state_dir,
+        executor.streams.line_counts,
+        time.time,
+        lambda: context.session.connected,
+    )
     announcer = ProjectAnnouncer(settings.state_dir, settings.proplet_id, context.clock)
     executor = replace(
         executor,
@@ -500,7 +505,7 @@ def _create_executor(
         startup_delay=StartupDelay(
             lambda: context.session.connected,
             is_paused=partial(is_paused_on_battery, settings),
-            rejection=settings.state_dir / "login-rejected",
+            rejection=settings.state_dir / REJECTION_FILE,
         ),
         check_sums=sums.reject_repeat_contribution,
         check_partners=sums.reject_missing_partners,

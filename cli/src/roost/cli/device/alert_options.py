@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
+from roost.chassis.storage.private_state import is_root
 from roost.cli.options import combine_options
 
 if TYPE_CHECKING:
@@ -42,4 +43,7 @@ def set_and_test_channels(
     if command or urls:
         alert_channels.set_alert_channels(device, command, urls)
     settings = alert_channels.read_alert_settings(device)
+    if not command and is_root() and device.state.stat().st_uid != 0:
+        # The proplet's user can change the stored command, so root must not run it.
+        settings = settings.model_copy(update={"alert_command": None})
     return send_test_alert(settings, _TEST_TEXT.format(device=device.name))

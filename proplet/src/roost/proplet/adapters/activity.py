@@ -15,6 +15,7 @@ from roost.protocol.task.services.output_rules import OUTPUT_RULES, ErrorRate, f
 
 ACTIVITY_FILE: Final = "activity.json"
 POLL_S: Final = 2.0
+OFFLINE_GRACE_S: Final = 10.0
 _MAX_REMEMBERED: Final = 256
 
 
@@ -58,11 +59,13 @@ class Activity:
         running: The runs in progress that have datasets or a stream.
         last_used: The last finished run that could read each dataset.
         faults: The faults in the answers of the running tasks.
+        offline_since: The Unix time at which the site's broker became unreachable, or None.
     """
 
     running: tuple[DataUse, ...] = ()
     last_used: Mapping[str, DataUse] = field(default_factory=dict)
     faults: tuple[OutputFault, ...] = ()
+    offline_since: float | None = None
 
 
 def read_activity(state_dir: Path) -> Activity:
@@ -77,6 +80,7 @@ def read_activity(state_dir: Path) -> Activity:
             tuple(map(_parse_use, stored["running"])),
             {dataset: _parse_use(use) for dataset, use in stored["last_used"].items()},
             tuple(OutputFault(**fault) for fault in stored["faults"]),
+            stored.get("offline_since"),
         )
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return Activity()
@@ -95,6 +99,7 @@ class ActivityRecorder(PeriodicTask):
         state_dir: Path,
         stream_counts: Callable[[], Mapping[str, Mapping[str, int]]],
         wall_clock: Callable[[], float],
+        is_connected: Callable[[], bool] = lambda: True,
     ) -> None:
         """Continue with the last uses that an earlier process recorded.
 
@@ -102,10 +107,12 @@ class ActivityRecorder(PeriodicTask):
             state_dir: The proplet's state folder.
             stream_counts: Returns the line counts of each running stream task, by task id.
             wall_clock: Returns Unix time in seconds.
+            is_connected: Returns whether the proplet is connected to the site's broker.
         """
         super().__init__(POLL_S, "activity", self.write)
         self._file = state_dir / ACTIVITY_FILE
         self._stream_counts, self._wall_clock = stream_counts, wall_clock
+        self._is_connected, self._connected_at = is_connected, wall_clock()
         self._stored = Activity()
         with suppress(OSError):
             self._stored = read_activity(state_dir)
@@ -145,7 +152,9 @@ class ActivityRecorder(PeriodicTask):
         with self._writing:
             with self._lock:
                 running, last_used = tuple(self._running), self._last_used
-            activity = Activity(running, last_used, tuple(self._find_faults()))
+            activity = Activity(
+                running, last_used, tuple(self._find_faults()), self._offline_since()
+            )
             if activity == self._stored:
                 return
             partial = self._file.with_suffix(".partial")
@@ -154,6 +163,12 @@ class ActivityRecorder(PeriodicTask):
                 partial.write_text(json.dumps(dataclasses.asdict(activity)), encoding="utf-8")
                 partial.replace(self._file)
                 self._stored = activity
+
+    def _offline_since(self) -> float | None:
+        if self._is_connected():
+            self._connected_at = self._wall_clock()
+        is_offline = self._wall_clock() - self._connected_at >= OFFLINE_GRACE_S
+        return self._connected_at if is_offline else None
 
     def _find_faults(self) -> Iterator[OutputFault]:
         at = self._wall_clock()

@@ -1,6 +1,7 @@
 """Checkpoint directories, which let a task resume in a later run or attempt (GUEST-070 ff.)."""
 
 import hashlib
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -71,14 +72,19 @@ class CheckpointWatch:
         return replace(ended, usage=ended.usage.model_copy(update={"resumed": True}))
 
 
+def checkpoint_name(program: str, mounts: Iterable[str]) -> str:
+    """Return the name of a program's checkpoint directory for a set of mounts."""
+    key = hashlib.sha256("\n".join([program, *sorted(mounts)]).encode()).hexdigest()
+    return f"checkpoint-{key[:32]}"
+
+
 def open_checkpoint(folder: AttemptFolder, program: str, run: RunRequest) -> Path:
     """Return a run's checkpoint directory, including anything that earlier runs saved there.
 
     The checkpoint of another program or other mounts is deleted. The owner's rules depend on both,
     and either may have changed since the task first ran.
     """
-    key = hashlib.sha256("\n".join([program, *sorted(run.mounts)]).encode()).hexdigest()
-    checkpoint = folder.root / f"checkpoint-{key[:32]}"
+    checkpoint = folder.root / checkpoint_name(program, run.mounts)
     is_replaced = checkpoint.is_symlink() or checkpoint.is_file()  # by the program
     remove_checkpoints(folder, keep=None if is_replaced else checkpoint)
     checkpoint.mkdir(exist_ok=True)

@@ -98,10 +98,12 @@ class ProjectAnnouncer(PeriodicTask):
         if (dispatcher := self._update_dispatcher()) is None:
             return
         decisions, file = self._store.decisions(), self._store.root / _ANNOUNCED_FILE
+        records = self._store.records()
         waiting = {
             digest: record
-            for digest, record in self._store.records().items()
+            for digest, record in records.items()
             if decisions.state_of(digest, record) is ProjectState.PENDING
+            and not decisions.is_superseded(digest, records)
         }
         announced: list[str] = []
         with suppress(FileNotFoundError, ValueError):

@@ -82,9 +82,23 @@ class OwnerRequestServer(PeriodicTask):
                 if time.time() - file.stat().st_mtime > _ABANDONED_AFTER_S:
                     file.unlink()
                 elif file.suffix == REQUEST and not file.with_suffix(REPLY).exists():
-                    file.with_suffix(ACCEPTED).touch()
-                    self._active.add(file.stem)
-                    threading.Thread(target=self._serve, args=(file,), daemon=True).start()
+                    self._start(file)
+
+    def _start(self, file: Path) -> None:
+        file.with_suffix(ACCEPTED).touch()
+        self._active.add(file.stem)
+        try:
+            threading.Thread(target=self._serve, args=(file,), daemon=True).start()
+        except RuntimeError:  # The process has no thread left.
+            self._finish(file)
+
+    def _finish(self, file: Path) -> None:
+        """End a request. One without a reply is deleted, so that the command fails at once."""
+        if not file.with_suffix(REPLY).exists():
+            for suffix in (REQUEST, PAYLOAD):
+                with suppress(OSError):
+                    file.with_suffix(suffix).unlink()
+        self._active.discard(file.stem)
 
     def _serve(self, file: Path) -> None:
         try:
@@ -92,10 +106,8 @@ class OwnerRequestServer(PeriodicTask):
             with suppress(OSError):
                 if file.exists():
                     write_atomic(file.with_suffix(REPLY), reply.model_dump_json().encode())
-                else:
-                    file.with_suffix(PAYLOAD).unlink()
         finally:
-            self._active.discard(file.stem)
+            self._finish(file)
 
     def _perform(self, file: Path) -> OwnerReply:
         try:

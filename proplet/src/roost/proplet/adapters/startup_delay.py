@@ -21,6 +21,7 @@ AFTER_CONNECT_S: Final = 0.5
 """The delay after the first connection."""
 MAX_DELAY_S: Final = 10.0
 """The maximum delay. Tasks then start even without a connection, since devices can work offline."""
+REJECTION_FILE: Final = "login-rejected"
 _POLL_S: Final = 0.05
 
 

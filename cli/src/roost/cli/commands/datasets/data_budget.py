@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.datasets.policy_options import file_option
+from roost.cli.device.decision_note import note_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.output import DATASET_HEADINGS
@@ -21,6 +22,8 @@ from roost.protocol.task.privacy_budgets import format_epsilon
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device import local_proplets, mount_rules
 from roost.site.device.budgets import summarize_budget
+from roost.site.device.decision_history import record_event
+from roost.site.device.file_locking import lock_for_edit
 
 
 @dataclass(frozen=True)
@@ -31,6 +34,7 @@ class _BudgetedMount:
     name: str
     limit: PrivacyBudgetLimit
     ledgers: PrivacyLedgerStore
+    rules: Path
 
     def __str__(self) -> str:
         return f"{self.name!r} of {self.proplet}"
@@ -38,6 +42,11 @@ class _BudgetedMount:
     def ledger(self) -> PrivacyBudgetLedger:
         with _convert_os_errors():
             return self.ledgers.read_without_lock(self.name)
+
+    def record(self, action: str, details: str) -> None:
+        """Add a change of the ledger, which must follow, to the owner's history."""
+        with lock_for_edit(self.rules) as rules:
+            record_event(rules, "budget", action, self.name, details)
 
     def epsilon(self, entries: Sequence[PrivacyLedgerEntry]) -> float:
         """Return the privacy loss (epsilon) of the given budget ledger entries alone."""
@@ -49,7 +58,10 @@ class _BudgetedMount:
 @click.command(
     "budget",
     cls=SectionedCommand,
-    sections={"Data": "--on --dir --dataset", "Actions": "--tasks --resume --ledger --reset --yes"},
+    sections={
+        "Data": "--on --dir --dataset",
+        "Actions": "--tasks --resume --ledger --reset --yes --note",
+    },
 )
 @on_option(
     "--proplet",
@@ -80,6 +92,7 @@ class _BudgetedMount:
 )
 @click.option("--reset", is_flag=True, help="Reset spending to zero, for data about new people.")
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@note_option
 @with_local_options
 def budget(  # noqa: PLR0913 - one for each option
     call: CommandContext,
@@ -103,7 +116,7 @@ def budget(  # noqa: PLR0913 - one for each option
     if newer is not None and not resume:
         raise UsageError("--ledger needs --resume")
     mounts = [
-        _BudgetedMount(name, mount_name, limit, PrivacyLedgerStore(state))
+        _BudgetedMount(name, mount_name, limit, PrivacyLedgerStore(state), rules)
         for name, (rules, state) in _select_proplet_paths(
             call, proplet, file, proplet_state
         ).items()
@@ -216,6 +229,7 @@ def _resume(call: CommandContext, mount: _BudgetedMount, newer: Path | None, *, 
             abort=True,
             err=True,
         )
+    mount.record("resumed", f"epsilon {spent} counts as spent")
     with _convert_os_errors():
         mount.ledgers.merge_and_mark_complete(mount.name, newer_ledger.entries.values())
     call.out.result(_row(mount, mount.ledger()), f"{mount} resumes from epsilon {spent}")
@@ -230,6 +244,7 @@ def _reset(call: CommandContext, mount: _BudgetedMount, *, yes: bool) -> None:
             abort=True,
             err=True,
         )
+    mount.record("reset", f"epsilon {spent} had been spent")
     with _convert_os_errors():
         mount.ledgers.reset(mount.name)
     call.out.result(_row(mount, mount.ledger()), f"reset the privacy budget of {mount}")

@@ -21,14 +21,17 @@ def notify(
     """Get an alert when a project waits for you on this device.
 
     The command stores the channels that you give, and sends a test alert on all channels. It exits
-    with 1 if one fails. The value `off` removes a type of channel.
+    with 1 if one fails. The value `off` removes a type of channel. With sudo, a command is tested
+    only if you give it again.
     """
     folder = (directory or call.state.device_dir).absolute()
     answers = set_and_test_channels(folder, alert_command, alert_url)
     if not answers and not (alert_command or alert_url):
-        raise UsageError("this device has no alert channel; add --alert-url or --alert-command")
+        raise UsageError(
+            "this device has no alert channel to test; add --alert-url or --alert-command"
+        )
     if not answers:
-        call.out.note("this device sends no alerts")
+        call.out.note("no alert channel is left to test")
     for answer in answers:
         call.out.result(answer.to_fields(), str(answer))
     return 0 if all(answer.is_delivered for answer in answers) else 1

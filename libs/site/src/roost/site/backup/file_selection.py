@@ -27,7 +27,13 @@ _SIMULATED_DEVICES = {
     (name,)
     for name in ("tasks", "work", "sums", "changes", "written", "debug", "undo", "configuration")
 }
-_TRANSIENT_NAMES = ("lock", f"{DATABASE}-wal", f"{DATABASE}-shm", f"{DATABASE}-journal")
+_TRANSIENT_NAMES = (
+    "lock",
+    "activity.json",
+    f"{DATABASE}-wal",
+    f"{DATABASE}-shm",
+    f"{DATABASE}-journal",
+)
 _TRANSIENT_SUFFIXES = (".partial", ".part")
 # These tie a folder to one database, but a backup can be restored to any store.
 _STORE_LINKS = {("broker", "shared.json"), ("broker", "synced.json")}
@@ -143,12 +149,10 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
     match parts:
         case ("data",) | ("proplets", _, "data"):
             return not with_data
-        case ("proplets", _, "state", "images" | "derived" | "printed" | "failed" | "followed") | (
-            "proplets",
-            _,
-            "state",
-            "projects",
-            "environments" | "attachments",
+        case (
+            ("proplets", _, "state", "images" | "derived" | "printed" | "failed" | "followed")
+            | ("proplets", _, "state", "owner-requests")
+            | ("proplets", _, "state", "projects", "environments" | "attachments")
         ):
             return True  # caches, a log, and the inputs of failed tasks
         case ("proplets", _, "state", "sums" | "spool"):
@@ -156,7 +160,8 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
         case ("proplets", _, "state", "programs" | "kept"):
             return not with_data  # What programs and guests store derives from private data.
         case _:
-            return parts in _TRANSIENT_FOLDERS
+            is_removed = parts[:1] == ("proplets",) and parts[-1].endswith(".removing")
+            return is_removed or parts in _TRANSIENT_FOLDERS
 
 
 def _is_temporary_file(path: Path, entry: "os.DirEntry[str]") -> bool:

@@ -9,16 +9,21 @@ from itertools import combinations
 from pathlib import Path
 from typing import Final
 
+from roost import client_wasm
 from roost.chassis.files import safe_filename
-from roost.client_wasm import guest_digest, stats_guest_digest
+from roost.chassis.transfer.blobs import file_sha256
+from roost.proplet.adapters.checkpoints import checkpoint_name
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.adapters.logs.egress_log import read_egress_log
 from roost.proplet.adapters.service_state import SERVICES_DIR, read_state_folders
+from roost.proplet.adapters.task_folders import TaskFolders
 from roost.proplet.guest.derived_cache import DERIVED_DIR, read_sources
 from roost.proplet.guest.persistent_storage import KEPT_DIR, storage_name
 from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTasks
 from roost.proplet.runtimes.program.layers import LAYERS_DIR, read_layers
 from roost.proplet.runtimes.program.workspace import CHANGES_DIR, HOMES_DIR, home_name
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.site.device.allowed_programs import read_programs
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import read_rules
 from roost.site.device.project_approvals import DeviceProjects
@@ -51,6 +56,7 @@ def find_derived_files(proplet: LocalProplet, dataset: str, source: Path) -> Ite
     state, programs = proplet.state, proplet.state / "programs"
     sets = _list_mount_sets(proplet, dataset)
     yield from _find_kept(proplet, dataset, sets)
+    yield from _find_checkpoints(proplet, [mounts for mounts in sets if dataset in mounts])
     for entry in _list(state / DERIVED_DIR):
         paths = read_sources(entry)
         if any(Path(path).is_relative_to(source) for path in paths):
@@ -86,16 +92,34 @@ def _list_mount_sets(proplet: LocalProplet, dataset: str) -> list[tuple[str, ...
     return [mounts for size in range(most + 1) for mounts in combinations(names, size)]
 
 
+def _list_programs(proplet: LocalProplet) -> set[str]:
+    """Return the identities of the guests, programs and projects that this device knows."""
+    guests = (client_wasm.guest_path(), client_wasm.stats_guest_path())
+    known = {*map(file_sha256, (*guests, *client_wasm.released_guests()))}
+    known.update(client_wasm.released_stats_guests())
+    known.update(image for grant in read_rules(proplet.rules) for image in grant.images)
+    known.update(version.digest for version in DeviceProjects(proplet).versions())
+    known.update(PROGRAM_SCHEME + name for file in proplet.programs for name in read_programs(file))
+    sent = (entry for entry in read_egress_log(proplet.state) if isinstance(entry, tuple))
+    return known | {record.program for _, record in sent if record.program}
+
+
+def _find_checkpoints(proplet: LocalProplet, sets: list[tuple[str, ...]]) -> Iterator[RemovalItem]:
+    """Yield the checkpoints of the unfinished tasks that mounted one of these sets of datasets."""
+    attempts = TaskFolders(proplet.state / "tasks").all_attempts()
+    if not (paths := [path for attempt in attempts for path in _list(attempt.root)]):
+        return
+    names = {checkpoint_name(program, m) for program in _list_programs(proplet) for m in sets}
+    yield from (RemovalItem("a task's checkpoint", path) for path in paths if path.name in names)
+
+
 def _find_kept(
     proplet: LocalProplet, dataset: str, sets: list[tuple[str, ...]]
 ) -> Iterator[RemovalItem]:
     """Match the hashed names of kept state against the guests that this device knows."""
     if not (folders := _list(proplet.state / KEPT_DIR)):
         return
-    guests = {guest_digest(), stats_guest_digest()}
-    guests.update(image for grant in read_rules(proplet.rules) for image in grant.images)
-    sent = (entry for entry in read_egress_log(proplet.state) if isinstance(entry, tuple))
-    guests.update(record.program for _, record in sent if record.program)
+    guests = _list_programs(proplet)
     wanted = {folder.stem for folder in folders}
     known = {
         name: dataset in mounts

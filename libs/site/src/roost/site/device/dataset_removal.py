@@ -5,6 +5,7 @@ and a repeated removal finds whatever an interrupted one has left.
 """
 
 import errno
+import json
 import os
 import time
 from collections.abc import Iterator
@@ -30,11 +31,12 @@ from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import read_rules
 from roost.site.device.offered_folders import is_offered
+from roost.site.device.private_files import write_private
 from roost.site.device.proplet_requests import is_running, request_from_proplet
 from roost.tables import TableError
 from roost.tables.folder import history_directory
 from roost.tables.history import lock_table
-from roost.tables.mappings.stored_mapping import mapping_file
+from roost.tables.mappings.stored_mapping import TableMapping, mapping_file
 
 _STOP_TIMEOUT_S: Final = 60.0
 _POLL_S: Final = 0.05
@@ -68,14 +70,16 @@ def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
     with _as_usage_error(dataset):
         own = list(_find_own_files(folder))
         derived = list(find_derived_files(proplet, dataset, _find_source(folder)))
-        if not own and all(item.is_guess for item in derived):
+        # Some file systems ignore case, whereas terms and tasks use the exact name.
+        is_misspelled = os.path.lexists(folder) and folder not in proplet.data.iterdir()
+        if is_misspelled or (not own and all(item.is_guess for item in derived)):
             names = ", ".join(find_mounts(proplet.data)) or "none"
             raise UsageError(f"{proplet.name} has no dataset {dataset!r}; it has: {names}")
         if not folder.is_symlink() and (mounted := _find_mounted_folder(folder)):
             raise UsageError(f"{mounted} is another file system; unmount it, and try again")
         has_terms = any(grant.mount == dataset for grant in read_rules(proplet.rules))
-        if has_terms:
-            _refuse_if_aliased(proplet, dataset)
+        _refuse_if_aliased(proplet, dataset)
+        withheld = _read_withheld_columns(folder)
         inside = [item for item in derived if _is_inside(item.path, proplet.state)]
         kept = [f"{i.path} stays, because a link leads to it." for i in derived if i not in inside]
     if folder.is_symlink():
@@ -88,7 +92,12 @@ def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
         else f"Your decisions stay. {dataset!r} has no terms, so any task may read it if it is "
         "imported again."
     )
-    kept.append("Results that tasks have already produced, and their logs, are not recalled.")
+    if withheld:
+        kept.append("Your choice of the id column and of the withheld columns also stays.")
+    kept.append(
+        "Results that tasks have already produced, and their logs, are not recalled, even if the "
+        "device has yet to send them."
+    )
     return Removal(dataset, (*own, *inside), tuple(kept))
 
 
@@ -103,11 +112,10 @@ def remove_dataset(proplet: LocalProplet, dataset: str, *, note: str | None = No
     trash, state_trash = _trash_of(folder), _trash_of(proplet.state / dataset)
     with _as_usage_error(dataset):
         source, is_resumed = _find_source(folder), trash.exists()
-        with lock_for_edit(proplet.rules) as rules, noting(note):
-            details = "; ".join(dict.fromkeys(item.what for item in plan.items))
-            record_event(rules, "dataset", "removed", dataset, details)
         if trash.is_symlink() or state_trash.is_symlink():
             raise UsageError(f"{trash} or {state_trash} is a link; delete the link, and try again")
+        if not is_resumed:
+            _record(proplet, "began to remove", dataset, "", note)
         trash.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not is_resumed or os.path.lexists(folder):
             (trash / _SOURCE).write_bytes(os.fsencode(source))
@@ -127,11 +135,36 @@ def remove_dataset(proplet: LocalProplet, dataset: str, *, note: str | None = No
         for item in derived:
             _discard(item.path, state_trash)
         for item in _find_own_files(folder):
-            if item.path != trash:
+            if item.path == mapping_file(folder) and (withheld := _read_withheld_columns(folder)):
+                write_private(item.path, withheld)
+            elif item.path != trash:
                 _discard(item.path, trash)
         _empty(state_trash)
         _empty(trash)
+        details = "; ".join(dict.fromkeys(item.what for item in plan.items))
+        _record(proplet, "removed", dataset, details, note)
     return Removal(dataset, tuple(dict.fromkeys((*plan.items, *derived))), plan.kept)
+
+
+def _record(
+    proplet: LocalProplet, action: str, dataset: str, details: str, note: str | None
+) -> None:
+    with lock_for_edit(proplet.rules) as rules, noting(note):
+        record_event(rules, "dataset", action, dataset, details)
+
+
+def _read_withheld_columns(folder: Path) -> bytes:
+    """Return a mapping file with only a dataset's id and withheld columns; empty if it has none."""
+    try:
+        mapping = TableMapping.load(mapping_file(folder))
+    except (TableError, IsADirectoryError):
+        return b""
+    names = ("leave_out", "analysis_only")
+    options = {name: mapping.options[name] for name in names if mapping.options.get(name)}
+    if not (options or mapping.left_out or mapping.id):
+        return b""
+    stored = {"v": 1, "id": mapping.id, "left_out": mapping.left_out, "options": options}
+    return json.dumps(stored, indent=1).encode()
 
 
 def _trash_of(folder: Path) -> Path:
@@ -163,21 +196,25 @@ def _find_own_files(folder: Path) -> Iterator[RemovalItem]:
     yield from (RemovalItem(what, path) for path, what in hidden.items() if os.path.lexists(path))
     # A folder with one of these names is another dataset.
     files = {mapping_file(folder): "the column mapping", collection.declaration: "the collection"}
-    yield from (RemovalItem(what, path) for path, what in files.items() if path.is_file())
+    for path, what in files.items():
+        if path.is_file() and path.read_bytes() != (_read_withheld_columns(folder) or None):
+            yield RemovalItem(what, path)
 
 
 def _refuse_if_aliased(proplet: LocalProplet, dataset: str) -> None:
-    """Refuse if another dataset has the same files, since these terms also bind its tasks."""
+    """Refuse if another dataset would lose its files, or the terms that also bind its tasks."""
     mounts = find_mounts(proplet.data)
     if (own := mounts.pop(dataset, None)) is None:
         return
     guarded = {grant.mount for grant in read_rules(proplet.rules)}
     is_link = (proplet.data / dataset).is_symlink()
     for name, path in mounts.items():
-        if own.is_relative_to(path) or (is_link and path.is_relative_to(own)):
-            fix = f"remove {name!r} first"
-            if name in guarded:
-                fix = f"stop the proplet, delete the link {proplet.data / name}, and try again"
+        fix = f"remove {name!r} first"
+        if name in guarded and (proplet.data / name).is_symlink():
+            fix = f"stop the proplet, delete the link {proplet.data / name}, and try again"
+        if not is_link and path.is_relative_to(own):
+            raise UsageError(f"the dataset {name!r} consists of files of {dataset!r}; {fix}")
+        if dataset in guarded and (own.is_relative_to(path) or path.is_relative_to(own)):
             raise UsageError(
                 f"the dataset {name!r} has files of {dataset!r}, and tasks could read them "
                 f"without the terms of {dataset!r} after its removal; {fix}"

@@ -12,7 +12,7 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -22,6 +22,8 @@ from typing import Final
 from pydantic import BaseModel, ConfigDict
 from roost.chassis.files import sync, sync_descriptor
 from roost.client.errors import UsageError
+from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.history_redaction import redact
 
 HISTORY_FILE_NAME: Final = ".decisions.jsonl"
 MAX_NOTE_CHARS: Final = 2000
@@ -157,6 +159,14 @@ def find_unrecorded(file: Path, current: Settings) -> list[Decision]:
     return found
 
 
+def store_unrecorded(file: Path, read: Callable[[Path], Settings]) -> None:
+    """Store what a file states and its history lacks, if this user may, so that it stays known."""
+    with suppress(UsageError):
+        if find_unrecorded(file, read(file)):
+            with lock_for_edit(file):
+                _append(history_file(file), find_unrecorded(file, read(file)))
+
+
 def record_change(file: Path, old: Settings, new: Settings) -> None:
     """Record how a file is about to change. The caller holds its lock, and writes it afterwards.
 
@@ -189,7 +199,7 @@ def _describe(file: str, key: str, setting: Setting, at: float) -> Decision:
         action=setting.action,
         subject=setting.subject,
         digest=setting.digest or f"sha256:{setting.state}",
-        details=json.dumps(facts, ensure_ascii=False, default=str) if facts else "",
+        details=json.dumps(redact(facts), ensure_ascii=False, default=str) if facts else "",
         file=file,
         key=key,
         state=setting.state,

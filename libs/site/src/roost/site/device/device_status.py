@@ -10,6 +10,7 @@ from roost.chassis.alerts.channels import SUBJECT_KIND
 from roost.chassis.alerts.settings import AlertSettings
 from roost.client.errors import UsageError
 from roost.proplet.adapters.activity import Activity, DataUse, read_activity
+from roost.proplet.adapters.startup_delay import REJECTION_FILE
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -80,6 +81,7 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
         last_used=tuple(_with_name(use, names) for use in _last_uses(proplet, activity, running)),
         budgets=budgets,
         problems=(
+            *_find_connection_problems(proplet, activity, is_running=is_running),
             *(find_input_problems(proplet, activity) if is_running else ()),
             *_find_owner_problems(proplet, current, budgets, alerts),
         ),
@@ -91,7 +93,7 @@ def describe_use(use: DataUse) -> str:
     """Describe which program read which data, for whom and from when."""
     topics = (f"the topic {topic.removeprefix(LOCAL_PREFIX)}" for topic in use.local_topics)
     requester = f" for {use.requested_by}" if use.requested_by else ""
-    start = f"{datetime.fromtimestamp(use.started_at).astimezone():%Y-%m-%d %H:%M:%S}"
+    start = _format_time(use.started_at)
     data = ", ".join((*use.datasets, *topics))
     return f"{data}: {use.program}{requester} (task {use.task_id}, started {start})"
 
@@ -128,6 +130,23 @@ def _with_name(use: DataUse, names: Mapping[str, str]) -> DataUse:
     is_named = use.program.startswith(PROGRAM_SCHEME)
     default = use.program if is_named else f"sha256:{use.program[:SHORT_DIGITS]}…"
     return replace(use, program=names.get(use.program, default))
+
+
+def _find_connection_problems(
+    proplet: LocalProplet, activity: Activity, *, is_running: bool
+) -> Iterator[LocalProblem]:
+    code = ProblemCode.DEVICE_OFFLINE.value
+    if is_running and activity.offline_since is not None:
+        text = f"has not reached its site since {_format_time(activity.offline_since)}"
+        fix = "Check the network and the server, because no project or task can arrive"
+        yield LocalProblem(code, "device", proplet.name, text, fix)
+    elif not is_running and (proplet.state / REJECTION_FILE).exists():
+        fix = "If the operator has removed it, ask for a new invitation"
+        yield LocalProblem(code, "device", proplet.name, "was refused by its site's broker", fix)
+
+
+def _format_time(at: float) -> str:
+    return f"{datetime.fromtimestamp(at).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _find_owner_problems(

@@ -21,6 +21,7 @@ from roost.site.device.decision_history import (
     find_unrecorded,
     history_file,
     read_history,
+    store_unrecorded,
 )
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.project_approvals import DeviceProjects
@@ -126,6 +127,8 @@ def _read_decisions(proplet: LocalProplet) -> Iterator[Decision]:
         readers[file] = allowed_programs.read_settings
         readers[file.with_name(HTTP_GRANTS_FILE_NAME)] = http_grants.read_settings
     files = {file.resolve(): read for file, read in readers.items()}
+    for file, read in files.items():
+        store_unrecorded(file, read)
     for history in dict.fromkeys(map(history_file, files)):
         names = {"", *(file.name for file in files if history_file(file) == history)}
         yield from (entry for entry in read_history(history) if entry.file in names)

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
@@ -81,13 +80,8 @@ class Version:
     @property
     def is_superseded(self) -> bool:
         """Whether its requester has since sent another version, which the owner did not reject."""
-        versions = self.device.versions()
-        later = takewhile(lambda other: other.digest != self.digest, reversed(versions))
-        return (self.record.name, self.record.requested_by) in {
-            (other.record.name, other.record.requested_by)
-            for other in later
-            if other.state is not ProjectState.REJECTED
-        }
+        records = {version.digest: version.record for version in self.device.versions()}
+        return self.device.decisions().is_superseded(self.digest, records)
 
     def find_reviewed_plan(self) -> Proposal | None:
         """Return the last plan, or None if the owner was not shown it or an approval followed."""

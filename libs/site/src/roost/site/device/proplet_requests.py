@@ -72,12 +72,15 @@ def _await_reply(proplet: LocalProplet, file: Path, request: OwnerRequest) -> Ow
             if time.monotonic() > deadline:
                 raise RoostError(
                     f"{proplet.name} is running, but does not respond. It may have a full disk, or "
-                    "still run an earlier release; restart it, and repeat this command"
+                    "still run an earlier release; update and restart it, or stop it, and repeat "
+                    "this command"
                 )
             if file.exists():
                 file.parent.touch()  # Wake a proplet that became idle just now.
             elif file.parent.is_dir():  # Only the proplet creates the folder, for its own user.
                 write_atomic(file, request.model_dump_json().encode(), mode=0o644)
+        elif not file.exists():
+            raise RoostError(f"{proplet.name} could not respond; check its disk space and its log")
         if not is_running(proplet):
             raise RoostError(f"{proplet.name} has stopped; repeat this command")
         time.sleep(_POLL_S)

@@ -1,6 +1,8 @@
 """The stored state of projects: what a device has received, and what its owner has decided."""
 
 import json
+from collections.abc import Mapping
+from itertools import takewhile
 from typing import Final
 
 from pydantic import BaseModel, ConfigDict, model_validator
@@ -221,6 +223,15 @@ class Decisions(_Stored):
         if record.attempted not in (approval, legacy):
             return ProjectState.INSTALLING
         return ProjectState.READY if record.failure is None else ProjectState.FAILED
+
+    def is_superseded(self, digest: str, records: Mapping[str, ProjectRecord]) -> bool:
+        """Return whether a version's requester has since sent another that is not rejected."""
+        later = takewhile(lambda other: other != digest, reversed([*records]))
+        return digest in records and (records[digest].name, records[digest].requested_by) in {
+            (records[other].name, records[other].requested_by)
+            for other in later
+            if other not in self.rejected
+        }
 
 
 def _covers(signer: TrustedSigner, record: ProjectRecord) -> bool:
