@@ -23,6 +23,7 @@ def test_a_scheduled_round_has_at_least_300_steps_of_the_recipe():
     site.pass_check()
     request = site.starts["e:0001"]
     assert (request.steps, request.hyperparams["lr"]) == ({"a": 300, "b": 300}, 0.075)
+    assert request.hyperparams["weight_decay"] == 0.01
 
 
 def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():

@@ -48,6 +48,9 @@ _MIN_SCHEDULED_STEPS: Final = 300
 _MAX_EPOCHS: Final = 100
 _DECAY_ROWS, _MAX_DECAY = 15, 0.02
 """The guest also decays biases, so more decay would move the intercept into the categories."""
+_MIN_SCHEDULED_DECAY: Final = 0.01
+"""A schedule trains without end, so less decay overfits inputs that drift, which held-out rows of
+the same days cannot show."""
 _ASSUMED_ROWS: Final = 2000
 _MIN_UNEXPLAINED: Final = 0.01
 _RECORD_ONLY: Final = 1e-6
@@ -120,10 +123,11 @@ def plan_round(parts: Collection[RecipePart], position: RoundPosition) -> Recipe
     wanted *= max(1, _FULL_ROUNDS / (position.rounds or _FULL_ROUNDS))
     steps = math.ceil(min(wanted, max(_MAX_STEPS, site_rows / _BATCH_SIZE)))
     rate = _round(peak_rate * _rate_factor(position))
+    decay = max(_DECAY_ROWS / effective_rows, _MIN_SCHEDULED_DECAY if position.is_scheduled else 0)
     hyperparams: dict[str, Any] = {
         "lr": rate,
         "batch_size": _BATCH_SIZE,
-        "weight_decay": _round(min(_MAX_DECAY, _DECAY_ROWS / effective_rows)),
+        "weight_decay": _round(min(_MAX_DECAY, decay)),
     }
     if RecipePart.CLIPPING in parts:
         hyperparams["max_grad_norm"] = _MAX_GRAD_NORM
