@@ -433,3 +433,68 @@ def test_the_status_prints_the_command_that_lets_a_served_model_read_the_samples
     assert "read: tele/#, office/readings\npublish: office/predictions" in shown
     assert "logs, counts and errors" in shown
     assert "to allow that" not in device.collect()
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ("--inputs co2,temperature=wall.temperature", "rename or drop that input first"),
+        ("--leave-out temperature", "list the inputs to keep"),
+    ],
+)
+def test_an_ambiguous_change_deletes_no_column(device, options, advice):
+    inputs = {"co2": {"topic": "air", "path": "co2"}}
+    inputs["temperature"] = {"topic": "air", "path": "temperature"}
+    inputs["wall.temperature"] = {"topic": "wall", "path": "temperature"}
+
+    def feed(now):
+        yield "wall", {"temperature": now.heat - 1}
+        yield "air", {"co2": now.co2, "temperature": now.heat}
+
+    device.declare(inputs=inputs, trigger="air").receive(publish(feed, range(40)))
+    with pytest.raises(AssertionError, match=advice):
+        device.collect(options)
+    with device.editing() as samples:
+        samples["inputs"]["temperature"] = samples["inputs"].pop("wall.temperature")
+    assert (device.receive().inputs, [*device.problems]) == ({*inputs}, ["declaration_refused"])
+
+
+def test_a_wildcard_keeps_its_sensor_through_an_edit_and_an_outage(device):
+    def cellar_first(now):
+        yield from [("zigbee2mqtt/cellar", {"temperature": 5})] * (now.step > 3)
+        yield from feeds.zigbee2mqtt(now)
+
+    device.declare(**FLEET).receive(publish(cellar_first, range(40)))
+    device.collect("--range co2=0:9000")
+    device.receive(publish(cellar_first, [*range(40, 50), *range(900, 920)]))
+    assert 5 not in device.table.column("temperature")
+    assert "sensors_ambiguous" in device.problems
+
+
+def test_prompt_labels_in_utc_stay_in_utc_beside_readings_with_a_zone(device, monkeypatch):
+    def feed(now):
+        yield "air", {"co2": now.co2, "Time": now.utc}
+        yield "busy", {"value": now.busy, "Time": now._replace(zone=UTC).local}
+
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    device.collect("'#' --label busy")
+    assert device.receive(publish(feed, range(60))).count_wrong_labels("co2") == 0
+
+
+def test_an_event_with_a_time_is_not_held_as_a_state(device):
+    def feed(now):
+        yield "air", {"co2": now.co2, "Time": now.utc}
+        yield from [("alarm", {"fault": True, "Time": now.utc})] * (now.step in (5, 50))
+
+    device.collect("'#' --label fault")
+    label = load_declaration(device.receive(publish(feed, range(60))).files.folder).label
+    assert (label.time, label.applies_to) == ("Time", "last")
+
+
+def test_a_label_that_is_much_faster_than_the_readings_gets_a_proposal(device):
+    def feed(now):
+        yield from [("camera", {"busy": now.busy})] * 120
+        yield "air", {"co2": now.co2}
+
+    device.collect("'#' --label busy")
+    assert device.receive(publish(feed, range(45))).count_wrong_labels("co2") == 0

@@ -404,7 +404,8 @@ def _show(call: CommandContext, files: CollectionFiles, *, lists_rejected: bool)
     if declared and not (review.declaration or found or has_data(files.folder)):
         lines.append(
             f"a declaration is proposed once a sensor has sent {MIN_MESSAGES} messages "
-            f"({samples.first_messages} on all topics so far); repeat this without TOPIC to see it"
+            f"({samples.first_messages} on all topics so far) and any labels have shown their "
+            "rhythm; repeat this without TOPIC to see it"
         )
     fields: dict[str, Any] = {"dataset": name, "topic": declared and declared.topic, **counts}
     fields |= {"lost_sessions": lost.count, "problems": [entry._asdict() for entry in found]}

@@ -110,6 +110,7 @@ class Assembler:
         matched_labels: Likewise, the number of labels that found a waiting sample.
         full_windows: Likewise, the readings that ended `readings_per_sample` consecutive ones.
         interrupted_windows: Likewise, the gaps that followed fewer consecutive readings.
+        holds_values: Whether a sample can have values of several messages.
         watch: The observations of the feed's sensors, values and labels.
         clocks: The observations of the topics' clocks.
     """
@@ -126,12 +127,12 @@ class Assembler:
         self._queue = WaitingSamples(label, self.counts) if isinstance(label, TopicLabel) else None
         if self._queue and state and state["queue"]:
             self._queue.restore(state["queue"])
-        holds_values = (
+        self.holds_values = (
             declaration.readings_per_sample > 1
             or bool(self._queue)
             or any(source.hold_s for source in declaration.inputs.values())
         )
-        wildcards = {WILDCARD, "+", "#"} if holds_values else {WILDCARD}
+        wildcards = {WILDCARD, "+", "#"} if self.holds_values else {WILDCARD}
         self._has_wildcards = any(wildcards & {*pattern} for pattern in declaration.patterns)
         self._sources: dict[str, dict[str, InputSource]] = {}
         for name, source in declaration.inputs.items():
@@ -161,7 +162,8 @@ class Assembler:
         held = {unchanged[n]: entry for n, entry in self._progress.held.items() if n in unchanged}
         kept = replace(self._progress, held=held, due=None, run=[], length=0)
         state["progress"] = vars(kept if is_same_clock else _Progress())
-        state["watch"], state["clocks"] = vars(self.watch.rename_inputs(unchanged)), {}
+        watch = self.watch.rename_inputs(unchanged, _match_wildcard_users(old, new, names))
+        state["watch"], state["clocks"] = vars(watch), {}
         if queue := state["queue"]:
             is_same_row = changes.apply(old.columns) == new.columns
             is_kept = is_same_row and is_same_clock and isinstance(new.label, TopicLabel)
@@ -516,6 +518,23 @@ class Assembler:
             labeled = self._queue.add_label(value, key, now, self._period)
             output.complete += labeled
             self.matched_labels += bool(labeled)
+
+
+def _match_wildcard_users(
+    old: SampleDeclaration, new: SampleDeclaration, names: dict[str, str]
+) -> dict[str, str]:
+    """Return the new name of each user whose `*` must stand for the same sensor after an edit."""
+    users = {
+        f"input {before}": f"input {after}"
+        for before, after in names.items()
+        if WILDCARD in old.inputs[before].topic
+        and old.inputs[before].topic == new.inputs[after].topic
+    }
+    topics = {
+        "trigger": (old.trigger, new.trigger),
+        "label": (getattr(old.label, "topic", ""), getattr(new.label, "topic", "")),
+    }
+    return users | {u: u for u, (a, b) in topics.items() if a == b and WILDCARD in str(a)}
 
 
 def _has_same_values(old: InputSource, new: InputSource) -> bool:

@@ -58,6 +58,9 @@ class ColumnChanges:
         if old is None or new is None:
             return cls()
         inputs, names = match_inputs(old, new), dict[str, str | None]()
+        dropped = {(s.topic, s.path) for name, s in old.inputs.items() if name not in inputs}
+        if any((new.inputs[n].topic, new.inputs[n].path) in dropped for n in inputs.values()):
+            return cls()  # It is unclear which of the two columns the owner wants to keep.
         for column in old.columns:
             name = column if column in old.inputs else input_of(column)
             names[column] = inputs[name] + column[len(name) :] if name in inputs else None

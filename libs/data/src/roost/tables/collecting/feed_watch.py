@@ -22,6 +22,8 @@ class FeedWatch:
     Attributes:
         sensors: For each user of a wildcard, such as `input co2`: the last arrival on each of its
             topics, in the order in which the topics appeared.
+        contested: The users whose first sensor has reported after another one, which therefore
+            is not its replacement.
         values: The checksums of each input's first distinct values.
         texts: The inputs that have had free text.
         readings: The number of observed readings.
@@ -30,6 +32,7 @@ class FeedWatch:
     """
 
     sensors: dict[str, dict[str, float]] = field(default_factory=dict)
+    contested: list[str] = field(default_factory=list)
     values: dict[str, list[int]] = field(default_factory=dict)
     texts: list[str] = field(default_factory=list)
     readings: int = 0
@@ -39,11 +42,15 @@ class FeedWatch:
     def record_sensor(self, user: str, topic: str, at: float, hold_s: float) -> bool:
         """Record a live message, and return whether its sensor is the first that still reports."""
         memory_s, known = max(_SENSOR_MEMORY_S, hold_s), self.sensors.get(user, {})
-        recent = {t: last for t, last in known.items() if t == topic or at - last <= memory_s}
+        kept = {topic, next(iter(known), topic) if user in self.contested else topic}
+        recent = {t: last for t, last in known.items() if t in kept or at - last <= memory_s}
         if topic in recent or len(recent) < _MAX_SENSORS:
             recent[topic] = at
         self.sensors[user] = recent
-        return topic == next(iter(recent))
+        if is_first := topic == next(iter(recent)):
+            self.contested = [other for other in self.contested if other != user]
+            self.contested += [user] * (len(recent) > 1)
+        return is_first
 
     def record_reading(self, values: Values) -> None:
         """Record which inputs vary, and which have free text."""
@@ -82,8 +89,15 @@ class FeedWatch:
         """Whether most recent samples got no label."""
         return self.unlabeled >= _MIN_OUTCOMES and self.unlabeled > self.labeled
 
-    def rename_inputs(self, names: dict[str, str]) -> "FeedWatch":
-        """Return the observations of the values of the inputs in `names`, under their new names."""
+    def rename_inputs(self, names: dict[str, str], users: dict[str, str]) -> "FeedWatch":
+        """Return the observations that an edit leaves valid, under their new names.
+
+        Args:
+            names: The new name of each input whose values stay the same.
+            users: The new name of each user whose wildcard stays the same.
+        """
         values: dict[str, Any] = {names[n]: v for n, v in self.values.items() if n in names}
         texts = [names[name] for name in self.texts if name in names]
-        return FeedWatch(values=values, texts=texts, readings=self.readings)
+        sensors = {users[user]: topics for user, topics in self.sensors.items() if user in users}
+        contested = [users[user] for user in self.contested if user in users]
+        return FeedWatch(sensors, contested, values, texts, self.readings)

@@ -23,11 +23,12 @@ METADATA: Final = "metadata"
 FREE_TEXT: Final = "free text"
 _WORD: Final = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 _NAMES: Final = {
-    TIME: r"(.* )?(ts|timestamp)|epoch|date|datetime|.*\blast seen",
+    TIME: r"(.* )?(ts|timestamp)",
     COUNTER: r"(.* )?(uptime( sec| s| sensor)?|seq|sequence|counter|f?cnt"
     r"|(boot|msg|outage) count|(counts|aenergy) .*)",
     IDENTIFIER: r"(.* )?(ids?|serial|ssid|source|address|friendly name)",
-    METADATA: r"(.* )?(rssi|snr|lqi|linkquality|wifi|version|unit|heap|battery|batt?|vbat|vcc|vdd"
+    METADATA: r"(.* )?(rssi|snr|lqi|linkquality|wifi|version|unit|heap|vbat|vcc|vdd"
+    r"|(battery|batt?)(?! (current|power|temp))"
     r"|calibration|sensitivity|signal strength|loop time)( .*)?"
     r"|update( .*)?|(.* )?connected|method|dst|src",
 }

@@ -54,7 +54,7 @@ def select_inputs(
     Args:
         options: The entries of the list.
         inputs: The candidates, by name.
-        others: The fields to search if no candidate matches.
+        others: The fields to search if no candidate matches; None for a declaration's inputs.
 
     Raises:
         TableError: If an entry matches no field, or several.
@@ -62,8 +62,9 @@ def select_inputs(
     selected = dict[str, InputSource]()
     for option in options:
         name, _, wanted = option.partition("=")
-        pool = inputs if find_inputs(wanted or name, inputs) or name in inputs else others or {}
-        found = find_inputs(wanted or name, pool) or [name] * (name in pool)
+        pool = inputs if others is None or find_inputs(wanted or name, inputs) else others
+        # A repeated command names an existing input that it has already renamed.
+        found = find_inputs(wanted or name, pool) or [name] * (others is None and name in pool)
         if not found:
             raise TableError(
                 f"--inputs names {wanted or name!r}, which matches nothing; choose from "

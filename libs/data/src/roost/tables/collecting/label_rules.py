@@ -35,6 +35,7 @@ _MAX_EARLY_S: Final = 1500.0
 _ID_KEYS: Final = ("sample_id", "sample", "id")
 _BURST_SHARE: Final = 0.05
 _MIN_READINGS: Final = 3
+_MAX_READINGS_PER_STATE: Final = 300
 _ONE_EACH: Final = (0.75, 1.34)
 _MIN_LATE_S: Final = 60.0
 
@@ -89,9 +90,9 @@ def join_label(
         )
         lags_s = _trace_labels(assumed, time, seen, messages).lags_s
         is_early = median(lags_s or [0.0]) < -_MAX_EARLY_S
-        declaration = (
-            add_zones(declaration, {label.topic: zone}) if is_from_sensor or is_early else assumed
-        )
+        # Without a sensor in local time, prompt labels in UTC are likelier than such a delay.
+        is_prompt = is_from_sensor or is_early or (zone == "UTC" and not declaration.zone)
+        declaration = add_zones(declaration, {label.topic: zone}) if is_prompt else assumed
     elif time:
         declaration = align_replay(declaration, live, columns[time][0], request.device_zone)
     history = _trace_labels(declaration, time, seen, messages)
@@ -171,11 +172,18 @@ def _add_join_rule(
     values = present_values(history.values)
     if history.is_retained and (history.is_from_sensor or not time_path):
         return held
-    if history.readings < _MIN_READINGS:
+    # Only a second label tells a change of state from an event, such as a fault.
+    is_unclear = bool(time_path) and len(values) == 1 and not history.is_from_sensor
+    needed = _MAX_READINGS_PER_STATE if is_unclear else _MIN_READINGS
+    if history.readings < needed and len(history.values) < MAX_PER_TOPIC - 1:
         return None
     is_switch = all(as_switch(value) is not None for value in values)
-    alternates = all(a != b for a, b in pairwise(values)) and (is_switch or len(values) > 1)
-    is_one_each = _ONE_EACH[0] <= len(history.values) / history.readings <= _ONE_EACH[1]
+    alternates = (
+        all(a != b for a, b in pairwise(values))
+        and (is_switch or len(values) > 1)
+        and not is_unclear
+    )
+    is_one_each = _ONE_EACH[0] <= len(history.values) / max(1, history.readings) <= _ONE_EACH[1]
     # A busy switch can change about once per reading, but not in step with the readings.
     if is_one_each and (history.is_in_step or not alternates):
         # The label of a reading that has not arrived yet must not go to the previous reading.

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from roost.tables.collecting.feed_timing import (
+    REGULAR_SHARE,
     add_zones,
     are_unique,
     choose_hold_s,
@@ -204,7 +205,7 @@ def _propose_readings(
         # A served model gets no sample from a message that has the label.
         labels = topics[label.topic][label.path]
         known = sum(not is_unavailable(value) for value in labels)
-        is_always_labeled = known >= max(map(len, topics[label.topic].values()))
+        is_always_labeled = known >= REGULAR_SHARE * max(map(len, topics[label.topic].values()))
         others = {topic for topic, _ in clock} & measured - {label.topic}
         triggers = triggers - {label.topic} if is_always_labeled and others else {label.topic}
     trigger = choose_trigger(clock, triggers)

@@ -60,8 +60,11 @@ def apply_options(declaration: SampleDeclaration, request: ProposalRequest) -> S
         # Dropping deletes stored values, so a list of new names alone drops nothing.
         is_renaming = all("=" in option for option in request.inputs)
         others = {n: s for n, s in inputs.items() if is_renaming and s not in listed.values()}
-        if taken := sorted(others.keys() & listed.keys()):
-            raise TableError(f"--inputs uses the name of the input {taken[0]!r}; choose another")
+        if taken := sorted(n for n, source in listed.items() if inputs.get(n, source) != source):
+            raise TableError(
+                f"--inputs uses the name of the input {taken[0]!r}; choose another, or rename or "
+                "drop that input first"
+            )
         inputs = _keep_order(listed | others, inputs)
     if isinstance(label, FutureLabel):
         # The input to forecast may have a new name, and need not be listed.

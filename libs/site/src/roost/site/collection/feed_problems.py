@@ -1,6 +1,7 @@
 """The problems that an assembler has observed, in words that stay on the device (TABLE-060)."""
 
 import json
+import os
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +14,7 @@ from roost.tables.collecting.sample_declaration import TopicLabel
 from roost.tables.collecting.sensor_wildcards import WILDCARD
 from roost.tables.collecting.time_zones import name_zone
 from roost.tables.mappings.stored_mapping import mapping_file
+from roost.updater import SETTINGS_FILE_NAME
 from roost.wire.name_lists import quote_names
 
 _HOLD: Final = '"applies_to": "next" and "wait_s": 604800'
@@ -28,7 +30,12 @@ class LocalProblem(NamedTuple):
 
 def format_command(folder: Path, *options: str) -> str:
     """Return the command that changes the collection into the dataset in `folder`."""
-    return shlex.join(["roost", "data", "collect", "--dataset", folder.name, *options])
+    root, device = folder.absolute().parent.parent, list[str]()
+    if os.path.exists(root / SETTINGS_FILE_NAME):  # noqa: PTH110 - never raises
+        device = ["--dir", str(root)]
+    elif root.parent.name == "proplets":
+        device = ["--on", root.name]
+    return shlex.join(["roost", "data", "collect", "--dataset", folder.name, *device, *options])
 
 
 def find_feed_problems(
@@ -36,8 +43,8 @@ def find_feed_problems(
 ) -> Iterator[LocalProblem]:
     """Yield the problems of the dataset in `folder`. Their texts rarely change."""
     declaration, watch, file = assembler.declaration, assembler.watch, mapping_file(folder)
-    if disagreement := assembler.clocks.find_disagreement(device_zone):
-        yield _explain_clocks(assembler, disagreement, file, device_zone)
+    if assembler.holds_values and (disagreement := assembler.clocks.find_disagreement(device_zone)):
+        yield _explain_clocks(assembler, disagreement, folder, device_zone)
     if ambiguous := watch.ambiguous_sensors:
         user, topics = next(iter(ambiguous.items()))
         is_one_read = any(WILDCARD in pattern for pattern in declaration.patterns)
@@ -75,7 +82,7 @@ def find_feed_problems(
 
 
 def _explain_clocks(
-    assembler: Assembler, disagreement: Disagreement, file: Path, device_zone: str
+    assembler: Assembler, disagreement: Disagreement, folder: Path, device_zone: str
 ) -> LocalProblem:
     topic, other, offset_s, at = disagreement
     declaration, zone = assembler.declaration, name_zone(offset_s, at, device_zone)
@@ -92,6 +99,6 @@ def _explain_clocks(
         ProblemCode.CLOCKS_DISAGREE.value,
         f"the times on {topic} have no zone, and read as {declaration.zone_of(topic) or 'UTC'} "
         f"they disagree with {reference}, so samples get wrong labels or values",
-        f'Set {key} under "samples" in {file}, if that is the sensor\'s time zone. Then delete '
-        "the affected rows with `roost data collect --drop-last`",
+        f'Set {key} under "samples" in {mapping_file(folder)}, if that is the sensor\'s time zone. '
+        f"Then delete the affected rows with `{format_command(folder, '--drop-last', 'N')}`",
     )

@@ -123,8 +123,8 @@ class Intake:
             self.feed.take_over_pending(declared.topic.replace("+", "_").replace("#", "_"), now)
         try:
             self._change_columns(inbox)
-        except TableError as error:
-            self.problem = f"{REFUSED}; the previous one stays in effect: {error}"
+        except (TableError, OSError) as error:
+            self.problem = f"cannot change the table's columns, so the edit has no effect: {error}"
         else:
             self.feed.follow(self._review.declaration)
 
@@ -132,7 +132,7 @@ class Intake:
         """Rename and drop the table's columns as an edit requires (TABLE-061)."""
         old, new = self.feed.declaration, self._review.declaration
         changes, files = ColumnChanges.between(old, new), CollectionFiles(self._folder)
-        if not (changes.names and has_data(self._folder)):
+        if not (new and new.store and changes.names and has_data(self._folder)):
             return
         if load_mapping(self._folder).reference:  # Its dictionary names the columns.
             return

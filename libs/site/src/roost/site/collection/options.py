@@ -1,6 +1,6 @@
 """Applying the options of `roost data collect` to a dataset that has a declaration or a table."""
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,6 +16,7 @@ from roost.tables.collecting.declaration_file import (
     load_declaration,
     save_declaration,
 )
+from roost.tables.collecting.input_choice import is_left_out
 from roost.tables.collecting.input_names import Field, names_field, resolve_input, shorten_topic
 from roost.tables.collecting.label_fields import has_name
 from roost.tables.collecting.proposal_request import ProposalRequest, apply_options
@@ -66,7 +67,7 @@ def apply_to_dataset(
             )
         return options
     before, old = declaration, earlier.topic if earlier else ""
-    declaration = _move_topics(before, old, options.topic)
+    declaration = moved = _move_topics(before, old, options.topic)
     if reason := _find_publish_conflict(declaration, before.topics, readable):
         declaration = replace(declaration, publish="")
     fix = f"edit {mapping_file(folder)}"
@@ -79,18 +80,42 @@ def apply_to_dataset(
             f"its declaration has the label {declaration.label_column[0]!r}; omit {option}, "
             f"change --dataset, or {fix}"
         )
+    _require_unambiguous_drops(renamed, options.leave_out if has_data(folder) else ())
     declaration = apply_options(renamed, replace(options.to_request(), inputs=()))
     check_table(folder, declaration, current)
     if declaration != stored:
         save_declaration(folder, declaration)
-    changes = ColumnChanges.between(before, declaration).names
-    if changes and has_data(folder):
-        dropped = [name for name, new in changes.items() if new is None]
-        loss = f", without the values of {quote_names(dropped)}" if dropped else ""
-        note(f"the stored rows stay{loss}; train a new --model, because the inputs have changed")
+    for text in _describe_changes(folder, moved, declaration):
+        note(text)
     if reason:
         note(f"no more samples are published on {before.publish}: {reason}; to resume, {fix}")
     return options
+
+
+def _describe_changes(
+    folder: Path, old: SampleDeclaration, new: SampleDeclaration
+) -> Iterator[str]:
+    """Yield the consequences of renamed and dropped inputs."""
+    changes = ColumnChanges.between(old, new).names
+    if changes and new.store and has_data(folder):
+        dropped = [name for name, new in changes.items() if new is None]
+        loss = f", without the values of {quote_names(dropped)}" if dropped else ""
+        yield (f"the stored rows stay{loss}; train a new --model, because the inputs have changed")
+    if changes and new.publish:
+        yield (f"a model that is served on {new.publish} may lack inputs from now on")
+    if new.trigger != old.trigger:
+        yield (f"{new.trigger} now triggers the samples, so their rate may change")
+
+
+def _require_unambiguous_drops(declaration: SampleDeclaration, leave_out: Collection[str]) -> None:
+    """Raise `TableError` if a name would delete the stored values of several inputs."""
+    for option in leave_out:
+        found = [n for n, source in declaration.inputs.items() if is_left_out(n, source, [option])]
+        if len(found) > 1 and option not in declaration.patterns:
+            raise TableError(
+                f"--leave-out {option} would delete the stored values of {quote_names(found)}; "
+                "list the inputs to keep with --inputs instead"
+            )
 
 
 def continue_options(files: CollectionFiles, changes: Mapping[str, Any]) -> dict[str, Any]:
@@ -172,6 +197,7 @@ def _move_topics(declaration: SampleDeclaration, old: str, new: str) -> SampleDe
         declaration,
         inputs={name: replace(s, topic=move(s.topic)) for name, s in declaration.inputs.items()},
         trigger=move(trigger) if isinstance(trigger, str) else trigger,
+        zones={move(topic): zone for topic, zone in declaration.zones.items()},
         label=replace(label, topic=move(label.topic)) if isinstance(label, TopicLabel) else label,
     )
 
