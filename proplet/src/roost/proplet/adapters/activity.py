@@ -1,4 +1,4 @@
-"""What a proplet runs on its owner's data, in a file that never leaves the device (STREAM-043)."""
+"""The tasks that run on an owner's data, in a file that never leaves the device (STREAM-043)."""
 
 import dataclasses
 import json

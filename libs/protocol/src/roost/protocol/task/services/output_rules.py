@@ -1,6 +1,6 @@
 """The rules by which a stream task's recent answers are a problem (STREAM-008, STREAM-043).
 
-The manager applies them to the counts that a device reports, and the device to all of its own.
+The manager applies them to the counts that a device reports. The device applies them to all counts.
 """
 
 from collections.abc import Callable, Mapping
