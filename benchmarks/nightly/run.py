@@ -165,7 +165,7 @@ def measure_case(case: Case) -> dict[str, Any]:
     )
     print(f"{case.title}: Roost {accuracy:.4f}, {scores}, majority class {majority:.4f}")
     return {
-        "row": case.title,
+        "row": f"{case.title} (majority class {majority:.3f})",
         "value": accuracy,
         "unit": "accuracy",
         "peer": f"pooled {best}",

@@ -117,3 +117,12 @@ def test_an_input_that_was_constant_at_first_does_not_spoil_retraining(tmp_path)
     retrained = train(replace(model, tensors=tensors, metadata=metadata), [later], epochs=10)
     assert extension.describe() == "rescales meter"
     assert evaluate(retrained, later)["accuracy"] > 0.95
+
+
+def test_a_scale_does_not_shrink_for_a_rounded_constant_or_an_absent_device():
+    """TABLE-081. One device is constant at 3,025, and two vary around 2,900."""
+    known, others = schema(2942, 59), [survey(2900, 2)] * 2
+    options = {"is_scaled": True, "rescales": True}
+    assert not plan_extension(known, [survey(3072, 0), *others], **options)
+    assert not plan_extension(known, others, has_all_devices=False, **options)
+    assert plan_extension(known, others, **options).scalings == {"lux": (2900, 2)}

@@ -1,9 +1,15 @@
 """Scheduled rounds follow the present rows: the recipe, new scales and a series' final fit."""
 
+from types import SimpleNamespace
+
 import pytest
 from roost.coordinator.core.effects import ExtendModel, SendAlert
 from roost.coordinator.core.events import ExperimentStopRequested
-from roost.protocol.round.messages import RecipePart, RefitPart
+from roost.coordinator.core.experiment import promotion_scoring
+from roost.coordinator.core.experiment.final_fit import find_excess_alarms
+from roost.coordinator.core.experiment.promotion_scoring import has_other_scales, select_incumbent
+from roost.protocol.round.messages import RecipePart, RefitPart, RoundComplete
+from roost.protocol.round.recipe import RoundPosition, plan_round
 from roost.protocol.round.refit import find_incumbent
 from roost.protocol.task.state import TaskStatus
 
@@ -170,7 +176,7 @@ def test_a_final_fit_is_a_secure_sum_like_its_experiment(monkeypatch):
     assert [site.step().update_type for _ in range(3)] == ["sum"] * 3
     assert site.served == [2]
     fit = site.starts["e:0001.final"]
-    assert (fit.update_type, fit.sum_encoding, fit.k_of_n) == ("sum", "wide", 3)
+    assert (fit.update_type, fit.sum_encoding, fit.k_of_n, fit.sum_of) == ("sum", "wide", 3, 3)
 
 
 @pytest.mark.parametrize(("accuracy", "warns"), [(0.41, True), (0.7, False)])
@@ -192,3 +198,60 @@ def test_a_completed_experiment_warns_of_the_majority_class_once():
     while not site.experiment("e").state.final:
         site.step(lab={"accuracy": 0.6, "positive_label_share": 0.4})
     assert [n.code for n in site.experiment("e").notices].count("majority_class") == 1
+
+
+def test_one_device_that_flags_most_of_its_rows_prevents_the_promotion():
+    """SERIES-032."""
+    site = start_series()
+    compare(site)
+    site.step()
+    site.step(a={"loss": 2.0, "anomaly_rate": 0.0}, b={"loss": 2.0, "anomaly_rate": 0.9})
+    assert (site.decision.outcome, site.served) == ("mostly_alarms", [0])
+    assert "and most of those on b," in site.decision.text
+
+
+@pytest.mark.parametrize(("rate", "is_excessive"), [(0.1, False), (0.3, True)])
+def test_a_secure_sum_of_alarms_allows_half_of_one_devices_rows(rate, is_excessive):
+    """SERIES-032."""
+    round_ = SimpleNamespace(
+        tally=SimpleNamespace(invited=3), policy=SimpleNamespace(is_summed=True)
+    )
+    assert bool(find_excess_alarms(SimpleNamespace(round=round_), rate)) == is_excessive
+
+
+def test_a_candidate_without_a_final_fit_must_beat_the_final_fit_in_its_scales():
+    """SERIES-031."""
+    site = start_series()
+    compare(site)
+    site.step()
+    score(site, 2.0, 0.0)
+    site.read(**SERIES)
+    site.reply(a="{}")
+    site.advance_time(130)
+    assert not site.effects_of(ExtendModel)[-1].has_all_devices, "TABLE-081"
+    site.conclude(digest=sha("rescaled"), summary="rescales")
+    line, own = site.current_index().models["global_model"], site.stored
+    other = SimpleNamespace(model_uri=own.model_uri, request=SimpleNamespace(refit=SCALES))
+    assert [select_incumbent(line, e)[-2:] for e in (own, other)] == ["v3", "v2"]
+    assert [has_other_scales(line, e) for e in (own, other)] == [False, True]
+
+
+def test_a_detector_in_other_scales_is_not_compared(monkeypatch):
+    """SERIES-031."""
+    monkeypatch.setattr(promotion_scoring, "has_other_scales", lambda *_: True)
+    site = start_series()
+    site.read(is_private=True, **SERIES)
+    site.step()
+    assert (site.decision.outcome, "other scales" in site.decision.text) == ("unscored", True)
+
+
+@pytest.mark.parametrize(
+    ("share", "parts", "decay"),
+    [(0.3, (), 0.01), (0.01, (), 0.001), (0.3, (RecipePart.SCAFFOLD,), 0.00015)],
+)
+def test_a_schedules_decay_spares_a_rare_class_and_a_mean_risk(share, parts, decay):
+    """RECIPE-003."""
+    metrics = {"positive_label_share": share}
+    previous = RoundComplete.model_construct(metrics=metrics, samples=100_000, updates=1)
+    position = RoundPosition("fl/models/m_v1", ("a",), previous=previous, is_scheduled=True)
+    assert plan_round(parts, position).hyperparams["weight_decay"] == decay

@@ -95,7 +95,11 @@ class ModelExtender:
             if effect.dictionary is None:
                 surveys = _parse(effect.surveys)
                 extension = plan_extension(
-                    schema, surveys, is_scaled=rules.scales_inputs, rescales=effect.rescales
+                    schema,
+                    surveys,
+                    is_scaled=rules.scales_inputs,
+                    rescales=effect.rescales,
+                    has_all_devices=effect.has_all_devices,
                 )
             else:
                 dictionary = self._read_dictionary(effect.check_id, effect.dictionary)

@@ -54,6 +54,7 @@ class ExtendModel:
     ``version`` is the number of ``model_uri``, which an extension records with its new classes.
     With a ``dictionary``, the model is fitted to that instead, and ``surveys`` is empty.
     With ``rescales``, the inputs get the surveys' scales even without a new class.
+    ``has_all_devices`` is false if a device that trains the model has no survey.
     """
 
     check_id: str
@@ -65,6 +66,7 @@ class ExtendModel:
     version: int | None = None
     dictionary: AnnouncedDictionary | None = None
     rescales: bool = False
+    has_all_devices: bool = True
 
     lane = "fetch"
 

@@ -173,7 +173,12 @@ def _is_unlearned(schema: Schema, column: InputColumn) -> bool:
 
 
 def plan_extension(
-    schema: Schema, surveys: Iterable[_Summary], *, is_scaled: bool, rescales: bool = False
+    schema: Schema,
+    surveys: Iterable[_Summary],
+    *,
+    is_scaled: bool,
+    rescales: bool = False,
+    has_all_devices: bool = True,
 ) -> Extension:
     """Decide how a model must change to fit the devices' tables.
 
@@ -186,6 +191,7 @@ def plan_extension(
         is_scaled: Whether the model scales its inputs, which trees do not.
         rescales: Whether the scales follow the present rows. Otherwise they change only with a new
             class.
+        has_all_devices: Whether each device that trains has a survey. Otherwise no scale shrinks.
     """
     known, surveys = schema.output.classes, [*map(_with_label_statistics, surveys)]
     surveys = [restate_summary(schema, s) if is_table_summary(s) else s for s in surveys]
@@ -198,7 +204,10 @@ def plan_extension(
     ]
     classes = find_new_classes(schema, (table["output"]["classes"] for table in tables if known))
     if rescales and is_scaled:
-        present = ((c, find_present_scaling(c, own)) for c, own in _numeric_inputs(schema, tables))
+        present = (
+            (c, find_present_scaling(c, own, may_shrink=has_all_devices))
+            for c, own in _numeric_inputs(schema, tables)
+        )
         return Extension(classes, {c.name: new for c, new in present if new}, is_refit=True)
     if not (classes and needs_statistics(schema, is_scaled=is_scaled)):
         columns = (

@@ -31,12 +31,18 @@ class Recoding(NamedTuple):
 
 
 def find_present_scaling(
-    column: InputColumn, statistics: Sequence[Mapping[str, Any]]
+    column: InputColumn, statistics: Sequence[Mapping[str, Any]], *, may_shrink: bool
 ) -> Scaling | None:
-    """Return an input's scaling from rounded statistics, or None if its own still fits."""
+    """Return an input's scaling from rounded statistics, or None if its own still fits.
+
+    Without `may_shrink`, the statistics lack a device, whose values may be far from the others.
+    """
     mean, deviation = pool_moments([_toward_mean(own, column.mean) for own in statistics])
     if not 1e-11 * abs(mean) < deviation < math.inf:
         return None
+    # Likewise, `_toward_mean` can hide how far a device's constant is from the other values.
+    if not may_shrink or any(own.get("spread") == 0 and own["sum"] for own in statistics):
+        deviation = max(deviation, column.scale)
     # A rounded mean is off by up to a quarter of a rounded deviation.
     has_moved = abs(mean - column.mean) > max(column.scale, deviation)
     has_spread = not 1 / _MAX_RATIO <= deviation / column.scale <= _MAX_RATIO

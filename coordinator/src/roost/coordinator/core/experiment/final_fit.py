@@ -14,19 +14,29 @@ from roost.coordinator.core.experiment.start_requests import (
 from roost.coordinator.core.experiment.state import Comparing, Experiment
 from roost.coordinator.core.experiment.sum_encoding import all_support_wide, appendix_hyperparams
 from roost.coordinator.core.round.context import RoundContext
-from roost.protocol.round.messages import OnTimeout, RoundComplete, RoundPolicy, RoundStart
+from roost.coordinator.core.round.reports import base_evaluation
+from roost.protocol.round.messages import (
+    OnTimeout,
+    RoundComplete,
+    RoundPolicy,
+    RoundStart,
+    UpdateType,
+)
 from roost.protocol.round.planning.evaluation_rounds import (
     EvaluationKind,
     build_request,
     evaluation_round_id,
 )
 from roost.protocol.round.publish_ids import final_fit_id
+from roost.wire.name_lists import abbreviate_names
 
 ANOMALY_RATE: Final = "anomaly_rate"
 MAX_ANOMALY_RATE: Final = 0.5
 _NEWEST_ROWS: Final = 50
 """The rows of an average device on which a detector is judged. A tenth could be a month of them."""
 _MAX_SHARE: Final = 0.1
+_MAX_ALARMING_DEVICES: Final = 0.1
+"""The share of devices that may flag most of their rows. A large fleet always has some faults."""
 
 
 def request_fit(
@@ -44,6 +54,7 @@ def request_fit(
         "participants": devices,
         "k_of_n": len(devices),
         "at_least": None,
+        "sum_of": _sum_of_all(experiment, devices),
         "reserve": None,
         "reserve_after_s": None,
         "on_worse": None,
@@ -67,7 +78,9 @@ def request_alarm_check(
     trained = round_id_of(experiment, experiment.rounds_ended)
     round_id = evaluation_round_id(trained, EvaluationKind.ALARMS)
     payload = build_request(
-        experiment.request.model_copy(update={"hyperparams": hyperparams}),
+        experiment.request.model_copy(
+            update={"hyperparams": hyperparams, "sum_of": _sum_of_all(experiment, devices)}
+        ),
         round_id,
         comparison.fitted or "",
         EvaluationKind.EVALUATION,
@@ -78,17 +91,43 @@ def request_alarm_check(
     return _request(experiment, comparison, round_id, payload, fit.at)
 
 
+def _sum_of_all(experiment: Experiment, devices: tuple[str, ...]) -> int | None:
+    """Return the `sum_of` with which a secure sum that lacks one of the devices stays masked."""
+    request = experiment.request
+    return len(devices) if request.update_type == UpdateType.SUM else request.sum_of
+
+
 def _count_rows(fit: RoundContext) -> int:
     outcome = fit.changes.require(kinds.OUTCOME, fit.round.round_id)
     return RoundComplete.decode(outcome.payload.encode()).samples or 0
 
 
-def describe_alarms(rate: float) -> str:
-    """Explain why a detector that flags this share of its newest rows is not promoted."""
+def measure_alarms(check: RoundContext) -> float | None:
+    """Return the share of all devices' newest rows that is flagged; None if one is missing."""
+    tally = check.round.tally
+    return None if tally.updates < tally.invited else base_evaluation(check).get(ANOMALY_RATE)
+
+
+def find_excess_alarms(check: RoundContext, rate: float) -> str | None:
+    """Explain why a detector with this pooled rate of alarms is not promoted; None if it may be.
+
+    One device that flags all of its rows hardly shows in the pooled rate.
+    """
+    devices, where = check.round.tally.invited, ""
+    if check.round.policy.is_summed:  # Only the pooled rate is known.
+        is_excessive = rate > MAX_ANOMALY_RATE * max(1 / devices, _MAX_ALARMING_DEVICES)
+    else:
+        updates = ((name, participant.accepted) for name, participant in check.participants())
+        rates = {name: u.base_evaluation.get(ANOMALY_RATE, 0.0) for name, u in updates if u}
+        names = [name for name, own in rates.items() if own > MAX_ANOMALY_RATE]
+        is_excessive = rate > MAX_ANOMALY_RATE or len(names) >= _MAX_ALARMING_DEVICES * devices
+        where = f", and most of those on {abbreviate_names(names, 3)},"
+    if not is_excessive:
+        return None
     return (
-        f"it flags {rate:.0%} of the newest rows although it was trained on them; if they show a "
-        "fault, remove them with `roost data collect --drop-last`, and if they are the new normal, "
-        "collect more of them and train again"
+        f"it flags {rate:.0%} of the newest rows{where} although it was trained on them; if they "
+        "show a fault, remove them with `roost data collect --drop-last`, and if they are the new "
+        "normal, collect more of them and train again"
     )
 
 

@@ -32,7 +32,6 @@ from roost.coordinator.core.experiment.state import Comparing, Experiment, Table
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
-from roost.coordinator.core.round.reports import base_evaluation
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import (
     ModelAction,
@@ -94,7 +93,7 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
     is_test = evaluation_kind_of(round_.round_id) is EvaluationKind.TEST
     comparison = replace(
         comparison,
-        incumbent=promotion_scoring.select_incumbent(line, experiment.model_uri),
+        incumbent=promotion_scoring.select_incumbent(line, experiment),
         devices=promotion_scoring.select_devices(experiment, training),
     )
     progress = replace(experiment.promotion, sequence=line.promotion_sequence)
@@ -116,6 +115,11 @@ def _find_objection(
         return PromotionOutcome.UNSCORED, (
             f"it lacks the readings of {', '.join(forgotten)}, which it could report as anomalies; "
             "train it with all devices, or run `roost model promote` if they have left"
+        )
+    if promotion_scoring.has_other_scales(line, experiment):
+        return PromotionOutcome.UNSCORED, (
+            "its inputs have other scales than those of the version in production, so their losses "
+            "cannot be compared; train with the default settings, or run `roost model promote`"
         )
     return None
 
@@ -161,13 +165,12 @@ def _judge_alarms(
     if interrupted := _end_if_interrupted(experiment, check):
         return interrupted
     changes, at = check.changes, check.at
-    rate = base_evaluation(check).get(final_fit.ANOMALY_RATE) if is_ours else None
+    rate = final_fit.measure_alarms(check) if is_ours else None
     if rate is None:
         reason = f"its alarms were not counted; run `roost round show {check.round.round_id}`"
         return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
-    if rate > final_fit.MAX_ANOMALY_RATE:
-        reason = final_fit.describe_alarms(rate)
-        return _decide(changes, experiment, at, PromotionOutcome.MOSTLY_ALARMS, reason)
+    if excess := final_fit.find_excess_alarms(check, rate):
+        return _decide(changes, experiment, at, PromotionOutcome.MOSTLY_ALARMS, excess)
     return _request_promotion(changes, experiment, comparison, at, rate)
 
 

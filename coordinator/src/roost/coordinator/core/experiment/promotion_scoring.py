@@ -26,7 +26,7 @@ from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.majority_baseline import BASELINE, POSITIVE_SHARE, class_shares
-from roost.protocol.round.messages import ModelLine, ModelVersion, RoundStatus
+from roost.protocol.round.messages import ModelLine, ModelVersion, RefitPart, RoundStatus
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.objective import applicable_objective, metric_of
 from roost.protocol.round.planning.evaluation_rounds import (
@@ -95,18 +95,45 @@ def _extends_incumbent(line: ModelLine, topic: str, parent: int | None = None) -
     return any(is_extension_publish_id(v.publish_id) and parent in (None, v.parent) for v in newer)
 
 
-def select_incumbent(line: ModelLine, candidate: str) -> str | None:
+def select_incumbent(line: ModelLine, experiment: Experiment) -> str | None:
     """Return the topic of the version with which a candidate is compared, or None (SERIES-031).
 
-    A detector's loss depends on its scales, so the incumbent is scored in the candidate's.
+    A final fit's parent stands in for it only if the candidate has not seen that fit's rows, and
+    will get its own final fit. A detector's loss depends on its scales, so the incumbent is scored
+    in the candidate's.
     """
-    incumbent = find_incumbent(line)
-    rules = type_of_version(incumbent).extension
-    if incumbent and rules and rules.holds_moments:
-        for version in reversed(_lineage(line, candidate)):
+    lineage, incumbent = _lineage(line, experiment.model_uri), line.production
+    if RefitPart.FINAL_FIT in (experiment.request.refit or ()) and incumbent not in lineage:
+        incumbent = find_incumbent(line)
+    if incumbent and _holds_moments(incumbent):
+        for version in reversed(lineage):
             if version.parent == incumbent.version and is_extension_publish_id(version.publish_id):
                 incumbent = version
     return incumbent.topic if incumbent else None
+
+
+def has_other_scales(line: ModelLine, experiment: Experiment) -> bool:
+    """Return whether a detector is known to have other scales than its incumbent."""
+    if not _holds_moments(line.production):
+        return False
+    topics = (experiment.model_uri, select_incumbent(line, experiment) or "")
+    origins = {_find_scale_origin(line, topic) for topic in topics}
+    return len(origins) > 1 and None not in origins
+
+
+def _holds_moments(version: ModelVersion | None) -> bool:
+    rules = type_of_version(version).extension
+    return bool(rules and rules.holds_moments)
+
+
+def _find_scale_origin(line: ModelLine, topic: str) -> int | None:
+    """Return the ancestor that may have set a version's scales; None if it is no longer stored."""
+    origins = (
+        version.version
+        for version in _lineage(line, topic)
+        if version.version == 0 or is_extension_publish_id(version.publish_id)
+    )
+    return next(origins, None)
 
 
 def describe_untested_class(

@@ -314,6 +314,7 @@ def _extend(
     """Request the version that fits the replies to a survey, or else the devices' dictionary."""
     check = _check_of(experiment)
     assert check.base is not None
+    trainers = {name for name, was_used in experiment.diagnostics.contributed.items() if was_used}
     effect = ExtendModel(
         check.check_id,
         check.base.topic,
@@ -324,6 +325,7 @@ def _extend(
         version=check.base.version,
         dictionary=dictionary,
         rescales=_rescales(experiment),
+        has_all_devices=trainers.union(_list_devices(experiment)) <= {name for name, _ in replies},
     )
     return _step(experiment, replace(check, name="extending"), at, effect)
 

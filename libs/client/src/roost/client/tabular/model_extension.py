@@ -19,6 +19,7 @@ from roost.client.models import (
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import select_trainers
 from roost.client.requests.draft import Draft
+from roost.client.requests.readiness_rule import AMONG_FIELD
 from roost.client.requests.recipe import find_refit
 from roost.client.state.queries import experiment_states, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
@@ -83,11 +84,13 @@ def read_table_traits(version: ModelVersion, metadata: Mapping[str, Any]) -> Sur
 def list_table_holders(wire: BrokerConnection, mount: str, fields: Fields) -> list[Presence]:
     """Return the online devices that have a dataset, and that may train in a request."""
     online = {*online_proplets(wire, draining=False)} - {fields.get("test_on")}
+    names, has_labels = fields.get("participants"), (fields.get(AMONG_FIELD) or {}).get("labels")
+    if names or (has_labels and names is not None):  # A schedule's labels may match no device yet.
+        online &= {*names}
     return [
         presence
         for presence in list_retained(wire, PRESENCE, Presence)
         if presence.proplet_id in online and mount in presence.mounts
-        if not fields.get("participants") or presence.proplet_id in fields["participants"]
     ]
 
 
@@ -132,7 +135,13 @@ def survey_tables(draft: Draft, mount: str) -> None:
             name = model_name(unquantized_topic(draft.model)) if "/" in draft.model else draft.model
             tell_once(describe_unreported_categories(name))
         tables = (surveys[name] for name in sorted(surveys))
-        return plan_extension(schema, tables, is_scaled=rules.scales_inputs, rescales=rescales)
+        return plan_extension(
+            schema,
+            tables,
+            is_scaled=rules.scales_inputs,
+            rescales=rescales,
+            has_all_devices=len(surveys) == len(fitting),
+        )
 
     _extend_base(draft, mount, survey)
     base = select_base_version(draft)

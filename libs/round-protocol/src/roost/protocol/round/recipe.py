@@ -51,6 +51,8 @@ _DECAY_ROWS, _MAX_DECAY = 15, 0.02
 _MIN_SCHEDULED_DECAY: Final = 0.01
 """A schedule trains without end, so less decay overfits inputs that drift, which held-out rows of
 the same days cannot show."""
+_COMMON_SHARE: Final = 0.1
+"""The share of the rows outside the majority class from which that decay applies in full."""
 _ASSUMED_ROWS: Final = 2000
 _MIN_UNEXPLAINED: Final = 0.01
 _RECORD_ONLY: Final = 1e-6
@@ -123,7 +125,7 @@ def plan_round(parts: Collection[RecipePart], position: RoundPosition) -> Recipe
     wanted *= max(1, _FULL_ROUNDS / (position.rounds or _FULL_ROUNDS))
     steps = math.ceil(min(wanted, max(_MAX_STEPS, site_rows / _BATCH_SIZE)))
     rate = _round(peak_rate * _rate_factor(position))
-    decay = max(_DECAY_ROWS / effective_rows, _MIN_SCHEDULED_DECAY if position.is_scheduled else 0)
+    decay = max(_DECAY_ROWS / effective_rows, _least_decay(parts, position))
     hyperparams: dict[str, Any] = {
         "lr": rate,
         "batch_size": _BATCH_SIZE,
@@ -139,6 +141,18 @@ def plan_round(parts: Collection[RecipePart], position: RoundPosition) -> Recipe
         before = _previous_progress(position)
         hyperparams["scaffold"] = _round(min(1, rate * steps / before)) if before else _RECORD_ONLY
     return RecipeRound(hyperparams, steps)
+
+
+def _least_decay(parts: Collection[RecipePart], position: RoundPosition) -> float:
+    """Return the smallest weight decay of a round.
+
+    Decay also pulls the biases toward 0, which overstates a rare class and weakens its inputs. So
+    it falls with that class's share, and spares a schedule that uses SCAFFOLD for its mean risk.
+    """
+    if not position.is_scheduled or RecipePart.SCAFFOLD in parts:
+        return 0.0
+    metrics = with_baseline(position.previous.metrics if position.previous else {})
+    return _MIN_SCHEDULED_DECAY * min(1.0, (1 - metrics.get(BASELINE, 0.0)) / _COMMON_SHARE)
 
 
 def _estimate_rows(position: RoundPosition) -> tuple[float, float]:
