@@ -498,3 +498,20 @@ def test_a_label_that_is_much_faster_than_the_readings_gets_a_proposal(device):
 
     device.collect("'#' --label busy")
     assert device.receive(publish(feed, range(45))).count_wrong_labels("co2") == 0
+
+
+def test_labels_by_the_devices_clock_fit_a_sensor_in_its_factory_zone(device):
+    feed, factory = prompt_labels(feeds.DENVER), timezone(timedelta(hours=1))
+    device.collect("'#' --label busy")
+    device.receive(publish(feed, range(60), zone=factory))
+    assert (device.count_wrong_labels("co2"), device.problems) == (0, {})
+
+
+def test_fields_that_change_only_with_the_label_are_no_inputs(device):
+    def feed(now):
+        door = {"open": now.busy, "open_times": now.step // 2, "lux": 5 + 90 * now.busy}
+        yield from [("door", door)] * now.has_changed
+        yield "air", {"co2": now.co2}
+
+    device.collect("'#' --label open")
+    assert device.receive(publish(feed, range(70))).inputs == {"co2"}

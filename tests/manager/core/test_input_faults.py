@@ -237,3 +237,11 @@ def test_mostly_unusual_answers_are_a_problem_but_a_short_burst_is_not(site, cou
         report(site, "a", progress={"read": lines, "printed": lines, counter: unusual})
         run(site, 70)
         assert [text[: len(problem)] for text in site.listed] == [problem] * is_open
+
+
+def test_readings_that_wait_for_their_answers_do_not_hide_the_flags(site):
+    """STREAM-043."""
+    for read, printed, flagged in [(900, 900, 0), (1500, 950, 50), (1500, 1500, 600)]:
+        report(site, "a", progress={"read": read, "printed": printed, "flagged_lines": flagged})
+    run(site, 70)
+    assert [problem.code for problem in site.problems] == ["service_flagging"]

@@ -288,7 +288,11 @@ def _list_candidates(draft: Draft) -> list[str]:
 
 def _leave_out(draft: Draft, mount: str, names: Sequence[str], reasons: Mapping[str, str]) -> None:
     """Make the devices among `names` that have no reason against them the participants."""
-    fix = "Import its table again to match the model, or build a new model with another --model"
+    fix = (
+        "Import its table again to match the model, or build a new model with another --model. A "
+        "device that collects the dataset renames an input with "
+        f"`roost data collect --dataset {mount} --inputs NEW_NAME=OLD_NAME`"
+    )
     report_left_out(draft.context, mount, reasons, fix)
     fitting = [name for name in names if name not in reasons]
     draft.participants = fitting if draft.participants else select_trainers(fitting, draft.fields)

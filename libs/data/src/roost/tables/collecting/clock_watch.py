@@ -118,7 +118,8 @@ class ClockWatch:
         _, since, length = self.steady[topic]
         offset_s = stamp.offset_s + stamp.skew_s
         # A label may be late instead, but hardly by exactly the offset of the device's zone.
-        is_local = not stamp.zone and round_offset(offset_s) == offset_of(device_zone, stamp.at)
+        is_local = round_offset(offset_s) == offset_of(device_zone, stamp.at)
+        is_local &= not stamp.zone or device_zone != "UTC"
         return (
             stamp.zone is not None
             and (is_local or not stamp.is_label)

@@ -90,8 +90,10 @@ def join_label(
         )
         lags_s = _trace_labels(assumed, time, seen, messages).lags_s
         is_early = median(lags_s or [0.0]) < -_MAX_EARLY_S
-        # Without a sensor in local time, prompt labels in UTC are likelier than such a delay.
-        is_prompt = is_from_sensor or is_early or (zone == "UTC" and not declaration.zone)
+        # Prompt labels by the device's clock are likelier than a delay of exactly that offset. So
+        # are those in UTC, unless a sensor uses local time, which the labels may repeat.
+        is_usual = not declaration.zone if zone == "UTC" else zone == request.device_zone
+        is_prompt = is_from_sensor or is_early or is_usual
         declaration = add_zones(declaration, {label.topic: zone}) if is_prompt else assumed
     elif time:
         declaration = align_replay(declaration, live, columns[time][0], request.device_zone)

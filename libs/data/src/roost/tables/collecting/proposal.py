@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from roost.tables.collecting.feed_timing import (
@@ -164,6 +165,7 @@ def _choose_inputs(
             name = name_topic(field.topic) if field.path in VALUE_KEYS else field.path
             if field.topic != label.topic:
                 is_copy = leaf not in VALUE_KEYS and last_component(name).lower() == leaf
+                is_copy &= not leaf.isdecimal()  # A channel's number, as in input/0 and relay/0.
                 is_copy &= _is_numeric(topics, field) <= _is_numeric(topics, label)
                 is_event = field.path.endswith(f".{last_component(label.topic)}.{label.path}")
                 reasons[field] = "the label" if is_copy or is_event else reason
@@ -171,6 +173,8 @@ def _choose_inputs(
                 del reasons[field]
             elif has_others and not (reason or has_varied(topics[field.topic][field.path])):
                 reasons[field] = "a setting of the label's sensor"
+            elif has_others and not reason and _reports_only_changes(topics, label):
+                reasons[field] = "sent only when the label changes"
     return choose_inputs(
         topics,
         reasons,
@@ -178,6 +182,13 @@ def _choose_inputs(
         required=[request.forecast, *request.ranges],
         leave_out=request.leave_out,
     )
+
+
+def _reports_only_changes(topics: dict[str, Columns], label: Field) -> bool:
+    """Return whether nearly each message on a label's topic changes its state."""
+    changes = [a != b for a, b in pairwise(topics[label.topic][label.path])]
+    is_changing = bool(changes) and sum(changes) >= REGULAR_SHARE * len(changes)
+    return is_changing and not _is_numeric(topics, label)
 
 
 def _is_numeric(topics: dict[str, Columns], field: Field) -> bool:

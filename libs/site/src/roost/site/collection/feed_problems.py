@@ -66,6 +66,7 @@ def find_feed_problems(
             key = next((key for key in ("id", "time", "delay_s") if getattr(label, key)), "")
             change = f'replace "{key}" with' if key else "set"
             fix = (
+                "First check that the labels still arrive. "
                 f"If the label reports only changes, {change} {_HOLD} in the label in {file}. If "
                 'it reports only faults, set its "default". If it is late, raise its "wait_s"'
             )

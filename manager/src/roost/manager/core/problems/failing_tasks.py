@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.chassis.pending_changes import TypedChanges
 from roost.chassis.problems.records import Fault
-from roost.manager.core.states import ENDED, KNOWN_PROPLET
+from roost.manager.core.states import ENDED, KNOWN_PROPLET, KnownProplet
 from roost.manager.core.task.model import Task
 from roost.protocol.task.failure_remedies import describe_failure, suggest_remedy
 from roost.protocol.task.problem_codes import ProblemCode
@@ -35,7 +35,9 @@ def find_failing_programs(state: TypedChanges, at: float) -> Iterator[Fault]:
     for (image, device), history in runs.items():
         newest_first = sorted(history, key=lambda task: task.since, reverse=True)
         failed = list(takewhile(lambda task: task.status is TaskStatus.FAILED, newest_first))
-        if len(failed) >= MIN_FAILURES and state.get(KNOWN_PROPLET, device or "") is not None:
+        known = state.get(KNOWN_PROPLET, device or "")
+        failed = [task for task in failed if known and not _lacked_data(task, known)]
+        if len(failed) >= MIN_FAILURES:
             last = failed[0]
             cause = describe_failure(last.reason, last.message, last.stderr_tail)
             yield Fault(
@@ -47,6 +49,12 @@ def find_failing_programs(state: TypedChanges, at: float) -> Iterator[Fault]:
                 cause,
                 failed[-1].since,
             )
+
+
+def _lacked_data(task: Task, known: KnownProplet) -> bool:
+    """Return whether a task only asked for optional mounts, of which its device has none."""
+    mounts = task.request.mounts
+    return bool(mounts) and all(m.endswith("?") and m[:-1] not in known.card.mounts for m in mounts)
 
 
 def _counts(task: Task) -> bool:

@@ -89,6 +89,15 @@ class OutputRule:
         return self.fix.format(topic=f"{name} of {device}'s local broker" if is_local else name)
 
 
+def _count_flags(counts: LineCounts) -> tuple[int, int]:
+    """Return the number of answered readings, and of the flagged ones.
+
+    A program that prints only its alarms flags every line, so all that it has read count.
+    """
+    answers_most = counts.read < 2 * counts.printed
+    return counts.printed if counts.read and answers_most else counts.read, counts.flagged_lines
+
+
 ERRORS: Final = OutputRule(
     ProblemCode.SERVICE_ERRORS,
     "mostly answers with errors",
@@ -108,8 +117,7 @@ FLAGS: Final = OutputRule(
     "flags most of its readings",
     "Check the cause that its answers name on the topic {topic}. If those readings are normal "
     "now, retrain its model on them",
-    # A program that prints only its alarms flags every line, but few of its readings.
-    lambda counts: (max(counts.read, counts.printed) if counts.read else 0, counts.flagged_lines),
+    _count_flags,
     min_lines=MIN_UNUSUAL_LINES,
 )
 WARNINGS: Final = OutputRule(
