@@ -8,8 +8,10 @@ import json
 import re
 import signal
 import socket
+import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from zipfile import ZipFile
 
 import httpx
@@ -17,22 +19,24 @@ import pytest
 from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import MAX_BODY_BYTES, Session
 from roost.cli.owner_page.views import create_app
-from roost.client.errors import NoBroker
+from roost.client.errors import NoBroker, RoostError
 from roost.client.models import create_model
 from roost.modeling.onnx_export import export_model
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
-from roost.site.device import device_models
+from roost.site.device import device_models, project_decisions
 from roost.site.device.local_proplets import find_local_proplets
 from roost.site.state_dir import StateDir
 
 from tests.projects.conftest import device, index  # noqa: F401 - fixtures
 from tests.support.enrolled_devices import command
 from tests.support.package_index import write_files
+from tests.support.processes import Process
 from tests.support.waiting import DEADLINE_S
 
 PORT = 8123
 ORIGIN = f"http://127.0.0.1:{PORT}"
+SANDBOX_PROBLEM = "roost.site.device.allowed_programs.sandbox_unavailable_reason"
 SECTIONS = ("", "datasets", "projects", "history", "export")
 
 
@@ -260,6 +264,76 @@ def test_terms_are_described_for_each_program(owner, clinic, roost):
     assert "Epsilon 3 of 3 remains" in text_of(owner.get(""))
 
 
+def test_terms_name_what_bypasses_them_and_what_binds_a_link(owner, clinic, roost, monkeypatch):
+    folder = write_files(clinic.root / "device/data/cohort", {"1.csv": ""})
+    folder.with_name("alias").symlink_to(folder)
+    digest = clinic.send({"pyproject.toml": "tool.roost.network = true"})
+    roost("data", "allow", "--on", "clinic", "--dataset", "cohort", "--image", f"sha256:{digest}")
+    monkeypatch.setattr(SANDBOX_PROBLEM, lambda: None)
+    page = text_of(owner.get("datasets"))
+    assert "Because it has network access, it can send the data anywhere" in page
+    assert "the terms of cohort apply" in page
+    assert not re.search("any task can read it|no sandbox", page)
+    monkeypatch.setattr(SANDBOX_PROBLEM, lambda: "bubblewrap is not installed")
+    assert text_of(owner.get("datasets")).count("This device has no sandbox") == 2
+
+
+@pytest.mark.parametrize(("platform", "needs_consent"), [("linux", False), ("darwin", True)])
+def test_sandbox_checkbox_is_shown_only_if_it_decides(
+    owner, clinic, monkeypatch, platform, needs_consent
+):
+    digest = clinic.send({})
+    monkeypatch.setattr(SANDBOX_PROBLEM, lambda: "bubblewrap is not installed")
+    monkeypatch.setattr(project_decisions, "sys", SimpleNamespace(platform=platform))
+    review = text_of(owner.get("review", digest=digest))
+    assert "Bubblewrap is not installed" in review
+    assert ("I trust this code" in review) == needs_consent
+    assert owner.post("approve", owner.review(digest)).is_error == needs_consent
+    assert owner.post("approve", owner.review(digest) | {"no_sandbox": "yes"}).is_success
+
+
+def test_inherited_options_are_shown_and_bound_to_the_form(owner, clinic, roost):
+    """OWNER-015."""
+    first = clinic.send({})
+    roost("program", "approve", first)
+    update = clinic.send({"main.py": ""})
+    stale = owner.review(update)
+    options = ("--wrapper", "/bin/sh", "--index", "file:///wheels", "--python", sys.executable)
+    roost("program", "approve", first, *options)
+    assert "changed since the review" in text_of(owner.post("approve", stale))
+    review = text_of(owner.get("review", digest=update))
+    for text in ("file:///wheels", sys.executable, "can read this device's keys"):
+        assert text in review
+    stale = owner.review(update)
+    roost("program", "approve", clinic.send({"main.py": "print(3)"}))
+    assert "changed since the review" in text_of(owner.post("approve", stale))
+    renamed = owner.get("review", digest=clinic.send({"pyproject.toml": "project.name = 'other'"}))
+    assert "specify --wrapper" in text_of(renamed)
+    assert "/approve" not in renamed.text
+
+
+def test_review_on_the_page_does_not_change_what_the_command_approves(owner, clinic, roost):
+    """OWNER-015."""
+    reviewed = clinic.send({})
+    roost("program", "review")
+    owner.review(opened := clinic.send({"main.py": ""}))
+    assert roost("program", "approve").code == 0
+    assert (clinic.state(reviewed), clinic.state(opened)) == ("ready", "pending")
+
+
+def test_datasets_without_a_folder_can_be_removed(owner, clinic):
+    """OWNER-024."""
+    declaration = json.dumps({"topic": "plant/pump", "leave_out": ["badge"]})
+    files = {".cohort.removing/a/item/1.csv": "", "pump.sidecar.json": declaration}
+    write_files(clinic.root / "device/data", files)
+    assert "repeat --leave-out badge" in text_of(owner.get("removal", dataset="pump"))
+    names = re.findall(r"removal\?dataset=(\w+)", owner.get("datasets").text)
+    assert names == ["pump", "cohort"]
+    for name in names:
+        assert owner.post("remove", {"dataset": name}).is_success
+    assert "This device has no datasets" in text_of(owner.get("datasets"))
+
+
 def test_removal_lists_what_goes_before_it_deletes(owner, clinic):
     folder = write_files(clinic.root / "device/data/cohort", {"1.csv": ""})
     assert str(folder) in text_of(owner.get("removal", dataset="cohort"))
@@ -277,6 +351,12 @@ def test_models_page_reports_an_unreachable_server(owner, monkeypatch):
 
     monkeypatch.setattr(device_models, "list_models", fail)
     assert re.search("server cannot be reached.*No route", text_of(owner.get("models")))
+
+    def ignore(*_args):
+        raise RoostError("clinic does not respond")
+
+    monkeypatch.setattr(device_models, "list_models", ignore)
+    assert "The models cannot be listed. Clinic does not" in text_of(owner.get("models"))
 
 
 def test_models_are_offered_in_the_formats_of_their_type(owner, monkeypatch, tmp_path):
@@ -356,3 +436,32 @@ def test_command_serves_on_loopback_until_ctrl_c_and_leaves_no_secret(enrolled, 
     assert [json.loads(line)["note"][:19] for line in log.splitlines()] == ["The page was opened"]
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection((link.host, link.port))
+
+
+BLOCKED_PAGE = """
+import sys, threading
+from roost.cli import app
+from roost.cli.owner_page import views
+
+views.read_device_status = lambda _: print("waiting", flush=True) or threading.Event().wait()
+sys.exit(app.main(sys.argv[1:]))
+"""
+
+
+@pytest.mark.system
+@pytest.mark.skipif(sys.platform == "win32", reason="sends SIGINT")
+def test_ctrl_c_ends_the_command_while_a_view_waits(enrolled):
+    words = [sys.executable, "-c", BLOCKED_PAGE, "device", "page", "--dir", enrolled, "--json"]
+    with Process(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            link = httpx.URL(json.loads(process.stdout.readline())["url"])
+            cookie = httpx.get(link, trust_env=False).headers["set-cookie"].partition(";")[0]
+            headers = f"Host: {link.host}:{link.port}\r\nCookie: {cookie}\r\n"
+            with socket.create_connection((link.host, link.port)) as browser:
+                browser.sendall(f"GET {link.path} HTTP/1.1\r\n{headers}\r\n".encode())
+                assert process.stdout.readline() == "waiting\n"
+                process.send_signal(signal.SIGINT)
+                _, log = process.communicate(timeout=DEADLINE_S)
+        finally:
+            process.kill()
+    assert (process.returncode, len(log.splitlines())) == (0, 1), log

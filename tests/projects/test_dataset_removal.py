@@ -2,14 +2,17 @@
 
 import json
 import os
+import random
 from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
+from roost.chassis.mqtt.session import Session
 from roost.client_wasm import guest_digest
 from roost.proplet.adapters.checkpoints import open_checkpoint
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.adapters.data.readers import DatasetReaders
+from roost.proplet.adapters.streams.local_broker_file import read_declaration
 from roost.proplet.adapters.task_folders import TaskFolders
 from roost.proplet.errors import DataRefusedError
 from roost.proplet.guest import Stopper
@@ -17,10 +20,12 @@ from roost.proplet.guest.derived_cache import DerivedCache
 from roost.proplet.guest.persistent_storage import PersistentStorage
 from roost.proplet.runtimes.program.layers import LayerStore
 from roost.proplet.runtimes.program.workspace import program_home
+from roost.site.collection.declaration import CollectionDeclaration
 from roost.site.device import dataset_removal
 
 from tests.proplet.programs import run_request
 from tests.support.package_index import write_files
+from tests.support.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.system
 REMOVE = ("data", "remove", "cohort", "--yes")
@@ -168,3 +173,61 @@ def test_withheld_columns_stay_withheld_in_a_new_import(roost, device):
     assert roost(*load).code == 0
     stored = b"".join(f.read_bytes() for f in (device.root / "device/data/cohort").iterdir())
     assert (b"age" in stored, b"salary" in stored) == (True, False)
+    assert roost(*REMOVE).code == 0
+    actions = [entry["action"] for entry in roost("data", "history", "--json").json]
+    assert actions == ["began to remove", "removed", "added", "began to remove", "removed"]
+
+
+def test_history_shows_that_a_removed_dataset_is_back(roost, root):
+    """OWNER-025."""
+    assert roost(*REMOVE).code == 0
+    write_files(root / "data/cohort", {"1.csv": ""})
+    for _ in range(2):
+        actions = [entry["action"] for entry in roost("data", "history", "--json").json]
+        assert actions[-2:] == ["removed", "added"]
+
+
+@pytest.mark.parametrize("kind", ["series", "dictionary", "dictionary, then none"])
+def test_roles_of_other_kinds_of_import_stay(roost, device, kind):
+    """OWNER-020."""
+    rows = "".join(f"{n * 5 % 13},{n * 7 % 11},{n % 7},{n % 2}\n" for n in range(60))
+    fields = [{"name": name, "type": "number"} for name in ("salary", "age", "weight", "ill")]
+    files = {"t.csv": f"salary,age,kg,ill\n{rows}", "d.json": json.dumps({"fields": fields})}
+    folder, data = write_files(device.root / "in", files), device.root / "device/data"
+    load = ("data", "import", folder / "t.csv", "--dataset", "cohort", "--on", "clinic")
+    options, roles = ("--window", 4, "--time-column", "none"), ("--leave-out", "salary")
+    if kind != "series":
+        load += ("--label", "ill")
+        options = ("--dictionary", folder / "d.json", "--rename", "kg=weight", "--yes")
+        roles += ("--analysis-only", "weight")
+    first = roost(*load, *options, *roles)
+    assert first.code == 0, first.err
+    assert roost(*REMOVE).code == 0
+    second = roost(*load, *(() if "none" in kind else options))
+    assert second.code == 0, second.err
+    stored = b"".join(file.read_bytes() for file in (data / "cohort").iterdir())
+    assert (b'"age"' in stored, b"salary" in stored) == (True, False)
+    analyzed = json.loads((data / "cohort.mapping.json").read_text())["options"].get(
+        "analysis_only"
+    )
+    assert analyzed == {"series": None, "dictionary": ["weight"]}.get(kind, ["kg"])
+
+
+def test_removal_ends_the_collectors_session(roost, device, broker):
+    """OWNER-021."""
+    collection, data = CollectionDeclaration(topic="plant/pump"), device.root / "device/data"
+    write_files(data, {"cohort.sidecar.json": collection.to_file()})
+    url = f"mqtt://127.0.0.1:{broker.port}"
+    assert roost("data", "local-broker", url, "--read", "plant/#", "--on", "clinic").code == 0
+    settings = read_declaration(data / "local-broker.toml").settings
+
+    def resumes() -> bool:
+        session = Session(settings, collection.client_id, rng=random.SystemRandom())
+        session.start()
+        try:
+            assert session.wait_connected(DEADLINE_S)
+            return session.is_resumed
+        finally:
+            session.stop()
+
+    assert [resumes(), resumes(), roost(*REMOVE).code, resumes()] == [False, True, 0, False]

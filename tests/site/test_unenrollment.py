@@ -77,3 +77,25 @@ def test_leave_saves_the_history_of_decisions(board: DeviceFolder) -> None:
     assert app.main(["device", "leave", "--yes", *at]) == 0
     (record,) = board.root.parent.glob("*-history-*.csv")
     assert "vote 17" in record.read_text("utf-8")
+
+
+def test_leave_succeeds_if_the_history_is_unreadable(board: DeviceFolder, capsys) -> None:
+    (board.root / "data/.decisions.jsonl").mkdir(parents=True)
+    assert app.main(["device", "leave", "--yes", "--dir", str(board.root)]) == 0
+    assert "history of your decisions is not saved" in capsys.readouterr().err
+
+
+def test_leave_saves_the_history_once_the_disk_has_room(board: DeviceFolder, monkeypatch) -> None:
+    """The home folder is no alternative here, because it is deleted."""
+
+    def write(file, content, **_options) -> None:
+        if board.root.exists() and file.parent != board.root:
+            raise OSError(28, "No space left on device")
+        file.write_bytes(content)
+
+    at = ["--dir", str(board.root)]
+    assert app.main(["stats", "allow", "--dataset", "cohort", *at]) == 0
+    monkeypatch.setenv("HOME", str(board.root))
+    monkeypatch.setattr("roost.cli.commands.devices.proplet_leave.write_atomic", write)
+    assert app.main(["device", "leave", "--yes", *at]) == 0
+    assert len([*board.root.parent.glob("*-history-*.csv")]) == 1

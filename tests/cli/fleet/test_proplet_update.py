@@ -14,7 +14,12 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.release import platform_build_key
 from roost.protocol.task.topics import PRESENCE
 from roost.site.broker import BrokerLaunchPlan
-from roost.site.fleet.release_builder import DEVICE_DEPENDENCIES, _pack, build_release
+from roost.site.fleet.release_builder import (
+    ALERT_DEPENDENCY,
+    DEVICE_DEPENDENCIES,
+    _pack,
+    build_release,
+)
 
 from tests.support.cli import Roost
 from tests.support.uv import find_uv
@@ -28,6 +33,7 @@ def test_release_dependencies_match_the_board_distribution() -> None:
     said = tomllib.loads((ROOT / "deploy/board/pyproject.toml").read_text())
     wanted = {re.split("[<>=]", each)[0] for each in said["project"]["dependencies"]}
     assert set(DEVICE_DEPENDENCIES) == wanted
+    assert ALERT_DEPENDENCY in said["project"]["optional-dependencies"]["owner"]
 
 
 @pytest.mark.slow
@@ -38,6 +44,7 @@ def test_release_build_is_reproducible(tmp_path: Path, monkeypatch: pytest.Monke
     first, again = (build_release(tmp_path / name, [KIND]) for name in ("first", "again"))
     assert first == again
     assert re.fullmatch(rf"{re.escape(roost_version())}[.+][0-9a-f]{{8}}", first.release)
+    assert "apprise" in {package.name for package in first.builds[KIND]}
     mine = first.builds[KIND][-1]
     with zipfile.ZipFile(tmp_path / "first" / mine.sha256) as archive:
         assert {"roost/proplet/__main__.py", "roost/updater/launch.py"} <= set(archive.namelist())

@@ -195,7 +195,8 @@ def withdraw_and_export(page: Page) -> None:
     page.expect("Sent ", "sent")
     record = read_rows(page.download("Export as CSV", "north-history-*.csv"))
     steps = [(row["kind"], row["action"]) for row in record]
-    decisions = [("project", "approved"), ("project", "withdrawn"), ("dataset", "removed")]
+    decisions = [("project", "approved"), ("project", "withdrawn")]
+    decisions += [("dataset", "began to remove"), ("dataset", "removed")]
     assert [step for step in steps if step[0] != "sent"] == decisions
     assert ("sent", "sent") in steps[steps.index(decisions[0]) : steps.index(decisions[1])]
     assert all(datetime.fromisoformat(row["time"]).tzinfo for row in record)
@@ -263,8 +264,10 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
         site.close()
         check_without_server(page, owner)
 
-        page.browser.open(f"{chat}inbox")
-        assert not re.search("cookie|referer: .*code=", "".join(messages), re.IGNORECASE)
+        # Unlike an address that is typed, this navigation could send a Referer.
+        page.browser.run(f"location.assign('{chat}inbox')")
+        wait_until(lambda: "Sec-Fetch-Mode: navigate" in "".join(messages), "the browser arrives")
+        assert not re.search("cookie:|referer:", "".join(messages), re.IGNORECASE)
         page.browser.devtools("Network.clearBrowserCookies")
         page.browser.open(link)
         page.expect("The link works once", "locked")

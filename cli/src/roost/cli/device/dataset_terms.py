@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from roost.chassis.transfer.blobs import file_sha256
@@ -14,7 +15,11 @@ from roost.client_wasm import (
     released_stats_guests,
     stats_guest_digest,
 )
+from roost.proplet.adapters.data.mounts import find_binding_mounts
 from roost.proplet.core.data_grants import ANY, DataAccessGrant, privacy_budgets_by_mount
+from roost.site.device.allowed_programs import describe_missing_sandbox
+from roost.site.device.project_approvals import Version
+from roost.site.device.project_decisions import describe_bypass
 from roost.wire.quantities import format_count
 
 _EARLIER: Final = " of an earlier release"
@@ -23,6 +28,11 @@ _NO_TERMS: Final = (
     "this dataset has no terms, so any task can read it and send its content to the server. Set "
     "terms with `roost data allow` or `roost stats allow`"
 )
+_NO_SANDBOX: Final = (
+    "this device has no sandbox, so any project or program that you allow can read this dataset "
+    "and send it anywhere, whatever its terms are"
+)
+_UNKNOWN_BYPASS: Final = "if it has network access or runs without a sandbox"
 
 
 @dataclass(frozen=True)
@@ -49,7 +59,11 @@ class DatasetTerms:
 
 
 def describe_terms(
-    grants: Sequence[DataAccessGrant], dataset: str, proplet: str, projects: Mapping[str, str]
+    grants: Sequence[DataAccessGrant],
+    dataset: str,
+    proplet: str,
+    projects: Sequence[Version],
+    mounts: Mapping[str, Path],
 ) -> DatasetTerms:
     """Describe a dataset's terms.
 
@@ -57,14 +71,27 @@ def describe_terms(
         grants: All entries of the device's policy.
         dataset: The dataset's name.
         proplet: The device's name.
-        projects: The names of the device's projects, by digest.
+        projects: The device's projects.
+        mounts: The resolved folders of the device's datasets.
     """
     entries = [grant for grant in grants if grant.mount == dataset]
+    others = find_binding_mounts(dataset, (grant.mount for grant in grants), mounts)
+    shared = [f"it shares files with {other}, so the terms of {other} apply" for other in others]
+    unsandboxed = [_NO_SANDBOX] if describe_missing_sandbox() else []
     if not entries:
-        return DatasetTerms(None, (), (_NO_TERMS,))
-    names, readers = _name_programs(projects), list[ReaderTerms]()
+        warnings = unsandboxed if shared else [_NO_TERMS]
+        return DatasetTerms("; ".join(shared) or None, (), tuple(warnings))
+    built_in, readers = _name_built_in_guests(), list[ReaderTerms]()
+    names = {**{v.digest: f"the project {v}" for v in projects}, **built_in, ANY: "any program"}
+    bypasses: dict[str, str | None] = dict.fromkeys(built_in)
+    for version in projects:
+        cause = "this device has no sandbox" if unsandboxed else describe_bypass(version)
+        bypasses[version.digest] = cause and f"because {cause}"
     for image in (image for entry in entries for image in sorted(entry.images)):
-        rules = _describe_rules([entry for entry in entries if entry.admits(image)])
+        rules = list(_describe_rules([entry for entry in entries if entry.admits(image)]))
+        if bypass := bypasses.get(image, _UNKNOWN_BYPASS):
+            limit_of_rules = "The following rules bind only what it passes to Roost"
+            rules.insert(0, f"{bypass}, it can send the data anywhere. {limit_of_rules}")
         name = names.get(image, f"the program {words.format_image(image)}")
         readers.append(ReaderTerms(name, tuple(dict.fromkeys(rules))))
     # An earlier release is not listed separately if the current one has the same rules.
@@ -72,22 +99,20 @@ def describe_terms(
     summary = f"{'only the following programs' if readers else 'no program'} may read it"
     if readers and (limit := privacy_budgets_by_mount(entries).get(dataset)):
         summary += f", {words.describe_budget(limit)}"
-    gaps = filter(None, _find_gaps(entries, dataset, proplet))
+    gaps = filter(None, (*unsandboxed, *_find_gaps(entries, dataset, proplet)))
     return DatasetTerms(
-        summary,
+        "; ".join((*(f"{text} too" for text in shared), summary)),
         tuple(terms for terms in dict.fromkeys(readers) if terms not in covered),
         tuple(_DIGEST.sub(lambda found: names.get(found[1], found[0]), gap) for gap in gaps),
     )
 
 
-def _name_programs(projects: Mapping[str, str]) -> dict[str, str]:
+def _name_built_in_guests() -> dict[str, str]:
     return {
-        **{digest: f"the project {name}" for digest, name in projects.items()},
         **dict.fromkeys(map(file_sha256, released_guests()), f"built-in training{_EARLIER}"),
         **dict.fromkeys(released_stats_guests(), f"built-in statistics{_EARLIER}"),
         guest_digest(): "built-in training",
         stats_guest_digest(): "built-in statistics",
-        ANY: "any program",
     }
 
 

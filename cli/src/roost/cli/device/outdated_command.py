@@ -23,5 +23,6 @@ def outdated_command_note(state: StateDir, version: str) -> str | None:
     command = shlex.quote(str(store.python(release).with_name("roost")))
     return (
         f"this command is Roost {version}, but this device's proplet runs {release}: "
-        f"install that version with pip, or run {command}"
+        f"install that version with pip, or run {command}, which cannot serve the owner's page or "
+        "export models"
     )

@@ -1,7 +1,9 @@
 """The routes of the owner's page. Each calls the same functions as the corresponding command."""
 
+import asyncio
 import threading
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
 from contextlib import ExitStack
 from datetime import datetime
 from http import HTTPStatus
@@ -14,18 +16,17 @@ from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import AccessGuard, Session
 from roost.cli.owner_page.rendering import render, render_message
 from roost.cli.owner_page.review_layout import ReviewLayout
-from roost.client.errors import NotFound, RoostError
+from roost.client.errors import NoBroker, NotFound, RoostError, WaitTimeoutError
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.protocol.task.projects import ProjectState
 from roost.site.device import dataset_removal, device_models, owner_record, project_decisions
-from roost.site.device.allowed_programs import describe_missing_sandbox, read_programs
+from roost.site.device.allowed_programs import read_programs
 from roost.site.device.device_status import describe_use, folder_option, read_device_status
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
 from starlette.applications import Starlette
 from starlette.background import BackgroundTask
-from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
 from starlette.responses import FileResponse, RedirectResponse, Response
 from starlette.routing import Route
@@ -65,6 +66,21 @@ def create_app(device: LocalProplet, session: Session) -> ASGIApp:
     return AccessGuard(Starlette(routes=routes, exception_handlers=handlers), session)
 
 
+async def _run_in_daemon_thread(view: Callable[[Fields], Response], fields: Fields) -> Response:
+    """Run a view in a thread that, unlike those of a pool, does not delay the process's exit."""
+    result = Future[Response]()
+    result.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            result.set_result(view(fields))
+        except Exception as error:  # noqa: BLE001 - the caller raises it
+            result.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return await asyncio.wrap_future(result)
+
+
 class _OwnerPage:
     """The views and actions for one device. They block, so they run in worker threads."""
 
@@ -97,7 +113,7 @@ class _OwnerPage:
         async def endpoint(request: Request) -> Response:
             encoded = request.scope["query_string"] if method == "GET" else await request.body()
             fields = dict(parse_qsl(encoded.decode(errors="replace")))
-            return await run_in_threadpool(respond, fields)
+            return await _run_in_daemon_thread(respond, fields)
 
         return Route(f"{self._root}/{path}", endpoint, methods=[method])
 
@@ -110,14 +126,18 @@ class _OwnerPage:
         """Show each dataset with its terms, and the terms of datasets that are absent."""
         device = self._device
         grants, present = read_rules(device.rules), find_mounts(device.data)
-        projects = {version.digest: str(version) for version in self._projects.versions()}
+        unlisted, versions = (
+            dataset_removal.find_unlisted_datasets(device),
+            self._projects.versions(),
+        )
         datasets = [
             {
                 "name": name,
                 "description": describe_folder(device.data / name) if name in present else None,
-                "terms": describe_terms(grants, name, device.name, projects),
+                "remainder": unlisted.get(name),
+                "terms": describe_terms(grants, name, device.name, versions, present),
             }
-            for name in dict.fromkeys((*present, *(grant.mount for grant in grants)))
+            for name in dict.fromkeys((*present, *unlisted, *(grant.mount for grant in grants)))
         ]
         return self._render("datasets", datasets=datasets)
 
@@ -151,19 +171,19 @@ class _OwnerPage:
             review=review,
             version=version,
             layout=ReviewLayout.of(review.lines),
-            baseline=version.find_last_approved(),
+            baseline=review.baseline,
             is_full=is_full,
-            warnings=list(project_decisions.describe_data_policy(version)),
+            warnings=[*project_decisions.describe_data_policy(version), *review.warnings],
             missing_datasets=project_decisions.find_missing_datasets(version),
-            missing_sandbox=describe_missing_sandbox(),
         )
 
     def approve(self, fields: Fields) -> Response:
-        """Approve the digest and the plan that the form's review showed."""
+        """Approve the digest, the plan and the options that the form's review showed."""
         version = project_decisions.approve_reviewed(
             self._projects,
             fields.get("digest", ""),
             fields.get("plan", ""),
+            fields.get("inherited", ""),
             note=fields.get("note"),
             no_sandbox="no_sandbox" in fields,
             same_data_policy="same_data_policy" in fields,
@@ -182,11 +202,12 @@ class _OwnerPage:
         return self._redirect("projects", f"{verb} {version}. It may not run on this device.")
 
     def show_models(self, _fields: Fields) -> Response:
-        """List the server's models, or report that the server is unreachable."""
+        """List the server's models, or report why that fails."""
         try:
             index = device_models.list_models(self._device, _MODELS_TIMEOUT_S)
         except RoostError as error:
-            return self._render("models", models={}, failure=str(error))
+            is_offline = isinstance(error, NoBroker | WaitTimeoutError)
+            return self._render("models", models={}, failure=str(error), is_offline=is_offline)
         return self._render(
             "models",
             models=model_files.select_trained_models(index),

@@ -14,7 +14,8 @@ def explain_missing_package(name: str | None) -> str | None:
         return None
     for_owners = (
         "For models and the owner's page, run `pip install \"roost-board[owner] @ "
-        'git+URL#subdirectory=deploy/board"`. For a server, install'
+        'git+URL#subdirectory=deploy/board"`, and use the `roost` command that pip installs. '
+        "For a server, install"
         if name in _OWNER_EXTRA
         else "Install it, or install"
     )

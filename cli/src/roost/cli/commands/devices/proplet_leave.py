@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from importlib.metadata import distributions
 from pathlib import Path
 
@@ -40,8 +41,8 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
         click.confirm(
             f"Remove {' and '.join(to_remove)}, including this device's data?", abort=True, err=True
         )
-    if (record := _save_history(device.root)) is not None:
-        call.out.note(f"saved the history of your decisions in {record}")
+    record = _export_history(call, device.root)
+    is_saved = not record or _save_history(call, record, device.root, to_remove)
     _remove_service(call)
     settings = device.read_settings()
     name = settings["ROOST_PROPLET_ID"]
@@ -50,6 +51,9 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
     except (RoostError, OSError) as error:
         call.out.note(f"cannot notify the site ({error}); run `roost device remove {name}` there")
     shutil.rmtree(device.root)
+    if not (is_saved or _save_history(call, record, device.root, to_remove)):  # Space is free now.
+        text = record.decode("utf-8-sig")
+        call.out.note(f"warning: cannot save the history of your decisions; copy it now:\n{text}")
     call.out.result(
         {"proplet": name, "removed": to_remove}, f"{name} has left; removed: {', '.join(to_remove)}"
     )
@@ -65,20 +69,29 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
     shutil.rmtree(environment, ignore_errors=True)
 
 
-def _save_history(folder: Path) -> Path | None:
-    """Export a device's record beside its folder. Return the file; None if the record is empty."""
+def _export_history(call: CommandContext, folder: Path) -> bytes:
+    """Return a device's record as CSV. It is empty if there is no record, or it is unreadable."""
     from roost.site.device import local_proplets, owner_record  # noqa: PLC0415 - slow
 
-    device = local_proplets.require_enrolled_device(folder)
-    if not (entries := owner_record.read_record(device)):
-        return None
-    file = folder.with_name(f"{folder.name}-history-{time.strftime('%Y%m%d-%H%M%S')}.csv")
     try:
-        write_atomic(file, owner_record.export_record(entries, "csv"), mode=0o600)
-    except OSError:  # Only the folder itself may be writable.
-        file = Path.home() / file.name
-        write_atomic(file, owner_record.export_record(entries, "csv"), mode=0o600)
-    return file
+        entries = owner_record.read_record(local_proplets.require_enrolled_device(folder))
+    except (RoostError, OSError) as error:
+        call.out.note(f"warning: the history of your decisions is not saved: {error}")
+        return b""
+    return owner_record.export_record(entries, "csv") if entries else b""
+
+
+def _save_history(call: CommandContext, record: bytes, folder: Path, removed: list[str]) -> bool:
+    """Try to save a record beside a device's folder, or else at home, but in no removed folder."""
+    name = f"{folder.name}-history-{time.strftime('%Y%m%d-%H%M%S')}.csv"
+    for place in (folder.parent, Path("~")):
+        with suppress(OSError, RuntimeError):  # A user may have no home folder.
+            file = place.expanduser() / name
+            if not any(file.resolve().is_relative_to(Path(gone).resolve()) for gone in removed):
+                write_atomic(file, record, mode=0o600)
+                call.out.note(f"saved the history of your decisions in {file}")
+                return True
+    return False
 
 
 def _dedicated_venv() -> Path | None:

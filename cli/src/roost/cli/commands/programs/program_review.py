@@ -119,7 +119,7 @@ def review(
     if not versions:
         raise UsageError(f"unknown project {project!r}; `roost program list` shows all projects")
     version = (pending or versions)[-1]
-    lines = list(project_decisions.describe_review(version, full=full))
+    lines = list[str]()
     summary = {"project": version.record.name, "digest": f"sha256:{version.digest}"}
     proposals, missing, has_failed = dict[DeviceProjects, Proposal | None](), set[str](), False
     copies = [copy for copy in versions if copy.digest == version.digest]
@@ -132,6 +132,7 @@ def review(
             missing.update(proposal.missing_wheels if proposal else ())
             has_failed |= bool(proposal and proposal.failure)
             proposals[copy.device] = proposal
+    lines[:0] = project_decisions.describe_review(version, full=full)  # With the planned options.
     packages = {d.proplet.name: p.plan.requirements for d, p in proposals.items() if p and p.plan}
     call.out.result({**summary, "review": lines, "packages": packages}, "\n".join(lines))
     for copy in copies:

@@ -95,6 +95,11 @@ def import_with_dictionary(
             analysis_only=options.analysis_only | used.analysis_only.intersection(names),
         )
         form, mapper, converted = convert_export(source, dictionary, stored, answers, staging)
+        if not stored.reference:  # Its roles name the file's columns, not the dictionary's.
+            columns = mapper.mapping.columns.items()
+            renamed = {name for name, rules in columns if rules.source in used.analysis_only}
+            analyzed = source.options.analysis_only | (renamed - {source.options.label})
+            source.options = replace(source.options, analysis_only=analyzed)
         lines = _review_eligibility(mapper.report, dictionary, previous, source.account(form))
         declared, reading = declared_format(converted, mapper, source.options)
         label_type = _declared_prediction_type(dictionary, reading.label)

@@ -25,7 +25,7 @@ from roost.tables.inference.reader import (
 )
 from roost.tables.inference.table_source import TableInput
 from roost.tables.mappings.changes import change_notes, find_conflicts, inherited_notes
-from roost.tables.mappings.stored_mapping import TableMapping, load_for_import, mapping_file
+from roost.tables.mappings.stored_mapping import load_for_import, mapping_file
 from roost.tables.mappings.stored_options import (
     is_same_table,
     match_headings,
@@ -108,7 +108,7 @@ def import_table(
     answers = answers or ReadOptions()
     given = replace(answers, label=label or "", id=id or answers.id)
     stored, previous = load_for_import(folder, reset=reset_mapping)
-    applicable = _without_dictionary(stored)
+    applicable = stored.without_dictionary()
     with open_with_mapping(path, applicable, given) as source, staging_directory(folder) as staging:
         names = detect_layout(source.path, source.options).names
         options = normalize_options(match_headings(source.options, names))
@@ -155,16 +155,6 @@ def _keep_none(options: ReadOptions, new_columns: set[str]) -> ReadOptions:
     """Read `none` as a category in the new columns, unless the owner declares it missing."""
     names = (n for n in new_columns if NONE not in map(str.lower, options.missing_markers(n)))
     return replace(options, keep_none=frozenset(names) - {"", options.id})
-
-
-def _without_dictionary(stored: TableMapping) -> TableMapping:
-    """Return the part of a mapping that applies to an import without its dictionary."""
-    if not stored.reference:
-        return stored
-    sources = {name: rules.source for name, rules in stored.columns.items()}
-    analyzed = [sources.get(name, name) for name in stored.options.get("analysis_only") or ()]
-    roles = {"analysis_only": analyzed, "leave_out": stored.left_out}
-    return TableMapping(id=sources.get(stored.id, ""), options=roles)
 
 
 def prediction_type(table: StoredTable) -> PredictionType | None:

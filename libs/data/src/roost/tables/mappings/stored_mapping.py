@@ -120,6 +120,15 @@ class TableMapping:
         """Whether the owner has changed an option or a type since the last import."""
         return self.checksum not in ("", self._digest())
 
+    def without_dictionary(self) -> "TableMapping":
+        """Return the part of this mapping that applies to an import without its dictionary."""
+        if not self.reference:
+            return self
+        sources = {name: rules.source for name, rules in self.columns.items()}
+        analyzed = [sources.get(name, name) for name in self.options.get("analysis_only") or ()]
+        roles = {"analysis_only": analyzed, "leave_out": self.left_out}
+        return TableMapping(id=sources.get(self.id, ""), options=roles)
+
     def _digest(self) -> str:
         text = json.dumps([self.options, self.types], sort_keys=True)
         return sha256(text.encode()).hexdigest()[:12]

@@ -39,6 +39,11 @@ class CollectionDeclaration(BaseModel):
     window: int | None = Field(default=None, gt=0)
     inputs: tuple[str, ...] = ()
 
+    @property
+    def client_id(self) -> str:
+        """The collector's client id at the local broker."""
+        return f"roost-{self.session}"
+
     def to_request(self, publish: str = "") -> ProposalRequest:
         """Return the options for a proposal that passes its samples to the topic `publish`."""
         names = {

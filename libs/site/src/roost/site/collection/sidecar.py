@@ -97,7 +97,7 @@ class CollectionSidecar:
         try:
             if (broker := read_declaration(broker_file)) is None:
                 return None
-            client_id, rng = f"roost-{self._declared.session}", random.SystemRandom()
+            client_id, rng = self._declared.client_id, random.SystemRandom()
             session = Session(
                 broker.settings,
                 client_id,

@@ -7,6 +7,8 @@ and a repeated removal finds whatever an interrupted one has left.
 import errno
 import json
 import os
+import re
+import shlex
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
@@ -20,12 +22,15 @@ from roost.chassis.files import sync
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.adapters.data.mounts import find_mounts
+from roost.proplet.adapters.data.rules_file import LOCAL_BROKER_FILE_NAME
 from roost.proplet.adapters.input_faults import faults_file
 from roost.proplet.adapters.owner_requests import OwnerRequest
-from roost.proplet.adapters.sidecars import sidecar_log
+from roost.proplet.adapters.sidecars import SIDECAR_SUFFIX, sidecar_log
 from roost.proplet.guest.untrusted_dirs import remove_tree
-from roost.site.collection.declaration import CollectionFiles
+from roost.site.collection.broker_session import end_session
+from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
 from roost.site.device.dataset_files import RemovalItem, find_derived_files
+from roost.site.device.dataset_returns import REMOVED, store_returned_datasets
 from roost.site.device.decision_history import noting, record_event
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.local_proplets import LocalProplet
@@ -40,6 +45,7 @@ from roost.tables.mappings.stored_mapping import TableMapping, mapping_file
 
 _STOP_TIMEOUT_S: Final = 60.0
 _POLL_S: Final = 0.05
+_INTERRUPTED: Final = "its removal was interrupted; remove it again to delete the rest"
 _SOURCE: Final = "source"
 """The file in which a removal stores the dataset's resolved folder, for finding its caches."""
 
@@ -57,6 +63,24 @@ class Removal:
     dataset: str
     items: tuple[RemovalItem, ...]
     kept: tuple[str, ...]
+
+
+def find_unlisted_datasets(proplet: LocalProplet) -> dict[str, str]:
+    """Return a description of each removable dataset that has no folder or is partly removed."""
+    forms = {
+        rf"([^.].*){re.escape(SIDECAR_SUFFIX)}|\.([^.].*)\.collection": (
+            "a collection without rows"
+        ),
+        r"\.([^.].*)\.removing": _INTERRUPTED,
+    }
+    files = sorted(path.name for path in proplet.data.glob("*"))
+    present, found = find_mounts(proplet.data), {}
+    for form, description in forms.items():
+        for match in filter(None, (re.fullmatch(form, file) for file in files)):
+            name = next(filter(None, match.groups()))
+            if match[0] not in present and (name not in present or description == _INTERRUPTED):
+                found[name] = description
+    return found
 
 
 def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
@@ -93,7 +117,13 @@ def plan_removal(proplet: LocalProplet, dataset: str) -> Removal:
         "imported again."
     )
     if withheld:
-        kept.append("Your choice of the id column and of the withheld columns also stays.")
+        kept.append(
+            "Your choice of the id column and of the withheld columns also stays, for an import "
+            "of the same kind of data."
+        )
+    if (collection := _read_collection(CollectionFiles(folder))) and collection.leave_out:
+        options = shlex.join(word for n in collection.leave_out for word in ("--leave-out", n))
+        kept.append(f"The collection's options do not stay, so repeat `{options}` in a new one.")
     kept.append(
         "Results that tasks have already produced, and their logs, are not recalled, even if the "
         "device has yet to send them."
@@ -115,11 +145,15 @@ def remove_dataset(proplet: LocalProplet, dataset: str, *, note: str | None = No
         if trash.is_symlink() or state_trash.is_symlink():
             raise UsageError(f"{trash} or {state_trash} is a link; delete the link, and try again")
         if not is_resumed:
+            store_returned_datasets(proplet)
             _record(proplet, "began to remove", dataset, "", note)
         trash.mkdir(mode=0o700, parents=True, exist_ok=True)
         if not is_resumed or os.path.lexists(folder):
             (trash / _SOURCE).write_bytes(os.fsencode(source))
-        _stop_collector(CollectionFiles(folder))
+        collection = _read_collection(files := CollectionFiles(folder))
+        _stop_collector(files)
+        if collection:
+            end_session(collection, proplet.rules.with_name(LOCAL_BROKER_FILE_NAME))
         history = history_directory(folder)
         with lock_table(folder) if history.is_dir() and not history.is_symlink() else nullcontext():
             _hide(folder, trash)
@@ -142,7 +176,7 @@ def remove_dataset(proplet: LocalProplet, dataset: str, *, note: str | None = No
         _empty(state_trash)
         _empty(trash)
         details = "; ".join(dict.fromkeys(item.what for item in plan.items))
-        _record(proplet, "removed", dataset, details, note)
+        _record(proplet, REMOVED, dataset, details, note)
     return Removal(dataset, tuple(dict.fromkeys((*plan.items, *derived))), plan.kept)
 
 
@@ -159,12 +193,19 @@ def _read_withheld_columns(folder: Path) -> bytes:
         mapping = TableMapping.load(mapping_file(folder))
     except (TableError, IsADirectoryError):
         return b""
-    names = ("leave_out", "analysis_only")
-    options = {name: mapping.options[name] for name in names if mapping.options.get(name)}
-    if not (options or mapping.left_out or mapping.id):
+    roles, names = mapping.without_dictionary(), ("leave_out", "analysis_only")
+    options = {name: roles.options[name] for name in names if roles.options.get(name)}
+    if not (options or mapping.left_out or roles.id):
         return b""
-    stored = {"v": 1, "id": mapping.id, "left_out": mapping.left_out, "options": options}
-    return json.dumps(stored, indent=1).encode()
+    stored = {"id": roles.id, "left_out": mapping.left_out, "options": options}
+    return json.dumps({"v": 1, "kind": mapping.kind, **stored}, indent=1).encode()
+
+
+def _read_collection(files: CollectionFiles) -> CollectionDeclaration | None:
+    """Return the options of a running or stopped collection; None if they are unknown."""
+    with suppress(UsageError, OSError):
+        return files.read_declaration() or files.read_stopped()
+    return None
 
 
 def _trash_of(folder: Path) -> Path:

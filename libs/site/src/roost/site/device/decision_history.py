@@ -191,6 +191,11 @@ def record_event(file: Path, kind: str, action: str, subject: str, details: str)
     _append(history_file(file), [_sign(entry)])
 
 
+def record_findings(file: Path, entries: Sequence[Decision]) -> None:
+    """Record changes that were found afterwards, in the history of a file whose lock is held."""
+    _append(history_file(file), entries)
+
+
 def _describe(file: str, key: str, setting: Setting, at: float) -> Decision:
     facts = {**(setting.context or {}), **setting.values}
     return Decision(

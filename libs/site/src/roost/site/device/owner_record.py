@@ -15,6 +15,7 @@ from roost.proplet.adapters.data.rules_file import LOCAL_BROKER_FILE_NAME
 from roost.proplet.adapters.logs.egress_log import EgressLogGap, read_egress_log
 from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
 from roost.site.device import allowed_programs, http_grants, local_broker, mount_rules
+from roost.site.device.dataset_returns import find_returned_datasets, store_returned_datasets
 from roost.site.device.decision_history import (
     Decision,
     Settings,
@@ -81,6 +82,7 @@ def read_record(proplet: LocalProplet, since: float = 0.0) -> list[RecordEntry]:
     Raises:
         UsageError: If a history or the log is unreadable.
     """
+    store_returned_datasets(proplet)
     fields = {"at", "kind", "action", "subject", "digest", "note", "details"}
     entries = [
         RecordEntry(
@@ -88,7 +90,7 @@ def read_record(proplet: LocalProplet, since: float = 0.0) -> list[RecordEntry]:
             user=decision.user or (FOUND if decision.file else None),
             **decision.model_dump(include=fields),
         )
-        for decision in _read_decisions(proplet)
+        for decision in (*_read_decisions(proplet), *find_returned_datasets(proplet))
         if decision.at >= since
     ]
     try:

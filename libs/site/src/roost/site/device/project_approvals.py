@@ -339,7 +339,8 @@ def find_versions(devices: Sequence[DeviceProjects], wanted: str | None) -> list
     versions = [version for device in devices for version in device.versions()]
     if (match := _DIGEST.fullmatch(wanted or "")) is None:
         return [version for version in versions if wanted in (None, version.record.name)]
-    reviewed = (digest for device in devices for digest in device.decisions().reviewed)
+    decisions = [device.decisions() for device in devices]
+    reviewed = (digest for each in decisions for digest in (*each.reviewed, *each.shown_plans))
     digests = {d for d in (*reviewed, *(v.digest for v in versions)) if d.startswith(match[1])}
     if len(digests) > 1:
         raise UsageError(f"{wanted} is ambiguous; specify one of {', '.join(sorted(digests))}")

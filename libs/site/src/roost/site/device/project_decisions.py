@@ -1,5 +1,7 @@
 """Reviewing, approving and rejecting a delivered project, for commands and for the owner's page."""
 
+import hashlib
+import json
 import shlex
 import shutil
 import sys
@@ -15,8 +17,11 @@ from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant
 from roost.proplet.runtimes.program.project_records import NO_PLAN, Approval, Proposal
 from roost.proplet.runtimes.project.environments import PYTHON
-from roost.protocol.task.projects import ProjectState
-from roost.site.device.allowed_programs import require_consent_if_unsandboxed
+from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
+from roost.site.device.allowed_programs import (
+    describe_missing_sandbox,
+    require_consent_if_unsandboxed,
+)
 from roost.site.device.decision_history import noting
 from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
@@ -27,7 +32,7 @@ from roost.site.device.project_review import (
     describe_requests,
     reveal,
 )
-from roost.site.device.project_wrappers import parse_wrapper
+from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 
 
 @dataclass(frozen=True)
@@ -79,50 +84,82 @@ class Review:
         version: The version.
         lines: The request, the diff and the packages, with invisible characters revealed.
         plan: The digest of the plan that `lines` show, or `NO_PLAN`.
-        problem: Why the packages could not be planned, or None.
+        baseline: The approved version whose terms `same_data_policy` copies, or None.
+        inherited: A digest of the baseline, and of the options that an approval inherits.
+        problem: Why the version cannot be approved as it is shown, or None.
+        warnings: The ways in which the version can escape the sandbox.
+        needs_consent: Whether an approval needs `no_sandbox`.
         can_copy_policy: Whether `same_data_policy` would give the version any terms.
     """
 
     version: Version
     lines: tuple[str, ...]
     plan: str
+    baseline: Version | None
+    inherited: str
     problem: str | None
-    can_copy_policy: bool = False
+    warnings: tuple[str, ...]
+    needs_consent: bool
+    can_copy_policy: bool
 
 
 def review_project(version: Version, *, full: bool = False) -> Review:
-    """Review a version with its earlier options, and record that the owner is shown the result.
+    """Review a version with its earlier options, and record that the owner is shown its plan.
+
+    It does not change which version `roost program approve` approves without an argument.
 
     Args:
         version: The version. If it has dependencies, the call waits while the proplet plans them.
         full: Whether to show all files, instead of the changes since the last approved version.
     """
-    lines, proposal, problem = list(describe_review(version, full=full)), None, None
-    if version.read().manifest.requirements:
+    baseline, inherited, problem = version.find_last_approved(), "", None
+    warnings = [describe_missing_sandbox()]
+    try:
+        approval = prepare_approval(version, ApprovalOptions())
+    except UsageError as error:
+        command = f"roost program approve {version.digest[:SHORT_DIGITS]}"
+        problem = f"{error}. To do that, run `{command}` with the option in a terminal"
+    else:
+        inherited = _digest_inherited(version, baseline, approval)
+        warnings.append(SANDBOX_WARNING if approval.wrapper else None)
+    lines, proposal = list(describe_review(version, full=full)), None
+    if has_packages := bool(version.read().manifest.requirements):
         proposal = plan_packages(version, ApprovalOptions())
         lines += ["", *describe_proposal(version, proposal, full=full)]
-        problem = None if proposal and proposal.plan else lines[-1].removeprefix("=== ")
-    mark_shown(version, proposal)
+        problem = problem if proposal and proposal.plan else lines[-1].removeprefix("=== ")
     plan = proposal.plan.digest if proposal and proposal.plan else NO_PLAN
-    return Review(version, tuple(lines), plan, problem, bool(_find_earlier_grants(version)))
+    if plan != NO_PLAN or not has_packages:
+        version.device.mark_plan_shown(version.digest, plan)
+    return Review(
+        version,
+        tuple(lines),
+        plan,
+        baseline,
+        inherited,
+        problem,
+        tuple(filter(None, warnings)),
+        needs_consent=_needs_consent(),
+        can_copy_policy=bool(_find_earlier_grants(version)),
+    )
 
 
 def approve_reviewed(
     device: DeviceProjects,
     digest: str,
     plan: str,
+    inherited: str,
     *,
     note: str | None = None,
     no_sandbox: bool = False,
     same_data_policy: bool = False,
 ) -> Version:
-    """Approve exactly the digest and plan of a `Review`, without waiting for the installation.
+    """Approve exactly what a `Review` showed, without waiting for the installation.
 
     Raises:
-        UsageError: If the owner was not shown them, or the approval needs another choice.
+        UsageError: If the owner was not shown that, or the approval needs another choice.
     """
     version = _get_version(device, digest)
-    if version.digest not in device.decisions().reviewed:
+    if version.digest not in device.decisions().shown_plans:
         raise UsageError(f"cannot approve {version}: review it first")
     proposal = version.find_reviewed_plan()
     shown = proposal.plan if proposal else version.record.plan
@@ -137,8 +174,13 @@ def approve_reviewed(
             f"cannot approve {version}: its packages are not those that the review showed; start "
             f"{device.proplet.name} if it is stopped, and review the project again"
         )
-    require_consent_if_unsandboxed(None, is_given=no_sandbox or sys.platform == "linux")
+    require_consent_if_unsandboxed(None, is_given=no_sandbox or not _needs_consent())
     approval = prepare_approval(version, ApprovalOptions())
+    if inherited != _digest_inherited(version, version.find_last_approved(), approval):
+        raise UsageError(
+            f"cannot approve {version}: its options or the project's last approved version have "
+            "changed since the review; review the project again"
+        )
     with noting(note):
         if same_data_policy:
             copy_data_policy(version)
@@ -204,8 +246,20 @@ def describe_review(version: Version, *, full: bool) -> Iterator[str]:
         wrapper = approval.wrapper if approval else version.find_inherited_wrapper()
         text = "not chosen; approve with --wrapper" if wrapper is None else shlex.join(wrapper)
         yield f"  Wrapper:      {text or 'none, so it runs on the device itself'}"
+    yield from map(reveal, _describe_options(version.find_last_options()))
     yield f"  Compared to:  {f'approved version {approved}' if approved else 'nothing'}"
     yield from describe_changes(bundle, before)
+
+
+def _describe_options(options: Approval) -> Iterator[str]:
+    """Yield the options that an approval inherits, unless they are the defaults."""
+    if options.python:
+        added = ", with missing packages added" if options.add_missing else ""
+        yield f"  Runs with:    {options.python}{added}"
+    if indexes := [*options.extra_indexes, *filter(None, [options.index])]:
+        yield f"  Index:        {', '.join(indexes)}"
+    if options.runner:
+        yield f"  Launcher:     python {shlex.join(options.runner)}"
 
 
 def describe_proposal(version: Version, proposal: Proposal | None, *, full: bool) -> Iterator[str]:
@@ -237,6 +291,14 @@ def describe_data_policy(version: Version) -> Iterator[str]:
             )
 
 
+def describe_bypass(version: Version) -> str | None:
+    """Return how a version can send data past a dataset's terms even on a device with a sandbox."""
+    if version.record.network:
+        return "it has network access"
+    approval = version.device.decisions().approval_of(version.digest, version.record)
+    return "its wrapper may run it without a sandbox" if approval and approval.wrapper else None
+
+
 def find_missing_datasets(version: Version) -> list[str]:
     """Return the datasets that a version requests and its device lacks."""
     try:
@@ -252,6 +314,17 @@ def copy_data_policy(version: Version) -> None:
     """Give a version the data policy entries that name the last approved version."""
     rules = version.device.proplet.rules
     copy_grants(rules, _find_earlier_grants(version), [f"sha256:{version.digest}"])
+
+
+def _needs_consent() -> bool:
+    """Return whether an approval needs `no_sandbox`. On Linux, a missing sandbox is a warning."""
+    return sys.platform != "linux" and describe_missing_sandbox() is not None
+
+
+def _digest_inherited(version: Version, baseline: Version | None, approval: Approval) -> str:
+    options = approval.model_dump(mode="json", exclude={"at"})
+    text = json.dumps([version.digest, baseline and baseline.digest, options], sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()
 
 
 def _find_earlier_grants(version: Version) -> list[DataAccessGrant]:

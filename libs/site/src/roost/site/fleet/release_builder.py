@@ -42,6 +42,8 @@ DEVICE_DEPENDENCIES: Final = (
     "zeroconf",
 )
 """A device's third-party dependencies. A test compares them with `deploy/board/pyproject.toml`."""
+ALERT_DEPENDENCY: Final = "apprise>=2.5,<3"
+"""The part of the extra `owner` that the proplet itself needs, for alerts in chats and by email."""
 _ROOST: Final = "roost-board"
 _GLIBC: Final = "manylinux_2_28"
 _ZIP_EPOCH: Final = (1980, 1, 1, 0, 0, 0)
@@ -108,7 +110,7 @@ def _install(*options: object, kind: str) -> None:
         raise RoostError("uv is required to download packages for devices: pip install uv")
     arguments = ("pip", "install", "--quiet", "--python", sys.executable, "--only-binary", ":all:")
     result = subprocess.run(  # noqa: S603 - the words are this module's
-        [uv, *arguments, *map(str, options), *DEVICE_DEPENDENCIES],
+        [uv, *arguments, *map(str, options), *DEVICE_DEPENDENCIES, ALERT_DEPENDENCY],
         capture_output=True,
         text=True,
         check=False,

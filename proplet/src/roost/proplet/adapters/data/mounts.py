@@ -112,6 +112,11 @@ def _is_current_tag(file: Path) -> bool:
     )
 
 
+def find_binding_mounts(name: str, guarded: Iterable[str], known: Mapping[str, Path]) -> list[str]:
+    """Return the other restricted mounts whose rules also bind a task that reads a mount."""
+    return sorted(other for other in {*guarded} - {name} if _overlaps_any(other, [name], known))
+
+
 def _guard_with_aliases(rules: MountRules, names: set[str], known: Mapping[str, Path]) -> DataGuard:
     overlapping = {name for name in rules.guarded if _overlaps_any(name, names, known)}
     return rules.guard(names | overlapping)

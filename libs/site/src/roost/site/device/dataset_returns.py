@@ -1,0 +1,40 @@
+"""Recording that a removed dataset is on the device again (OWNER-025).
+
+Many commands create datasets, and so does copying a folder. The return is therefore found
+afterwards, like an edit by hand.
+"""
+
+import os
+from contextlib import suppress
+from typing import Final
+
+from roost.client.errors import UsageError
+from roost.site.device.decision_history import Decision, read_history, record_findings
+from roost.site.device.file_locking import lock_for_edit
+from roost.site.device.local_proplets import LocalProplet
+
+REMOVED: Final = "removed"
+
+
+def find_returned_datasets(proplet: LocalProplet) -> list[Decision]:
+    """Return an entry for each existing dataset whose last entry in the history is its removal."""
+    last = {e.subject: e for e in read_history(proplet.rules) if e.kind == "dataset"}
+    return [
+        Decision(
+            at=max(entry.at, folder.lstat().st_mtime),
+            kind="dataset",
+            action="added",
+            subject=name,
+            details="found afterwards; the time is that of the folder's last change",
+        )
+        for name, entry in last.items()
+        if entry.action == REMOVED and os.path.isdir(folder := proplet.data / name)  # noqa: PTH112 - never raises
+    ]
+
+
+def store_returned_datasets(proplet: LocalProplet) -> None:
+    """Store the entries of `find_returned_datasets`, if this user may."""
+    with suppress(UsageError):
+        if find_returned_datasets(proplet):
+            with lock_for_edit(proplet.rules) as rules:
+                record_findings(rules, find_returned_datasets(proplet))
