@@ -100,7 +100,7 @@ def test_three_failures_of_a_program_in_a_row_are_a_problem(site, end):
 
 def test_queries_for_a_dataset_that_the_device_lacks_are_no_problem(site):
     for name in ("t1", "t2", "t3"):
-        site.launch(name, proplet="a", mounts=["rooms?"])
+        site.launch(name, proplet="a", mounts=["absent?"])
         site.report("a", name, 1, "failed", reason="exit_code")
     site.run(70)
     assert [site.state(name)["state"] for name in ("t1", "t3")] == ["failed"] * 2

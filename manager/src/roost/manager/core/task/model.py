@@ -471,7 +471,7 @@ def new_task(
 
 
 MAX_STORED_REQUEST_BYTES: Final = 32 * 1024
-_KEPT: Final = ("task_id", "image", "proplet")
+_KEPT: Final = ("task_id", "image", "proplet", "mounts")
 _KEPT_OF_SERVICES: Final = (*_KEPT, "proplets", "restart")
 _EMPTY_REQUEST: Final = TaskRequest.model_construct(task_id="", image="")
 
