@@ -997,6 +997,15 @@ def test_device_exits_with_1_on_a_crash_loop_or_lost_data(seed, expected, joined
 
 
 @pytest.mark.system
+def test_a_dataset_that_its_owner_removed_is_not_lost(joined, roost):
+    deleted_mount(joined)
+    (joined.board.root / "data/train").mkdir()
+    assert roost("data", "remove", "train", "--yes", "--dir", joined.board.root).code == 0
+    joined.kept.callback(os.close, lock_state(joined.state))
+    assert "has lost its dataset" not in roost("doctor").out
+
+
+@pytest.mark.system
 def test_repeated_disconnects_suggest_an_mtu_check(
     joined: Joined, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:

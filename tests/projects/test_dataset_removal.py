@@ -22,6 +22,8 @@ from roost.proplet.runtimes.program.layers import LayerStore
 from roost.proplet.runtimes.program.workspace import program_home
 from roost.site.collection.declaration import CollectionDeclaration
 from roost.site.device import dataset_removal
+from roost.tables import AppendSettings
+from roost.tables.appending.appender import inspect_table
 
 from tests.proplet.programs import run_request
 from tests.support.package_index import write_files
@@ -231,3 +233,24 @@ def test_removal_ends_the_collectors_session(roost, device, broker):
             session.stop()
 
     assert [resumes(), resumes(), roost(*REMOVE).code, resumes()] == [False, True, 0, False]
+
+
+def test_the_id_column_stays_an_id_in_a_new_import(roost, device):
+    """OWNER-020."""
+    rows = "".join(f"{n * 37 % 101},{n * 7 % 11},{n % 2}\n" for n in range(40))
+    table = write_files(device.root / "in", {"t.csv": f"patient,age,ill\n{rows}"}) / "t.csv"
+    load = ("data", "import", table, "--dataset", "cohort", "--on", "clinic", "--label", "ill")
+    assert [roost(*load, "--id", "patient").code, roost(*REMOVE).code, roost(*load).code] == [0] * 3
+    stored = inspect_table(device.root / "device/data/cohort", AppendSettings())
+    assert [entry["name"] for entry in stored.description["inputs"]] == ["age"]
+
+
+def test_a_program_does_not_start_without_a_dataset_that_was_removed(tmp_path):
+    """OWNER-021."""
+    readers = DatasetReaders(tmp_path)
+    readers.refuse_removed(["cohort?"])
+    readers.stop("cohort", 0)
+    with pytest.raises(DataRefusedError, match="owner removed the dataset 'cohort'"):
+        readers.refuse_removed(["cohort?"])
+    (tmp_path / "cohort").mkdir()
+    readers.refuse_removed(["cohort?"])

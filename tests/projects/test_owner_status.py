@@ -3,6 +3,7 @@
 import errno
 import os
 import shlex
+import time
 from itertools import count
 from pathlib import Path
 
@@ -179,3 +180,16 @@ def test_a_request_whose_reply_cannot_be_written_fails_at_once(folder, monkeypat
     ):
         pass
     server.stop()
+
+
+@pytest.mark.parametrize("has_had_data", [True, False])
+def test_a_series_of_short_tasks_is_running_unless_its_budget_refused_it(
+    roost, folder, has_had_data
+):
+    recorder = ActivityRecorder(folder / "state", dict, time.time)
+    with recorder.record(DataUse("fit:clinic", "program:fit", ("cohort",)), lambda: has_had_data):
+        pass
+    recorder.write()
+    (status,) = roost("status", "--dir", folder, "--json").json
+    uses = [use["task_id"] for use in (*status["running"], *status["last_used"])]
+    assert uses == ["fit:clinic"] * has_had_data

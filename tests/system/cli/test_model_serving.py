@@ -88,7 +88,7 @@ def check_that_unusual_readings_show_in_the_status(site):
     wait_until(lambda: "serve-pumps mostly receives values outside" in site.roost(*status).out)
     (own,) = site.roost(*status, *DEVICE, "--json").json
     assert own["running"][0]["local_topics"] == ["$local/pumps/readings"]
-    assert (own["last_used"][0]["program"], own["problems"][0]["code"]) == (
+    assert ((own["running"] + own["last_used"])[1]["program"], own["problems"][0]["code"]) == (
         "built-in training",
         "service_out_of_range",
     )

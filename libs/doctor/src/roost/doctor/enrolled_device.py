@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
@@ -17,6 +18,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from roost.chassis.logs import LAST_LOG_FILE
+from roost.client.errors import UsageError
 from roost.client.formatting.quantities import format_count
 from roost.doctor import disk_space, log_parser, service_logs, success_messages
 from roost.doctor.finding import (
@@ -30,8 +32,10 @@ from roost.doctor.finding import (
 )
 from roost.doctor.log_parser import LogEntry
 from roost.doctor.suspended_processes import check_process_suspended
+from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.site.context import SiteContext
+from roost.site.device.dataset_returns import find_removals
 from roost.site.device_enrollment import DeviceFolder
 from roost.site.state_dir import SYSTEM_DEVICE_DIR, lock_holder_pid
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
@@ -188,6 +192,9 @@ def _lost_mounts(device: EnrolledDevice, now: datetime) -> Iterator[Finding]:
             last_seen.update(dict.fromkeys(before, entry.at))
             current = entry.fields.get("mounts", "").split(",")
     last_seen.update(dict.fromkeys(current, modified_at(device.data)))
+    with suppress(UsageError):
+        for name in find_removals(device.data / RULES_FILE_NAME):  # Its owner withdrew it.
+            last_seen.pop(name, None)
     for name, since in sorted(last_seen.items()):
         if name and now - since < _LOOKBACK and not (device.data / name).is_dir():
             yield fault_finding(

@@ -132,8 +132,10 @@ class ActivityRecorder(PeriodicTask):
         self.write()
 
     @contextmanager
-    def record(self, use: DataUse) -> Iterator[None]:
-        """Record a run that starts now and lasts as long as the context."""
+    def record(
+        self, use: DataUse, has_had_data: Callable[[], bool] = lambda: True
+    ) -> Iterator[None]:
+        """Record a run that lasts as long as the context. Without data, it leaves no last use."""
         if not use.datasets and use.output_topic is None:
             yield
             return
@@ -145,7 +147,8 @@ class ActivityRecorder(PeriodicTask):
         finally:
             with self._lock:
                 self._running.remove(use)
-                self._last_used = _newest(self._last_used, dict.fromkeys(use.datasets, use))
+                used = use.datasets if has_had_data() else ()
+                self._last_used = _newest(self._last_used, dict.fromkeys(used, use))
 
     def write(self) -> None:
         """Judge the answers of the running streams, and write the file if it has changed."""

@@ -171,7 +171,9 @@ class Executor:
     grace_s: float = GRACE_S
     sidecars: SidecarSync = field(default_factory=lambda: SidecarSync(None))
     readers: DatasetReaders = field(default_factory=DatasetReaders)
-    record_use: Callable[[DataUse], AbstractContextManager[object]] = nullcontext
+    record_use: Callable[[DataUse, Callable[[], bool]], AbstractContextManager[object]] = (
+        lambda *_: nullcontext()
+    )
     _warnings: WarningLogger = field(default_factory=WarningLogger)
     _lock: threading.Condition = field(default_factory=threading.Condition)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -516,6 +518,8 @@ class Executor:
     ) -> tuple[dict[str, Path], DataGuard, DataAccess]:
         """Check a task's permissions, and return its mounts, restrictions and readable data."""
         known = self.mounts.find()
+        if isinstance(runnable, Program):  # It would start without its data, and fail obscurely.
+            self.readers.refuse_removed(runnable.mounts(spec.mounts))
         mounts = select_mounts(
             spec.mounts if runnable is None else runnable.mounts(spec.mounts), known
         )
@@ -600,7 +604,7 @@ class Executor:
         self._end_unused_session(effect)
         with ExitStack() as stack:
             stack.enter_context(self.sidecars.using(effect.task_id))
-            stack.enter_context(self.record_use(_describe_use(effect, ready)))
+            stack.enter_context(self.record_use(_describe_use(effect, ready), ready.has_had_data))
             if not ready.guard.withholds_details:
                 on_output = stack.enter_context(self.followers.stream_task(effect.task_id))
                 on_output = stack.enter_context(self.output_log.capture(effect.task_id, on_output))
@@ -747,6 +751,10 @@ class _Ready:
     left_s: float
     kills: int
     charged: threading.Event = field(default_factory=threading.Event)
+
+    def has_had_data(self) -> bool:
+        """Return whether a started run got its data, which a privacy budget can still deny."""
+        return not self.guard.budgets or self.charged.is_set()
 
 
 def _describe_use(effect: Execute, ready: _Ready) -> DataUse:

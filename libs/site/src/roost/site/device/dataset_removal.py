@@ -197,6 +197,7 @@ def _read_withheld_columns(folder: Path) -> bytes:
     options = {name: roles.options[name] for name in names if roles.options.get(name)}
     if not (options or mapping.left_out or roles.id):
         return b""
+    options.setdefault("leave_out", [])  # An import ignores the id of a mapping without options.
     stored = {"id": roles.id, "left_out": mapping.left_out, "options": options}
     return json.dumps({"v": 1, "kind": mapping.kind, **stored}, indent=1).encode()
 

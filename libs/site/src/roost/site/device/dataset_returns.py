@@ -6,6 +6,7 @@ afterwards, like an edit by hand.
 
 import os
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
@@ -16,9 +17,14 @@ from roost.site.device.local_proplets import LocalProplet
 REMOVED: Final = "removed"
 
 
+def find_removals(rules: Path) -> dict[str, Decision]:
+    """Return each dataset's last entry in the history of a rules file, if that is its removal."""
+    last = {entry.subject: entry for entry in read_history(rules) if entry.kind == "dataset"}
+    return {name: entry for name, entry in last.items() if entry.action == REMOVED}
+
+
 def find_returned_datasets(proplet: LocalProplet) -> list[Decision]:
     """Return an entry for each existing dataset whose last entry in the history is its removal."""
-    last = {e.subject: e for e in read_history(proplet.rules) if e.kind == "dataset"}
     return [
         Decision(
             at=max(entry.at, folder.lstat().st_mtime),
@@ -27,8 +33,8 @@ def find_returned_datasets(proplet: LocalProplet) -> list[Decision]:
             subject=name,
             details="found afterwards; the time is that of the folder's last change",
         )
-        for name, entry in last.items()
-        if entry.action == REMOVED and os.path.isdir(folder := proplet.data / name)  # noqa: PTH112 - never raises
+        for name, entry in find_removals(proplet.rules).items()
+        if os.path.isdir(folder := proplet.data / name)  # noqa: PTH112 - never raises
     ]
 
 

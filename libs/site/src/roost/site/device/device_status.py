@@ -1,9 +1,11 @@
 """A device's status for its owner, read from its own files without the server (PROJ-101)."""
 
 import shlex
+import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime
+from typing import Final
 
 from roost import client_wasm
 from roost.chassis.alerts.channels import SUBJECT_KIND
@@ -25,6 +27,9 @@ from roost.site.device.budgets import BudgetStatus, read_budgets
 from roost.site.device.device_problems import LocalProblem, find_input_problems
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.project_approvals import DeviceProjects, Version
+
+_JOB_PAUSE_S: Final = 15.0
+"""How long a short task still counts as running, because a fit is a series of such tasks."""
 
 
 @dataclass(frozen=True)
@@ -73,12 +78,14 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
     budgets, alerts = read_budgets(proplet), read_alert_settings(proplet)
     names = _name_programs(versions)
     running = [u for u in activity.running if is_running and (u.datasets or u.local_topics)]
+    last_uses, now = [*_last_uses(proplet, activity, running)], time.time()
+    running += [use for use in last_uses if is_running and 0 <= now - use.started_at < _JOB_PAUSE_S]
     return DeviceStatus(
         proplet.name,
         is_running,
         waiting=tuple(version for version in current if version.state is ProjectState.PENDING),
         running=tuple(_with_name(use, names) for use in running),
-        last_used=tuple(_with_name(use, names) for use in _last_uses(proplet, activity, running)),
+        last_used=tuple(_with_name(use, names) for use in last_uses if use not in running),
         budgets=budgets,
         problems=(
             *_find_connection_problems(proplet, activity, is_running=is_running),
@@ -120,7 +127,7 @@ def _name_programs(versions: list[Version]) -> dict[str, str]:
         client_wasm.guest_digest(): "built-in training",
         **dict.fromkeys(
             (client_wasm.stats_guest_digest(), *client_wasm.released_stats_guests()),
-            "built-in statistics",
+            "built-in statistics or trees",
         ),
         **{version.digest: f"project {version}" for version in versions},
     }

@@ -59,7 +59,8 @@ def _lost_datasets(id_: str, known: KnownProplet, at: float) -> Iterator[Fault]:
             "proplet",
             id_,
             f"is missing its dataset{'s' * (len(lost) > 1)} {', '.join(lost)}",
-            "On that device, check that its disk is mounted (`lsblk`) and that ROOST_DATA_DIR "
+            "Unless its owner has withdrawn it, check on that device that its disk is mounted "
+            "(`lsblk`) and that ROOST_DATA_DIR "
             "contains the folder. `roost doctor` there gives details, and `roost data import` "
             "creates a dataset. This problem ends after an hour even if the dataset is still "
             "missing, because its removal may be intended",

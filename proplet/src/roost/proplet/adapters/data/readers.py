@@ -18,6 +18,13 @@ class DatasetReaders:
         self._changed = threading.Condition()
         self._runs: dict[Stopper, Collection[str]] = {}
         self._stopped: dict[Stopper, str] = {}
+        self._removed: set[str] = set()
+
+    def refuse_removed(self, wanted: Collection[str]) -> None:
+        """Raise `DataRefusedError` if the owner has removed a wanted dataset, even if optional."""
+        for name in self._removed.intersection(name.removesuffix("?") for name in wanted):
+            if self._is_missing(name):
+                raise _removed_error(name)
 
     @contextmanager
     def reading(self, mounts: Collection[str], stopper: Stopper) -> Iterator[None]:
@@ -45,6 +52,7 @@ class DatasetReaders:
         with self._changed:
             runs = [run for run, mounts in self._runs.items() if dataset in mounts]
             runs = runs if self._is_missing(dataset) else []
+            self._removed = self._removed | {dataset}
             for run in runs:
                 if not run.is_requested:  # Otherwise the core has already decided its outcome.
                     self._stopped[run] = dataset
