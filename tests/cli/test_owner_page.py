@@ -6,10 +6,12 @@ import html
 import io
 import json
 import re
+import shlex
 import signal
 import socket
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from zipfile import ZipFile
@@ -21,11 +23,13 @@ from roost.cli.owner_page.access import MAX_BODY_BYTES, Session
 from roost.cli.owner_page.views import create_app
 from roost.client.errors import NoBroker, RoostError
 from roost.client.models import create_model
+from roost.client_wasm import guest_digest
 from roost.modeling.onnx_export import export_model
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.site.device import device_models, project_decisions
 from roost.site.device.local_proplets import find_local_proplets
+from roost.site.device.mount_rules import read_rules
 from roost.site.state_dir import StateDir
 
 from tests.projects.conftest import device, index  # noqa: F401 - fixtures
@@ -236,13 +240,87 @@ def test_update_gets_the_earlier_terms_only_on_request(owner, clinic, roost):
     roost("data", "allow", "--on", "clinic", "--dataset", "scans", "--image", f"sha256:{first}")
     update = clinic.send({"main.py": ""})
     review = text_of(owner.get("review", digest=update))
-    for text in ("does not let this version read", "has no dataset scans", "on the same terms as"):
+    for text in ("do not let this version read", "has no dataset scans", "on the same terms as"):
         assert text in review
     for choice in ({}, {"same_data_policy": "yes"}):
         owner.post("approve", owner.review(update) | choice)
         assert (f"The project study {update[:12]}" in text_of(owner.get("datasets"))) == bool(
             choice
         )
+
+
+SCANS = ("--on", "clinic", "--dataset", "scans")
+READS_SCANS = {"pyproject.toml": "tool.roost.datasets = ['scans']"}
+
+
+def terms_of(clinic, digest):
+    """Return the entries that admit a program, without their lists of programs."""
+    (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
+    return {replace(g, images=frozenset()) for g in read_rules(proplet.rules) if g.admits(digest)}
+
+
+def follow_advice(roost, text):
+    """Run the command that a text prints for a project that the terms block."""
+    advice = re.search("do not let this version.*?`roost (.*?)`", text)[1]
+    assert roost(*shlex.split(advice)).code == 0
+
+
+@pytest.mark.parametrize("approves_first", [False, True])
+def test_checkbox_gives_a_project_the_training_terms(owner, clinic, roost, approves_first):
+    """OWNER-016, OWNER-017."""
+    roost("data", "allow", *SCANS, "--training", "--sum-of", 4, "--requester", "ada")
+    digest, action = clinic.send(READS_SCANS), "grant" if approves_first else "approve"
+    if approves_first:
+        assert "It cannot run yet" in text_of(owner.post("approve", owner.review(digest)))
+        assert "Approved, waiting for terms" in text_of(owner.get(""))
+        assert owner.post("grant", owner.review(digest)).is_error
+    stale = owner.review(digest) | {"same_data_policy": "yes"}
+    roost("data", "allow", *SCANS, "--epsilon", 3)
+    assert "changed since the review" in text_of(owner.post(action, stale))
+    assert not terms_of(clinic, digest)
+    review = owner.get("review", digest=digest)
+    assert f'/{action}"' in review.text
+    assert " checked" not in review.text
+    for text in ("may ask: ada", "at least 4 devices", "only if it trains with differential"):
+        assert text in text_of(review)
+    done = owner.post(action, owner.review(digest) | {"same_data_policy": "yes"})
+    assert "It can run" in text_of(done)
+    assert terms_of(clinic, digest) == terms_of(clinic, guest_digest())
+    assert clinic.state(digest) == "ready"
+    assert "No project is waiting" in text_of(owner.get(""))
+
+
+def test_advice_of_the_review_gives_a_project_the_training_terms(clinic, roost):
+    """OWNER-016."""
+    roost("data", "allow", *SCANS, "--training", "--requester", "ada")
+    digest = clinic.send(READS_SCANS)
+    follow_advice(roost, roost("program", "review").err)
+    assert terms_of(clinic, digest) == terms_of(clinic, guest_digest())
+
+
+def test_flag_opens_no_new_dataset_to_an_update_but_the_advice_does(clinic, roost):
+    """OWNER-016, OWNER-017."""
+    roost("data", "allow", *SCANS, "--training")
+    roost("program", "approve", clinic.send({}))
+    update = clinic.send(READS_SCANS)
+    roost("program", "approve", update, "--same-data-policy")
+    assert not terms_of(clinic, update)
+    assert "blocked by the terms of scans" in roost("program", "list").out
+    follow_advice(roost, roost("status", "--on", "clinic").out)
+    assert terms_of(clinic, update) == terms_of(clinic, guest_digest())
+    assert re.search("waiting +nothing", roost("status", "--on", "clinic").out)
+
+
+def test_advice_without_training_terms_keeps_the_other_limits(clinic, roost):
+    """OWNER-017: an entry without topics also blocks a project."""
+    roost("stats", "allow", *SCANS, "--requester", "ada")
+    digest = clinic.send(READS_SCANS)
+    roost("program", "approve", digest, "--same-data-policy")
+    assert not terms_of(clinic, digest)
+    roost("data", "allow", *SCANS, "--image", f"sha256:{digest}")
+    follow_advice(roost, roost("status", "--on", "clinic").out)
+    (entry,) = [entry for entry in terms_of(clinic, digest) if entry.topics]
+    assert (entry.sum_of, entry.requesters, "fl/#" in entry.topics) == (3, ("ada",), True)
 
 
 def test_terms_are_described_for_each_program(owner, clinic, roost):

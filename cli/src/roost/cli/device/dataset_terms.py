@@ -1,7 +1,7 @@
 """A dataset's terms in plain words, arranged by the program that they admit."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,8 +18,10 @@ from roost.client_wasm import (
 from roost.proplet.adapters.data.mounts import find_binding_mounts
 from roost.proplet.core.data_grants import ANY, DataAccessGrant, privacy_budgets_by_mount
 from roost.site.device.allowed_programs import describe_missing_sandbox
+from roost.site.device.mount_rules import TRAINING_TOPICS
 from roost.site.device.project_approvals import Version
 from roost.site.device.project_decisions import describe_bypass
+from roost.site.device.project_terms import TermsOffer
 from roost.wire.quantities import format_count
 
 _EARLIER: Final = " of an earlier release"
@@ -90,8 +92,7 @@ def describe_terms(
     for image in (image for entry in entries for image in sorted(entry.images)):
         rules = list(_describe_rules([entry for entry in entries if entry.admits(image)]))
         if bypass := bypasses.get(image, _UNKNOWN_BYPASS):
-            limit_of_rules = "The following rules bind only what it passes to Roost"
-            rules.insert(0, f"{bypass}, it can send the data anywhere. {limit_of_rules}")
+            rules.insert(0, _describe_bypass(bypass))
         name = names.get(image, f"the program {words.format_image(image)}")
         readers.append(ReaderTerms(name, tuple(dict.fromkeys(rules))))
     # An earlier release is not listed separately if the current one has the same rules.
@@ -105,6 +106,21 @@ def describe_terms(
         tuple(terms for terms in dict.fromkeys(readers) if terms not in covered),
         tuple(_DIGEST.sub(lambda found: names.get(found[1], found[0]), gap) for gap in gaps),
     )
+
+
+def describe_offer(offer: TermsOffer, version: Version) -> list[str]:
+    """Describe the rules that bind a version once it has the offered terms."""
+    rules = list(_describe_rules((*offer.grants, *offer.existing)))
+    if limit := privacy_budgets_by_mount(offer.grants).get(offer.dataset):
+        rules.append(f"it must train with differential privacy, {words.describe_budget(limit)}")
+    if cause := describe_bypass(version):
+        rules.insert(0, _describe_bypass(f"because {cause}"))
+    return list(dict.fromkeys(rules))
+
+
+def _describe_bypass(condition: str) -> str:
+    limit_of_rules = "The following rules bind only what it passes to Roost"
+    return f"{condition}, it can send the data anywhere. {limit_of_rules}"
 
 
 def _name_built_in_guests() -> dict[str, str]:
@@ -126,8 +142,7 @@ def _describe_rules(entries: Sequence[DataAccessGrant]) -> Iterator[str]:
     elif terms.sum_of:
         yield f"each result {words.describe_sum_rule(terms.sum_of)}"
     else:
-        filters = ", ".join(f"`{topic}`" for topic in topics)
-        yield f"it may send this device's own results, without a secure sum (topics: {filters})"
+        yield f"it may send {_describe_results(topics)}, without a secure sum"
     if not terms.sum_of and any(entry.reports for entry in entries):
         yield "it may also send its printed text, progress and errors"
     if terms.partners:
@@ -137,6 +152,15 @@ def _describe_rules(entries: Sequence[DataAccessGrant]) -> Iterator[str]:
             yield f"each result must consist of exactly {format_count(entry.numbers, 'number')}"
         if entry.settings is not None:
             yield from words.list_setting_rules(entry, "it")
+
+
+def _describe_results(topics: Collection[str]) -> str:
+    if "#" in topics:
+        return "this device's own results of any kind"
+    if set(topics) == set(TRAINING_TOPICS):
+        return "this device's own results of training (model updates, scores and table summaries)"
+    filters = ", ".join(f"`{topic}`" for topic in topics)
+    return f"this device's own results to the server's channels {filters}"
 
 
 def _find_gaps(

@@ -17,6 +17,10 @@ def to_fields(status: DeviceStatus) -> dict[str, object]:
             {"digest": version.digest, **version.record.model_dump(mode="json", include=requests)}
             for version in status.waiting
         ],
+        "blocked": [
+            {"digest": b.version.digest, "name": b.version.record.name, "dataset": b.dataset}
+            for b in status.blocked
+        ],
         "running": [*map(asdict, status.running)],
         "last_used": [*map(asdict, status.last_used)],
         "budgets": [*map(asdict, status.budgets)],
@@ -32,6 +36,7 @@ def list_rows(status: DeviceStatus, option: str) -> Iterator[tuple[str, str]]:
         waiting.append(
             f"decide with `roost device page {option}` or `roost program review {option}`"
         )
+    waiting += [f"{b.version} is approved, but {b.describe(option)}" for b in status.blocked]
     no_alerts = (
         f"none; to hear of waiting projects, run `roost device notify --alert-url URL {option}`"
     )

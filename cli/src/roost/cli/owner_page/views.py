@@ -11,12 +11,12 @@ from typing import Final, TypeAlias
 from urllib.parse import parse_qsl
 
 from roost.cli.device.dataset_descriptions import describe_folder
-from roost.cli.device.dataset_terms import describe_terms
+from roost.cli.device.dataset_terms import describe_offer, describe_terms
 from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import AccessGuard, Session
 from roost.cli.owner_page.rendering import render, render_message
 from roost.cli.owner_page.review_layout import ReviewLayout
-from roost.client.errors import NoBroker, NotFound, RoostError, WaitTimeoutError
+from roost.client.errors import NoBroker, NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.protocol.task.projects import ProjectState
 from roost.site.device import dataset_removal, device_models, owner_record, project_decisions
@@ -25,6 +25,7 @@ from roost.site.device.device_status import describe_use, folder_option, read_de
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.mount_rules import read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
+from roost.site.device.project_terms import find_blocked_approvals, find_blockers
 from starlette.applications import Starlette
 from starlette.background import BackgroundTask
 from starlette.requests import Request
@@ -51,6 +52,7 @@ def create_app(device: LocalProplet, session: Session) -> ASGIApp:
         page.route("GET", "projects", page.show_projects),
         page.route("GET", "review", page.show_review),
         page.route("POST", "approve", page.approve, "Nothing was approved"),
+        page.route("POST", "grant", page.grant_terms, "Nothing was changed"),
         page.route("GET", "withdrawal", page.show_withdrawal),
         page.route("POST", "reject", page.reject, "Nothing was changed"),
         page.route("GET", "models", page.show_models),
@@ -155,9 +157,11 @@ class _OwnerPage:
 
     def show_projects(self, _fields: Fields) -> Response:
         """Show the delivered projects, and the other code that may run."""
+        versions = self._projects.versions()
         return self._render(
             "projects",
-            versions=self._projects.versions()[::-1],
+            versions=versions[::-1],
+            blockers=find_blocked_approvals(versions),
             signers=list(self._projects.decisions().signers),
             programs=sorted({name for f in self._device.programs for name in read_programs(f)}),
         )
@@ -166,6 +170,9 @@ class _OwnerPage:
         """Show a version's review, with the decisions that the owner can make."""
         version, is_full = self._find_version(fields), "full" in fields
         review = project_decisions.review_project(version, full=is_full)
+        notes = project_decisions.describe_data_policy(
+            version, folder_option(self._device), in_form=True
+        )
         return self._render(
             "review",
             review=review,
@@ -173,7 +180,9 @@ class _OwnerPage:
             layout=ReviewLayout.of(review.lines),
             baseline=review.baseline,
             is_full=is_full,
-            warnings=[*project_decisions.describe_data_policy(version), *review.warnings],
+            warnings=[*notes, *review.warnings],
+            blockers=find_blockers(version) if version.is_approved else [],
+            describe_offer=describe_offer,
             missing_datasets=project_decisions.find_missing_datasets(version),
         )
 
@@ -186,9 +195,27 @@ class _OwnerPage:
             fields.get("inherited", ""),
             note=fields.get("note"),
             no_sandbox="no_sandbox" in fields,
-            same_data_policy="same_data_policy" in fields,
+            terms=fields.get("terms", "") if "same_data_policy" in fields else None,
         )
-        return self._redirect("projects", f"Approved {version}. It can run once it is installed.")
+        return self._report_approval(version, f"Approved {version}.")
+
+    def grant_terms(self, fields: Fields) -> Response:
+        """Give an approved version the terms that the form's review offered."""
+        if "same_data_policy" not in fields:
+            raise UsageError("go back and select the checkbox to accept the terms")
+        version = project_decisions.grant_reviewed_terms(
+            self._projects,
+            fields.get("digest", ""),
+            fields.get("terms", ""),
+            note=fields.get("note"),
+        )
+        return self._report_approval(version, f"Gave {version} the terms.")
+
+    def _report_approval(self, version: Version, action: str) -> Response:
+        if blockers := find_blockers(version):
+            return self._redirect("projects", f"{action} It cannot run yet: {blockers[0].reason}.")
+        condition = "now" if version.state is ProjectState.READY else "once it is installed"
+        return self._redirect("projects", f"{action} It can run {condition}.")
 
     def show_withdrawal(self, fields: Fields) -> Response:
         """Ask whether to withdraw an approval. Unlike a review, this never waits for a plan."""

@@ -50,9 +50,9 @@ from roost.client_wasm import guest_digest
 from roost.proplet.core.data_grants import ANY, privacy_budgets_by_mount
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device import mount_rules
+from roost.site.device.mount_rules import TRAINING_TOPICS
 
 DEFAULT_PROPLETS = 5
-TRAINING_TOPICS = ("fl/#", "outputs/sum-server/+", "blobs/#")
 
 
 @click.group(
@@ -320,7 +320,8 @@ def _describe_missing_topics(
     elif not any(grant.reports for grant in grants):
         yield (
             "warning: no results may leave this device. Repeat the command with --topic for the "
-            "program's outputs, or with --reports for its printed text"
+            "program's outputs, with --training for model updates, or with --reports for its "
+            "printed text"
         )
 
 

@@ -23,8 +23,9 @@ from roost.proplet.runtimes.program.project_records import (
     TrustedSigner,
 )
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
-from roost.site.device import project_approvals, project_decisions
+from roost.site.device import project_approvals, project_decisions, project_terms
 from roost.site.device.allowed_programs import require_consent_if_unsandboxed
+from roost.site.device.device_status import folder_option
 from roost.site.device.project_approvals import WITHDRAWN, DeviceProjects, Version
 from roost.site.device.project_decisions import ApprovalOptions, describe_proposal
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
@@ -144,7 +145,7 @@ def review(
     call.out.note(f"\n{_format_build_hint(target, missing) if missing else decision}")
     for copy in copies:
         _warn_missing_datasets(call, copy, folder)
-    note_data_policy(call, version)
+        note_data_policy(call, copy)
     others = [other for other in pending if other.digest != version.digest]
     _note_pending(call, "Also awaiting approval", others)
 
@@ -233,7 +234,8 @@ def _confirm_plan(call: CommandContext, version: Version) -> None:
 @click.option(
     "--same-data-policy",
     is_flag=True,
-    help="Give this version the data policy entries that name the last approved version.",
+    help="Give this version the data policy entries that name the last approved version. A "
+    "project's first version gets the terms that its datasets have for built-in training.",
 )
 @click.option(
     "--ranks",
@@ -269,7 +271,7 @@ def approve(
         approvals.append(approval.model_copy(update={"plan": _show_plan(call, version, approval)}))
     for version, approval in zip(versions, approvals, strict=True):
         if same_policy:
-            project_decisions.copy_data_policy(version)
+            project_terms.copy_data_policy(version)
         if version.device.decisions().wrappers and not approval.wrapper:
             call.out.note(f"Tasks run on {version.device.proplet.name} without a wrapper.")
         _note_wrapper(call, approval.wrapper)
@@ -426,6 +428,9 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
 def _describe_approval(version: Version) -> str | None:
     approval = version.device.decisions().approval_of(version.digest, version.record)
     notes = ["uses public seeds"] if approval and approval.public_seeds else []
+    if blockers := project_terms.find_blocked_approvals([version]):
+        datasets = ", ".join(blocker.dataset for blocker in blockers)
+        notes.append(f"blocked by the terms of {datasets}")
     if approval and approval.wrapper:
         notes.append(f"runs through {Path(approval.wrapper[0]).name}")
     return ", ".join(notes) or None
@@ -476,5 +481,6 @@ def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path 
 
 def note_data_policy(call: CommandContext, version: Version) -> None:
     """Point out the requested datasets that the owner's data policy withholds from a version."""
-    for note in project_decisions.describe_data_policy(version):
+    option = folder_option(version.device.proplet) + call.target_flags
+    for note in project_decisions.describe_data_policy(version, option):
         call.out.note(note)

@@ -27,6 +27,7 @@ from roost.site.device.budgets import BudgetStatus, read_budgets
 from roost.site.device.device_problems import LocalProblem, find_input_problems
 from roost.site.device.local_proplets import LocalProplet
 from roost.site.device.project_approvals import DeviceProjects, Version
+from roost.site.device.project_terms import Blocker, find_blocked_approvals
 
 _JOB_PAUSE_S: Final = 15.0
 """How long a short task still counts as running, because a fit is a series of such tasks."""
@@ -40,6 +41,7 @@ class DeviceStatus:
         name: The proplet's id.
         is_running: Whether its proplet runs.
         waiting: The versions of projects that wait for the owner's decision.
+        blocked: The terms that keep approved projects waiting for the owner.
         running: The tasks that read a dataset or the local broker now. Programs have their names.
         last_used: The last task that read each dataset that no task reads now.
         budgets: The privacy budgets of its datasets.
@@ -50,6 +52,7 @@ class DeviceStatus:
     name: str
     is_running: bool
     waiting: tuple[Version, ...]
+    blocked: tuple[Blocker, ...]
     running: tuple[DataUse, ...]
     last_used: tuple[DataUse, ...]
     budgets: tuple[BudgetStatus, ...]
@@ -84,6 +87,7 @@ def read_device_status(proplet: LocalProplet) -> DeviceStatus:
         proplet.name,
         is_running,
         waiting=tuple(version for version in current if version.state is ProjectState.PENDING),
+        blocked=tuple(find_blocked_approvals(current)),
         running=tuple(_with_name(use, names) for use in running),
         last_used=tuple(_with_name(use, names) for use in last_uses if use not in running),
         budgets=budgets,

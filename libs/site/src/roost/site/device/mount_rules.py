@@ -30,6 +30,7 @@ from roost.site.device.decision_history import Setting, Settings, record_change
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.toml_editing import Table, append_table, edit_toml, format_toml, set_table
 
+TRAINING_TOPICS = ("fl/#", "outputs/sum-server/+", "blobs/#")
 _DIGEST = re.compile(r"(?:sha256:|blob:[A-Za-z0-9._-]+/)([0-9a-f]{64})")
 
 

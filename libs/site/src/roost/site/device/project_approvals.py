@@ -62,6 +62,11 @@ class Version:
         )
         return WITHDRAWN if is_withdrawn else self.state.value
 
+    @property
+    def is_approved(self) -> bool:
+        """Whether it is approved, and its installation has not failed."""
+        return self.state in (ProjectState.INSTALLING, ProjectState.READY)
+
     def read(self) -> Bundle:
         """Read the bundle into memory, verifying its digest."""
         with _as_usage_error():

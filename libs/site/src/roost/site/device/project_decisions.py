@@ -14,7 +14,6 @@ from roost.client.demo import MOUNT
 from roost.client.errors import UsageError
 from roost.client.projects.folder import calls_data_folder
 from roost.proplet.adapters.data.mounts import find_mounts
-from roost.proplet.core.data_grants import DataAccessGrant
 from roost.proplet.runtimes.program.project_records import NO_PLAN, Approval, Proposal
 from roost.proplet.runtimes.project.environments import PYTHON
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
@@ -23,7 +22,7 @@ from roost.site.device.allowed_programs import (
     require_consent_if_unsandboxed,
 )
 from roost.site.device.decision_history import noting
-from roost.site.device.mount_rules import copy_grants, read_rules
+from roost.site.device.mount_rules import read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_ranks import choose_runner
 from roost.site.device.project_review import (
@@ -31,6 +30,14 @@ from roost.site.device.project_review import (
     describe_plan,
     describe_requests,
     reveal,
+)
+from roost.site.device.project_terms import (
+    TermsOffer,
+    accept_offers,
+    digest_offers,
+    find_blockers,
+    find_budgeted_datasets,
+    find_offers,
 )
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 
@@ -84,12 +91,12 @@ class Review:
         version: The version.
         lines: The request, the diff and the packages, with invisible characters revealed.
         plan: The digest of the plan that `lines` show, or `NO_PLAN`.
-        baseline: The approved version whose terms `same_data_policy` copies, or None.
+        baseline: The project's last approved version, or None.
         inherited: A digest of the baseline, and of the options that an approval inherits.
         problem: Why the version cannot be approved as it is shown, or None.
         warnings: The ways in which the version can escape the sandbox.
         needs_consent: Whether an approval needs `no_sandbox`.
-        can_copy_policy: Whether `same_data_policy` would give the version any terms.
+        offers: The existing terms that the owner can give the version.
     """
 
     version: Version
@@ -100,7 +107,12 @@ class Review:
     problem: str | None
     warnings: tuple[str, ...]
     needs_consent: bool
-    can_copy_policy: bool
+    offers: tuple[TermsOffer, ...]
+
+    @property
+    def terms(self) -> str:
+        """The digest of `offers`, with which the owner accepts them."""
+        return digest_offers(self.offers)
 
 
 def review_project(version: Version, *, full: bool = False) -> Review:
@@ -139,7 +151,7 @@ def review_project(version: Version, *, full: bool = False) -> Review:
         problem,
         tuple(filter(None, warnings)),
         needs_consent=_needs_consent(),
-        can_copy_policy=bool(_find_earlier_grants(version)),
+        offers=find_offers(version),
     )
 
 
@@ -151,9 +163,11 @@ def approve_reviewed(
     *,
     note: str | None = None,
     no_sandbox: bool = False,
-    same_data_policy: bool = False,
+    terms: str | None = None,
 ) -> Version:
     """Approve exactly what a `Review` showed, without waiting for the installation.
+
+    With the review's `terms`, the version also gets the terms that the review offered.
 
     Raises:
         UsageError: If the owner was not shown that, or the approval needs another choice.
@@ -182,10 +196,25 @@ def approve_reviewed(
             "changed since the review; review the project again"
         )
     with noting(note):
-        if same_data_policy:
-            copy_data_policy(version)
+        if terms is not None:
+            grant_reviewed_terms(device, digest, terms)
         device.approve(version.digest, approval.model_copy(update={"plan": plan}))
     return _get_version(device, digest)
+
+
+def grant_reviewed_terms(
+    device: DeviceProjects, digest: str, terms: str, *, note: str | None = None
+) -> Version:
+    """Give a version exactly the terms that a `Review` offered, or raise `UsageError`."""
+    version = _get_version(device, digest)
+    offers = find_offers(version)
+    if terms != digest_offers(offers):
+        raise UsageError(
+            f"the terms for {version} have changed since the review; review the project again"
+        )
+    with noting(note):
+        accept_offers(version, offers)
+    return version
 
 
 def reject_project(device: DeviceProjects, digest: str, *, note: str | None = None) -> Version:
@@ -272,8 +301,14 @@ def describe_proposal(version: Version, proposal: Proposal | None, *, full: bool
         yield reveal(f"=== cannot plan the packages on {name}: {reason}")
 
 
-def describe_data_policy(version: Version) -> Iterator[str]:
-    """Yield a note on each requested dataset whose terms exclude a version, or cannot bind it."""
+def describe_data_policy(version: Version, option: str, *, in_form: bool = False) -> Iterator[str]:
+    """Yield notes on the terms that apply to a version.
+
+    Args:
+        version: The version.
+        option: The option that selects its device in a command.
+        in_form: Whether the notes precede a checkbox for the review's offers.
+    """
     grants = read_rules(version.device.proplet.rules)
     for dataset in version.record.datasets:
         own = [grant for grant in grants if grant.mount == dataset]
@@ -282,13 +317,16 @@ def describe_data_policy(version: Version) -> Iterator[str]:
                 f"warning: with network access, this version can send '{dataset}' anywhere, "
                 "whatever limits the data policy sets"
             )
-        if own and not any(grant.admits(version.digest) for grant in own):
-            yield (
-                f"The data policy of {version.device.proplet.name} does not let this version read "
-                f"'{dataset}'. To allow it, run `roost data allow --dataset {dataset} --image "
-                f"sha256:{version.digest}` with the limits that you want, or approve an update "
-                "with --same-data-policy."
-            )
+    for blocker in find_blockers(version):
+        if in_form and blocker.is_offered:
+            yield f"{blocker.reason}. To allow that, select the checkbox below"
+        else:
+            yield f"warning: {blocker.describe(option)}"
+    for dataset in find_budgeted_datasets(version):
+        yield (
+            f"'{dataset}' has a privacy budget, so this project can run only if it trains with "
+            "differential privacy"
+        )
 
 
 def describe_bypass(version: Version) -> str | None:
@@ -310,12 +348,6 @@ def find_missing_datasets(version: Version) -> list[str]:
     return sorted(missing)
 
 
-def copy_data_policy(version: Version) -> None:
-    """Give a version the data policy entries that name the last approved version."""
-    rules = version.device.proplet.rules
-    copy_grants(rules, _find_earlier_grants(version), [f"sha256:{version.digest}"])
-
-
 def _needs_consent() -> bool:
     """Return whether an approval needs `no_sandbox`. On Linux, a missing sandbox is a warning."""
     return sys.platform != "linux" and describe_missing_sandbox() is not None
@@ -325,12 +357,6 @@ def _digest_inherited(version: Version, baseline: Version | None, approval: Appr
     options = approval.model_dump(mode="json", exclude={"at"})
     text = json.dumps([version.digest, baseline and baseline.digest, options], sort_keys=True)
     return hashlib.sha256(text.encode()).hexdigest()
-
-
-def _find_earlier_grants(version: Version) -> list[DataAccessGrant]:
-    last = version.find_last_approved()
-    grants = read_rules(version.device.proplet.rules) if last else ()
-    return [grant for grant in grants if last and last.digest in grant.images]
 
 
 def _inherit_wrapper(version: Version) -> tuple[str, ...]:

@@ -1,0 +1,207 @@
+"""Which datasets' terms block a project, and which existing terms it can be given (OWNER-016)."""
+
+import hashlib
+import json
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from roost.chassis.transfer.blobs import file_sha256
+from roost.client.errors import UsageError
+from roost.client_wasm import guest_digest, released_guests
+from roost.proplet.adapters.data.mounts import find_binding_mounts, find_mounts
+from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
+from roost.protocol.task.projects import SHORT_DIGITS
+from roost.site.device.mount_rules import copy_grants, read_rules
+from roost.site.device.project_approvals import Version
+
+
+@dataclass(frozen=True)
+class TermsOffer:
+    """Existing terms of a dataset that the owner can give to a version of a project.
+
+    Attributes:
+        dataset: The dataset's name.
+        source: The approved version that has the terms, or None for the built-in training guest.
+        grants: The entries to copy.
+        existing: The dataset's entries that already admit the version, and continue to apply.
+    """
+
+    dataset: str
+    source: Version | None
+    grants: tuple[DataAccessGrant, ...]
+    existing: tuple[DataAccessGrant, ...]
+
+
+@dataclass(frozen=True)
+class Blocker:
+    """A dataset whose terms prevent a version from running.
+
+    Attributes:
+        version: The version.
+        dataset: The dataset's name.
+        reason: What the terms forbid, as a clause.
+        purpose: What `command` does, as a phrase that starts with "To".
+        command: The command that lets the version run, without the option that selects the device.
+        is_offered: Whether `find_offers` has terms that let the version run.
+    """
+
+    version: Version
+    dataset: str
+    reason: str
+    purpose: str
+    command: str
+    is_offered: bool
+
+    def describe(self, option: str) -> str:
+        """Return the reason and the fix. `option` selects the device in a command."""
+        return f"{self.reason}. {self.purpose}, run `{self.command} {option}`"
+
+
+def find_blockers(version: Version) -> list[Blocker]:
+    """Return the datasets whose terms let a version read nothing, or send nothing."""
+    offers, blockers = {o.dataset: o for o in find_offers(version) if _sends(o.grants)}, []
+    for dataset, entries in _read_binding_terms(version).items():
+        if _is_blocked(version, entries):
+            is_admitted = any(entry.admits(version.digest) for entry in entries)
+            action = "send any result from" if is_admitted else "read"
+            reason = f"the dataset's terms do not let this version {action} '{dataset}'"
+            offer = offers.get(dataset)
+            purpose, words = _choose_fix(version, entries, offer)
+            command, is_offered = shlex.join(words), offer is not None
+            blockers.append(Blocker(version, dataset, reason, purpose, command, is_offered))
+    return blockers
+
+
+def find_blocked_approvals(versions: Iterable[Version]) -> list[Blocker]:
+    """Return what blocks the versions that are approved and that no newer version supersedes."""
+    approved = (v for v in versions if v.is_approved)
+    with suppress(UsageError):  # Invalid terms must not prevent a listing or a withdrawal.
+        return [blocker for v in approved if not v.is_superseded for blocker in find_blockers(v)]
+    return []
+
+
+def find_offers(version: Version) -> tuple[TermsOffer, ...]:
+    """Return the last approved version's terms, or else a blocking dataset's training terms."""
+    grants, last = read_rules(version.device.proplet.rules), version.find_last_approved()
+    offers = dict[str, TermsOffer]()
+
+    def offer(dataset: str, source: Version | None, copied: Sequence[DataAccessGrant]) -> None:
+        existing = (g for g in grants if g.mount == dataset and g.admits(version.digest))
+        offers[dataset] = TermsOffer(dataset, source, tuple(copied), tuple(existing))
+
+    earlier = [grant for grant in grants if last and last.digest in grant.images]
+    named = {grant.mount for grant in grants if version.digest in grant.images and _sends([grant])}
+    for dataset in sorted({grant.mount for grant in earlier} - named):
+        offer(dataset, last, [grant for grant in earlier if grant.mount == dataset])
+    for dataset, entries in _read_binding_terms(version).items():
+        is_solved = dataset in offers and _sends(offers[dataset].grants)
+        needs_terms = not is_solved and _is_blocked(version, entries)
+        if needs_terms and (training := _select_training_terms(entries)):
+            offer(dataset, None, training)
+    return tuple(offers.values())
+
+
+def digest_offers(offers: Iterable[TermsOffer]) -> str:
+    """Return a digest that changes with any of the offered terms."""
+    terms = [
+        [offer.source and offer.source.digest, *map(asdict, (*offer.grants, *offer.existing))]
+        for offer in offers
+    ]
+    return hashlib.sha256(json.dumps(terms, default=sorted).encode()).hexdigest()
+
+
+def accept_offers(version: Version, offers: Iterable[TermsOffer]) -> None:
+    """Give a version the offered terms."""
+    _copy(version, [grant for offer in offers for grant in offer.grants])
+
+
+def copy_data_policy(version: Version) -> None:
+    """Give a version the last approved version's entries, or a first version the training terms.
+
+    An update never gets the training terms here, so that a routine approval of updates cannot open
+    a dataset that the owner withheld from the project.
+    """
+    if last := version.find_last_approved():
+        grants = read_rules(version.device.proplet.rules)
+        _copy(version, [grant for grant in grants if last.digest in grant.images])
+    else:
+        accept_offers(version, find_offers(version))
+
+
+def find_budgeted_datasets(version: Version) -> list[str]:
+    """Return the datasets whose privacy budgets apply to a version."""
+    terms = _read_binding_terms(version)
+    return [dataset for dataset, entries in terms.items() if privacy_budgets_by_mount(entries)]
+
+
+def _copy(version: Version, grants: Sequence[DataAccessGrant]) -> None:
+    copy_grants(version.device.proplet.rules, grants, [f"sha256:{version.digest}"])
+
+
+def _read_binding_terms(version: Version) -> dict[str, list[DataAccessGrant]]:
+    """Return the entries of the requested datasets, and of those that share files with them."""
+    proplet, terms = version.device.proplet, dict[str, list[DataAccessGrant]]()
+    grants, names = read_rules(proplet.rules), set(version.record.datasets)
+    try:
+        mounts = find_mounts(proplet.data)
+    except OSError:  # The proplet's user may be able to read a folder that this user cannot.
+        mounts = dict[str, Path]()
+    for dataset in version.record.datasets:
+        names.update(find_binding_mounts(dataset, (grant.mount for grant in grants), mounts))
+    for grant in grants:
+        if grant.mount in names:
+            terms.setdefault(grant.mount, []).append(grant)
+    return terms
+
+
+def _sends(entries: Iterable[DataAccessGrant]) -> bool:
+    return any(entry.topics or entry.reports for entry in entries)
+
+
+def _is_blocked(version: Version, entries: Sequence[DataAccessGrant]) -> bool:
+    own = [entry for entry in entries if entry.admits(version.digest)]
+    return not (own and (version.record.network or _sends(own)))
+
+
+def _select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
+    """Return all entries of one training guest, preferably the current one, if a project can obey.
+
+    A program enforces its `settings` itself, so a project would have looser terms than the guest.
+    """
+    for guest in (guest_digest(), *map(file_sha256, released_guests())):
+        if own := [entry for entry in entries if guest in entry.images]:
+            is_usable = any(e.topics for e in own) and not any(e.settings_json for e in own)
+            return own if is_usable else []
+    return []
+
+
+def _choose_fix(
+    version: Version, entries: Sequence[DataAccessGrant], offer: TermsOffer | None
+) -> tuple[str, tuple[str, ...]]:
+    """Return the purpose and the words of the command that lets a version use a dataset."""
+    image = f"sha256:{version.digest}"
+    allow = ("roost", "data", "allow", "--dataset", entries[0].mount, "--image", image)
+    if offer is None:
+        return "To let it train on the data", (*allow, "--training", *_list_limit_flags(entries))
+    terms = f"the terms of {offer.source}" if offer.source else "the dataset's training terms"
+    if offer.source is None and version.find_last_approved():
+        return f"To give it {terms}", (*allow, "--renew")
+    words = ["roost", "program", "approve", version.digest[:SHORT_DIGITS], "--same-data-policy"]
+    if approval := version.device.decisions().approval_of(version.digest, version.record):
+        words += ["--proxy-password"] if approval.proxy_password else []
+        words += ["--public-seeds"] if approval.public_seeds else []
+    return f"To approve it with {terms}", tuple(words)
+
+
+def _list_limit_flags(entries: Sequence[DataAccessGrant]) -> Iterator[str]:
+    """Yield the flags that repeat the secure sums, partners and requesters of other programs."""
+    if sum_of := max(entry.sum_of or 0 for entry in entries):
+        yield from ("--sum-of", str(sum_of))
+    for partner in sorted({partner for entry in entries for partner in entry.partners}):
+        yield from ("--partner", partner)
+    if lists := [set(entry.requesters) for entry in entries if entry.requesters]:
+        for user in sorted(set.intersection(*lists) or set.union(*lists)):
+            yield from ("--requester", user)
