@@ -25,6 +25,7 @@ from roost.client.errors import NoBroker, RoostError
 from roost.client.models import create_model
 from roost.client_wasm import guest_digest
 from roost.modeling.onnx_export import export_model
+from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.site.device import device_models, project_decisions
@@ -321,6 +322,35 @@ def test_advice_without_training_terms_keeps_the_other_limits(clinic, roost):
     follow_advice(roost, roost("status", "--on", "clinic").out)
     (entry,) = [entry for entry in terms_of(clinic, digest) if entry.topics]
     assert (entry.sum_of, entry.requesters, "fl/#" in entry.topics) == (3, ("ada",), True)
+
+
+def test_record_names_the_senders_and_describes_the_terms(owner, clinic, roost):
+    """OWNER-014."""
+    roost("data", "allow", *SCANS, "--training", "--epsilon", 3)
+    digest = clinic.send(READS_SCANS)
+    roost("program", "approve", digest, "--same-data-policy")
+    (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
+    log = EgressLog(proplet.state, lambda: 1e9)
+    for task, program in (("a", digest), ("a", None), ("b", guest_digest())):
+        log.add(EgressRecord("output", task, program, "results", 9))
+    project = f"project study {digest[:12]}"
+    for text in (text_of(owner.get("history", sent="yes")), roost("data", "history").out):
+        assert text.count(f"{project}, which requested the data of scans") == 2
+        assert re.search("[Ss]ent b .{,20}[Bb]uilt-in training", text)
+        assert re.search(f"{project} may read it: .*model updates.*budget of epsilon 3", text)
+        assert "fl/#" not in text
+    rows = map(json.loads, owner.get("export", format="json").text.splitlines())
+    terms = [row for row in rows if row["kind"] == "terms"][-1]
+    assert json.loads(terms["details"])["allow"][1]["images"] == [f"sha256:{digest}"]
+    assert project in terms["description"]
+
+
+def test_withdrawal_names_the_versions_that_stay_approved(owner, clinic, roost):
+    roost("program", "approve", first := clinic.send({}))
+    assert "stays approved" not in text_of(owner.get("withdrawal", digest=first))
+    roost("program", "approve", second := clinic.send({"main.py": ""}))
+    page = text_of(owner.get("withdrawal", digest=second))
+    assert f"{first[:12]} of this project stays approved" in page
 
 
 def test_terms_are_described_for_each_program(owner, clinic, roost):

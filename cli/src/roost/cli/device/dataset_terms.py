@@ -83,7 +83,7 @@ def describe_terms(
     if not entries:
         warnings = unsandboxed if shared else [_NO_TERMS]
         return DatasetTerms("; ".join(shared) or None, (), tuple(warnings))
-    built_in, readers = _name_built_in_guests(), list[ReaderTerms]()
+    built_in, readers = name_built_in_guests(), list[ReaderTerms]()
     names = {**{v.digest: f"the project {v}" for v in projects}, **built_in, ANY: "any program"}
     bypasses: dict[str, str | None] = dict.fromkeys(built_in)
     for version in projects:
@@ -95,17 +95,35 @@ def describe_terms(
             rules.insert(0, _describe_bypass(bypass))
         name = names.get(image, f"the program {words.format_image(image)}")
         readers.append(ReaderTerms(name, tuple(dict.fromkeys(rules))))
-    # An earlier release is not listed separately if the current one has the same rules.
-    covered = {ReaderTerms(terms.reader + _EARLIER, terms.rules) for terms in readers}
     summary = f"{'only the following programs' if readers else 'no program'} may read it"
     if readers and (limit := privacy_budgets_by_mount(entries).get(dataset)):
         summary += f", {words.describe_budget(limit)}"
     gaps = filter(None, (*unsandboxed, *_find_gaps(entries, dataset, proplet)))
     return DatasetTerms(
         "; ".join((*(f"{text} too" for text in shared), summary)),
-        tuple(terms for terms in dict.fromkeys(readers) if terms not in covered),
+        _merge_releases(readers),
         tuple(_DIGEST.sub(lambda found: names.get(found[1], found[0]), gap) for gap in gaps),
     )
+
+
+def summarize_entries(entries: Sequence[DataAccessGrant], names: Mapping[str, str]) -> str:
+    """Describe one dataset's entries in a paragraph, with `names` for the programs' digests."""
+    names, readers = {**names, ANY: "any program"}, list[ReaderTerms]()
+    for image in (image for entry in entries for image in sorted(entry.images)):
+        rules = _describe_rules([entry for entry in entries if entry.admits(image)])
+        name = names.get(image, f"the program {words.format_image(image)}")
+        readers.append(ReaderTerms(name, tuple(dict.fromkeys(rules))))
+    sentences = [f"{r.reader} may read it: {'; '.join(r.rules)}" for r in _merge_releases(readers)]
+    sentences = sentences or ["no program may read it"]
+    for limit in privacy_budgets_by_mount(entries).values():
+        sentences.append(f"results must stay {words.describe_budget(limit)}")
+    return " ".join(f"{text[0].upper()}{text[1:]}." for text in sentences)
+
+
+def _merge_releases(readers: Sequence[ReaderTerms]) -> tuple[ReaderTerms, ...]:
+    """Omit duplicates, and an earlier release's guest if the current one has the same rules."""
+    covered = {ReaderTerms(terms.reader + _EARLIER, terms.rules) for terms in readers}
+    return tuple(terms for terms in dict.fromkeys(readers) if terms not in covered)
 
 
 def describe_offer(offer: TermsOffer, version: Version) -> list[str]:
@@ -123,7 +141,8 @@ def _describe_bypass(condition: str) -> str:
     return f"{condition}, it can send the data anywhere. {limit_of_rules}"
 
 
-def _name_built_in_guests() -> dict[str, str]:
+def name_built_in_guests() -> dict[str, str]:
+    """Return the names of the built-in guests of all releases, by digest."""
     return {
         **dict.fromkeys(map(file_sha256, released_guests()), f"built-in training{_EARLIER}"),
         **dict.fromkeys(released_stats_guests(), f"built-in statistics{_EARLIER}"),

@@ -12,6 +12,7 @@ from urllib.parse import parse_qsl
 
 from roost.cli.device.dataset_descriptions import describe_folder
 from roost.cli.device.dataset_terms import describe_offer, describe_terms
+from roost.cli.device.record_descriptions import read_described_record
 from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import AccessGuard, Session
 from roost.cli.owner_page.rendering import render, render_message
@@ -219,7 +220,10 @@ class _OwnerPage:
 
     def show_withdrawal(self, fields: Fields) -> Response:
         """Ask whether to withdraw an approval. Unlike a review, this never waits for a plan."""
-        return self._render("withdrawal", version=self._find_version(fields))
+        version = self._find_version(fields)
+        same_name = (v for v in self._projects.versions() if v.record.name == version.record.name)
+        others = [v for v in same_name if v.is_approved and v.digest != version.digest]
+        return self._render("withdrawal", version=version, others=others)
 
     def reject(self, fields: Fields) -> Response:
         """Reject a version, or withdraw its approval."""
@@ -255,7 +259,7 @@ class _OwnerPage:
 
     def show_history(self, fields: Fields) -> Response:
         """Show the owner's decisions, newest first, and on request what was sent."""
-        record = owner_record.read_record(self._device)
+        record = read_described_record(self._device)
         entries = [e for e in reversed(record) if "sent" in fields or e.kind != owner_record.SENT]
         return self._render(
             "history",
@@ -266,7 +270,7 @@ class _OwnerPage:
 
     def export_history(self, fields: Fields) -> Response:
         """Send the whole record of decisions and of what was sent."""
-        is_json, record = fields.get("format") == "json", owner_record.read_record(self._device)
+        is_json, record = fields.get("format") == "json", read_described_record(self._device)
         content = owner_record.export_record(record, "json" if is_json else "csv")
         today = f"{datetime.now().astimezone():%Y-%m-%d}"
         name = f"{self._device.name}-history-{today}.{'jsonl' if is_json else 'csv'}"

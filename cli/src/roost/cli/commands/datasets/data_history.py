@@ -44,7 +44,8 @@ def history(
     the local user, a digest and any note. Decisions are never deleted, and stay on this device.
     What was sent comes from the log of `roost data sent`, which retains only the newest entries.
     """
-    from roost.site.device import owner_record  # noqa: PLC0415 - slow to import
+    from roost.cli.device import record_descriptions  # noqa: PLC0415 - slow to import
+    from roost.site.device import owner_record  # noqa: PLC0415 - as above
     from roost.site.device.project_review import reveal  # noqa: PLC0415 - as above
 
     if output is not None and output.suffix.lower() not in (".csv", ".jsonl"):
@@ -54,7 +55,7 @@ def history(
     entries = [
         entry
         for device in select_proplets(call, proplet, folder, None)
-        for entry in owner_record.read_record(device, start)
+        for entry in record_descriptions.read_described_record(device, start)
         if not (decisions and entry.kind == owner_record.SENT)
     ]
     entries.sort(key=lambda entry: entry.at or 0.0)
@@ -76,7 +77,7 @@ def history(
             f"({entry.user})" if entry.user == owner_record.FOUND else user,
         )  # fmt: skip
         line = " ".join(word for word in words if word)
-        parts = (line, entry.note and f"note: {entry.note}", entry.details)
+        parts = (line, entry.note and f"note: {entry.note}", entry.description, entry.shown_details)
         call.out.result(entry.to_row(), reveal("; ".join(filter(None, parts))))
     if not entries:
         call.out.line("no decisions" + ("" if since is None else f" since {since}"))

@@ -5,6 +5,7 @@ entries that are replaced. New entries are appended, and the file is replaced at
 that a proplet never reads a partial one.
 """
 
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict
@@ -209,6 +210,18 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
 def read_settings(file: Path) -> Settings:
     """Return each dataset's terms, for the history. Raise `UsageError` if the file is invalid."""
     return _describe_terms(file.read_bytes()) if read_rules(file) else {}
+
+
+def parse_recorded_terms(mount: str, details: str) -> tuple[DataAccessGrant, ...]:
+    """Return the entries in the `details` of a history's terms, or none if they are invalid."""
+    try:
+        document = {
+            section: [{"mount": mount, **table} for table in tables]
+            for section, tables in json.loads(details).items()
+        }
+        return read_grants("the history", format_toml(document))
+    except (ValueError, TypeError, AttributeError):
+        return ()
 
 
 def _describe_terms(content: bytes) -> Settings:

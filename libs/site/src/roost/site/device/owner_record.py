@@ -31,7 +31,8 @@ from roost.site.device.project_review import reveal
 SENT: Final = "sent"
 """The kind of the entries from the egress log."""
 COLUMNS: Final = (
-    "time", "proplet", "kind", "action", "subject", "digest", "user", "note", "details"
+    "time", "proplet", "kind", "action", "subject", "digest", "user", "note", "details",
+    "description",
 )  # fmt: skip
 FOUND: Final = "not recorded: edited by hand, or set by an earlier release"
 _FORMULA_STARTS: Final = tuple("=+-@\uff1d\uff0b\uff0d\uff20")
@@ -51,6 +52,7 @@ class RecordEntry:
         user: The local user who decided, or `FOUND`; for `SENT`, the requester if known.
         note: The deciding user's note, or None.
         details: The new terms, or what was sent where.
+        description: The terms in plain words, or the sender; empty if there is none.
     """
 
     at: float | None
@@ -62,6 +64,12 @@ class RecordEntry:
     user: str | None = None
     note: str | None = None
     details: str = ""
+    description: str = ""
+
+    @property
+    def shown_details(self) -> str:
+        """The details for a person to read; empty if the description replaces them."""
+        return "" if self.description and self.kind != SENT else self.details
 
     @property
     def time(self) -> str:
