@@ -515,3 +515,13 @@ def test_fields_that_change_only_with_the_label_are_no_inputs(device):
 
     device.collect("'#' --label open")
     assert device.receive(publish(feed, range(70))).inputs == {"co2"}
+
+
+def test_topics_that_report_only_with_the_label_are_no_inputs(device):
+    def feed(now):
+        door = {"state": "open" if now.busy else "close", "lux": 5 + now.step, "tilt": 0}
+        yield from [(f"door/sensor/{key}", value) for key, value in door.items()] * now.has_changed
+        yield "meter/power", now.co2
+
+    device.collect("'#' --label sensor/state")
+    assert device.receive(publish(feed, range(70))).inputs == {"power"}

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from roost.modeling.architectures import init_mlp
+from roost.client.tabular.model_builder import model_from_schema
+from roost.modeling.architectures import compute_scores, init_mlp
 from roost.tables import ReadOptions, import_table, schema_from_json
 from roost.tables.model_extension import Extension, extend_model, plan_extension
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema
@@ -126,3 +127,13 @@ def test_a_scale_does_not_shrink_for_a_rounded_constant_or_an_absent_device():
     assert not plan_extension(known, [survey(3072, 0), *others], **options)
     assert not plan_extension(known, others, has_all_devices=False, **options)
     assert plan_extension(known, others, **options).scalings == {"lux": (2900, 2)}
+
+
+@pytest.mark.parametrize("hidden", [[], [8]])
+def test_an_input_that_never_varied_has_no_effect_in_a_new_model(hidden):
+    """TABLE-083."""
+    inputs = (InputColumn("lux", mean=90, scale=40), InputColumn("yesterday", mean=2, scale=1))
+    model = model_from_schema(replace(schema(0, 1), inputs=inputs), hidden, 0, is_for_recipe=True)
+    same, changed, other = compute_scores(model.tensors, np.float32([[1, 0], [1, 41], [2, 0]]))
+    assert (same == changed).all()
+    assert (same != other).any()

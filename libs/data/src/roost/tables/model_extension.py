@@ -169,7 +169,7 @@ def needs_statistics(schema: Schema, *, is_scaled: bool) -> bool:
 def _is_unlearned(schema: Schema, column: InputColumn) -> bool:
     """Return whether a numeric input had no effect to learn: it, or the label, was constant."""
     is_numeric = column.kind not in ("words", "yes/no")
-    return is_numeric and (column.scale == 1 or len(schema.output.classes) == 1)
+    return column.is_unscaled or (is_numeric and len(schema.output.classes) == 1)
 
 
 def plan_extension(

@@ -62,6 +62,7 @@ from roost.wire.topic_syntax import matches
 __all__ = ["Proposal", "ProposalRequest", "propose"]
 
 _MAX_ARRAY: Final = 32
+_WITH_LABEL: Final = "sent only when the label changes"
 
 
 class Proposal(NamedTuple):
@@ -158,6 +159,11 @@ def _choose_inputs(
     }
     if label:
         del reasons[label]
+        echoes = _find_echoes(topics, reasons, label)
+        if any(
+            not why and f.topic != label.topic and f not in echoes for f, why in reasons.items()
+        ):
+            reasons |= dict.fromkeys(echoes, _WITH_LABEL)
         has_others = any(not why and f.topic != label.topic for f, why in reasons.items())
         is_bare = len(topics) > 1 and is_label_topic(topics[label.topic], label, request.label)
         leaf = last_component(name_label(label, request.label)).lower()
@@ -174,7 +180,7 @@ def _choose_inputs(
             elif has_others and not (reason or has_varied(topics[field.topic][field.path])):
                 reasons[field] = "a setting of the label's sensor"
             elif has_others and not reason and _reports_only_changes(topics, label):
-                reasons[field] = "sent only when the label changes"
+                reasons[field] = _WITH_LABEL
     return choose_inputs(
         topics,
         reasons,
@@ -182,6 +188,21 @@ def _choose_inputs(
         required=[request.forecast, *request.ranges],
         leave_out=request.leave_out,
     )
+
+
+def _find_echoes(
+    topics: dict[str, Columns], reasons: dict[Field, str], label: Field
+) -> list[Field]:
+    """Return the topics that report together with a change-only label, if there are several."""
+    parent, count = label.topic.rpartition("/")[0], len(topics[label.topic][label.path])
+    siblings = [
+        field
+        for field, reason in reasons.items()
+        if not (reason or field.path) and field.topic.rpartition("/")[0] == parent
+        if len(topics[field.topic][field.path]) == count
+    ]
+    is_burst = len(siblings) > 1 and (count == 1 or _reports_only_changes(topics, label))
+    return siblings if is_burst else []
 
 
 def _reports_only_changes(topics: dict[str, Columns], label: Field) -> bool:

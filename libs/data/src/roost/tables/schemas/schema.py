@@ -55,6 +55,11 @@ class InputColumn:
     takes_zero_one: bool = False
 
     @property
+    def is_unscaled(self) -> bool:
+        """Whether it is numeric and has the scale 1, which a constant column gets."""
+        return self.kind not in ("words", "yes/no") and self.scale == 1
+
+    @property
     def width(self) -> int:
         """The number of network inputs that the column occupies."""
         return len(self.words) if self.kind == "words" and not self.is_raw else 1

@@ -35,10 +35,16 @@ class MlpRuntime(ModelRuntime):
         return {**tensors}
 
     def init_recipe_tensors(self, schema: Schema, hidden: Sequence[int], seed: int) -> Tensors:
-        """Create random weights with which a blank category scores like a typical one."""
-        if hidden:
-            return {**init_risk_mlp(schema, hidden, seed)}
-        return self.init_tensors(schema, hidden, seed)
+        """Create random weights with which a blank category scores like a typical one.
+
+        An input that never varied gets none, because training could not correct them (TABLE-083).
+        """
+        init = init_risk_mlp if hidden else self.init_tensors
+        tensors = {**init(schema, hidden, seed)}
+        is_constant = [c.is_unscaled for c in schema.inputs for _ in range(c.width)]
+        if not (schema.source or all(is_constant)):
+            tensors["layers.0.weight"][:, is_constant] = 0
+        return tensors
 
     def has_recipe(self, schema: Schema) -> bool:
         """Return whether the rows are independent. The guest has settings for a series."""
