@@ -28,8 +28,8 @@ from roost.modeling.onnx_export import export_model
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
-from roost.site.device import device_models, project_decisions
-from roost.site.device.local_proplets import find_local_proplets
+from roost.site.device import device_models, project_decisions, start_advice
+from roost.site.device.local_proplets import find_local_proplets, require_enrolled_device
 from roost.site.device.mount_rules import read_rules
 from roost.site.state_dir import StateDir
 
@@ -345,6 +345,15 @@ def test_record_names_the_senders_and_describes_the_terms(owner, clinic, roost):
     assert project in terms["description"]
 
 
+def test_review_names_the_command_that_starts_a_stopped_device(enrolled, monkeypatch, tmp_path):
+    monkeypatch.setattr(start_advice, "SYSTEMD_UNIT_DIR", tmp_path)
+    device_ = SimpleNamespace(proplet=require_enrolled_device(enrolled))
+    advice = project_decisions.describe_no_plan(SimpleNamespace(device=device_))
+    assert f"Start it with `set -a; . {enrolled / 'proplet.env'}; " in advice
+    write_files(tmp_path, {start_advice.UNIT: ""})
+    assert "`sudo systemctl start roost-proplet" in start_advice.describe_start(device_.proplet)
+
+
 def test_withdrawal_names_the_versions_that_stay_approved(owner, clinic, roost):
     roost("program", "approve", first := clinic.send({}))
     assert "stays approved" not in text_of(owner.get("withdrawal", digest=first))
@@ -473,7 +482,7 @@ def test_models_are_offered_in_the_formats_of_their_type(owner, monkeypatch, tmp
     def line(name, architecture):
         version = ModelVersion(
             version=0, topic=f"fl/models/{name}_v0", digest="0" * 64, sha256="0" * 64, size=9,
-            form="safetensors", publish_id="first", architecture=architecture,
+            form="safetensors", publish_id="trial:0001", architecture=architecture,
         )  # fmt: skip
         return ModelLine(latest=0, versions=(version,))
 
@@ -487,6 +496,7 @@ def test_models_are_offered_in_the_formats_of_their_type(owner, monkeypatch, tmp
         ("ONNX", "forest"), ("XGBoost", "forest"), ("Parameters", "forest"),
         ("ONNX", "network"), ("Parameters", "network"), ("Parameters", "script"),
     ]  # fmt: skip
+    assert "from the experiment trial," in text_of(owner.get("models"))
     exported = owner.get("download", model="network", version=0, format="onnx")
     assert exported.content == export_model(parse_model(content), "network_v0", "onnx")
     assert "network_v0.onnx" in exported.headers["content-disposition"]

@@ -73,7 +73,7 @@ def test_removal_asks_first_and_spares_the_terms_and_other_datasets(roost, root)
     terms = (root / "data/mounts.toml").read_bytes()
     asked = roost("data", "remove", "cohort")
     assert (asked.code, count_files(root, "cohort")) == (2, 10)
-    assert "writable layer" in asked.err
+    assert "files written by the project" in asked.err
     assert roost(*REMOVE, "--note", "consent withdrawn").code == 0
     assert (count_files(root, "cohort"), count_files(root, "visits")) == (0, 10)
     assert not [*root.rglob("*removing*")]

@@ -223,7 +223,7 @@ def test_stopped_proplet_gets_no_approval_for_new_packages(roost, device, index)
     digest = device.send({"requirements.txt": "alpha"})
     with stopped():
         roost("program", "review")
-        assert "start it, and review" in roost("program", "approve").err
+        assert "Roost is stopped there. Start it" in roost("program", "approve").err
     assert device.state(digest) == "pending"  # It has planned by now, but nobody saw the plan.
     assert "review did not show" in roost("program", "approve").err
     assert roost("program", "approve").code == 0

@@ -19,6 +19,7 @@ from roost.modeling.runtimes.registry import RUNTIMES, runtime_of
 from roost.protocol.round.formats.model import ModelFormat
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version
+from roost.protocol.round.publish_ids import experiment_id_of, is_rollback_publish_id
 from roost.site.device.device_models import download_model, list_models
 from roost.site.device.local_proplets import LocalProplet
 
@@ -42,6 +43,13 @@ def select_trained_models(index: ModelIndex) -> dict[str, ModelLine]:
         for name, line in sorted(index.models.items())
         if line.versions and not is_archive_model(name) and not is_dictionary_model(name)
     }
+
+
+def find_experiment(version: ModelVersion) -> str | None:
+    """Return the id of the experiment whose round trained a version, or None if none did."""
+    if is_rollback_publish_id(version.publish_id):
+        return None
+    return experiment_id_of(version.publish_id) or None
 
 
 def list_formats(version: ModelVersion) -> dict[str, str]:

@@ -243,6 +243,7 @@ class _OwnerPage:
             "models",
             models=model_files.select_trained_models(index),
             failure=None,
+            find_experiment=model_files.find_experiment,
             list_formats=model_files.list_formats,
         )
 

@@ -39,6 +39,7 @@ from roost.client.state.entities import device_budgets
 from roost.client.state.proplet_pages import load_proplet_page
 from roost.client.state.read_model import ReadModel
 from roost.protocol.task.presence import ImageSource
+from roost.site.device.start_advice import format_foreground_command
 from roost.site.supervision import Systemd, find_supervisor
 from roost.site.systemd_unit import UNIT, install_unit_command
 
@@ -319,9 +320,7 @@ def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str
     """
     from roost.client.projects.folder import is_project_folder  # noqa: PLC0415 - not for `list`
 
-    python, folder, file = map(
-        shlex.quote, (sys.executable, str(device.root), str(device.settings))
-    )
+    folder = shlex.quote(str(device.root))
     roost = shlex.quote(str(Path(sys.executable).with_name("roost")))
     add = f"{roost} data add FOLDER --dataset NAME --dir {folder}"
     data = f"Offer your data: {add}"
@@ -333,7 +332,7 @@ def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str
     service = f"{install_unit_command(device.unit)} && sudo systemctl enable --now {UNIT}"
     start = (
         f"Start the proplet as a service: {service}\n"
-        f"   or until Ctrl-C: set -a; . {file}; {python} -m roost.updater"
+        f"   or until Ctrl-C: {format_foreground_command(device.settings)}"
     )
     page = f"Review projects and download models: {roost} device page --dir {folder}"
     if is_running:

@@ -196,8 +196,8 @@ def _show_plan(call: CommandContext, version: Version, approval: Approval) -> st
         proposal = device.request_plan(version.digest, approval)
     if proposal is None and version.needs_plan(approval):
         raise UsageError(
-            f"cannot approve {version}: {name} is stopped or busy, so it cannot show the packages "
-            "that it would install; start it, and review the project again"
+            f"cannot approve {version}: {name} cannot show the packages that it would install. "
+            f"{project_decisions.describe_no_plan(version)}"
         )
     if not (proposal and proposal.plan):  # The installation reports a failure, also to the author.
         return NO_PLAN

@@ -60,7 +60,7 @@ def find_derived_files(proplet: LocalProplet, dataset: str, source: Path) -> Ite
     for entry in _list(state / DERIVED_DIR):
         paths = read_sources(entry)
         if any(Path(path).is_relative_to(source) for path in paths):
-            yield RemovalItem("a guest's cache", entry)
+            yield RemovalItem("a program's cache", entry)
     yield from _find_layers(proplet, dataset)
     homes = {home_name(mounts): dataset in mounts for mounts in sets}
     services = read_state_folders(programs, dataset)
@@ -129,9 +129,11 @@ def _find_kept(
     }
     for folder in folders:
         if known.get(folder.stem):
-            yield RemovalItem("a guest's kept state", folder)
+            yield RemovalItem(
+                "what built-in training or another program saved between tasks", folder
+            )
         elif folder.stem not in known and folder.suffix[1:].isdecimal():
-            yield RemovalItem(f"kept state {_UNKNOWN}", folder, is_guess=True)
+            yield RemovalItem(f"data saved between tasks {_UNKNOWN}", folder, is_guess=True)
 
 
 def _find_layers(proplet: LocalProplet, dataset: str) -> Iterator[RemovalItem]:
@@ -141,7 +143,10 @@ def _find_layers(proplet: LocalProplet, dataset: str) -> Iterator[RemovalItem]:
     records = [version.record for version in DeviceProjects(proplet).versions()]
     unrelated = {r.name for r in records} - {r.name for r in records if dataset in r.datasets}
     for layer in read_layers(root):
-        record, what = layer.record, f"the writable layer of {json.dumps(layer.record.series)}"
+        record, what = (
+            layer.record,
+            f"the files written by the project in {json.dumps(layer.record.series)}",
+        )
         if record.datasets is None and record.program not in unrelated:
             what = f"{what}, with files {_UNKNOWN}"
         elif dataset not in (record.datasets or ()):

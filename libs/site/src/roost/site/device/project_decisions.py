@@ -7,6 +7,7 @@ import shutil
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,6 +41,8 @@ from roost.site.device.project_terms import (
     find_offers,
 )
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
+from roost.site.device.proplet_requests import is_running
+from roost.site.device.start_advice import describe_start
 
 
 @dataclass(frozen=True)
@@ -297,8 +300,19 @@ def describe_proposal(version: Version, proposal: Proposal | None, *, full: bool
     if proposal and proposal.plan:
         yield from describe_plan(name, proposal.plan, last.record.plan if last else None)
     else:
-        reason = proposal.failure if proposal else "the proplet is stopped or busy"
+        reason = proposal.failure if proposal else describe_no_plan(version)
         yield reveal(f"=== cannot plan the packages on {name}: {reason}")
+
+
+def describe_no_plan(version: Version) -> str:
+    """Return why a version's proplet made no plan of its packages, and what the owner can do."""
+    proplet = version.device.proplet
+    with suppress(OSError):
+        if not is_running(proplet):
+            return (
+                f"Roost is stopped there. {describe_start(proplet)}, and review the project again"
+            )
+    return "Roost is busy there, or does not respond. Review the project again in a few minutes"
 
 
 def describe_data_policy(version: Version, option: str, *, in_form: bool = False) -> Iterator[str]:
