@@ -183,7 +183,7 @@ def withdraw_and_export(page: Page) -> None:
     page.click("Withdraw the approval")
     page.expect("Withdrew the approval", "withdrawn")
     page.click("Datasets")
-    page.expect("any task can read it", "datasets")
+    page.expect("results of training", "datasets")
     page.click("Remove…")
     page.expect("What is deleted", "removal")
     page.browser.fill("note", "The study has ended")
@@ -195,10 +195,17 @@ def withdraw_and_export(page: Page) -> None:
     page.expect("Sent ", "sent")
     record = read_rows(page.download("Export as CSV", "north-history-*.csv"))
     steps = [(row["kind"], row["action"]) for row in record]
-    decisions = [("project", "approved"), ("project", "withdrawn")]
+    decisions = [
+        ("terms", "set"),
+        ("terms", "set"),
+        ("project", "approved"),
+        ("project", "withdrawn"),
+    ]
     decisions += [("dataset", "began to remove"), ("dataset", "removed")]
     assert [step for step in steps if step[0] != "sent"] == decisions
-    assert ("sent", "sent") in steps[steps.index(decisions[0]) : steps.index(decisions[1])]
+    approved = record[steps.index(decisions[2]) : steps.index(decisions[3])]
+    senders = " ".join(row["description"] for row in approved if row["action"] == "sent")
+    assert re.search("the project risk-study .* data of fruit.* built-in training", senders)
     assert all(datetime.fromisoformat(row["time"]).tzinfo for row in record)
 
 
@@ -218,7 +225,7 @@ def check_without_server(page: Page, owner: User) -> None:
 def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
     owner, roost, tmp_path, pictures, monkeypatch
 ):
-    """The owner types four commands: `pip install`, `device join`, `data import`, `device page`."""
+    """The owner types five commands: to install, enroll, import, set terms and serve the page."""
     table = (ROOT / "examples/fruit/attic.csv").read_text()
     for folder in (owner.home, tmp_path):
         write_files(folder, {"fruit.csv": table})
@@ -241,6 +248,7 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
         join = f"roost device join --run --alert-url {chat} '{invitation}'"
         stack.enter_context(owner.running(join, "broker.connected"))
         owner.run("roost data import fruit.csv --label kind --dataset fruit")
+        owner.run("roost data allow --dataset fruit --training")
         link = stack.enter_context(serving_page(owner))
         await_online("north", *at)
 
@@ -254,6 +262,7 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
             page.browser.fill("note", "Ethics vote 12/4")
             page.browser.run("document.getElementById('decision').scrollIntoView()")
             page.expect("An approval covers exactly", "page")
+            page.browser.run("document.querySelector('[name=same_data_policy]').click()")
             page.click("Approve")
             page.expect("Approved risk-study", "approved")
         assert roost(*start, "--model", "fruit", *at).code == 0
@@ -267,7 +276,8 @@ def test_owner_goes_from_the_invitation_to_the_model_and_withdraws(
         # Unlike an address that is typed, this navigation could send a Referer.
         page.browser.run(f"location.assign('{chat}inbox')")
         wait_until(lambda: "Sec-Fetch-Mode: navigate" in "".join(messages), "the browser arrives")
-        assert not re.search("cookie:|referer:", "".join(messages), re.IGNORECASE)
+        leak = f"cookie:|referer: (?!{re.escape(chat)})"  # The request for an icon names the inbox.
+        assert not re.search(leak, "".join(messages), re.IGNORECASE)
         page.browser.devtools("Network.clearBrowserCookies")
         page.browser.open(link)
         page.expect("The link works once", "locked")
