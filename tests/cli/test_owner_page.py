@@ -295,7 +295,10 @@ def test_advice_of_the_review_gives_a_project_the_training_terms(clinic, roost):
     """OWNER-016."""
     roost("data", "allow", *SCANS, "--training", "--requester", "ada")
     digest = clinic.send(READS_SCANS)
-    follow_advice(roost, roost("program", "review").err)
+    advice = roost("program", "review").err
+    roost("program", "approve", digest, "--same-data-policy")
+    assert not terms_of(clinic, digest), "a released script must not open the dataset"
+    follow_advice(roost, advice)
     assert terms_of(clinic, digest) == terms_of(clinic, guest_digest())
 
 
@@ -316,7 +319,7 @@ def test_advice_without_training_terms_keeps_the_other_limits(clinic, roost):
     """OWNER-017: an entry without topics also blocks a project."""
     roost("stats", "allow", *SCANS, "--requester", "ada")
     digest = clinic.send(READS_SCANS)
-    roost("program", "approve", digest, "--same-data-policy")
+    roost("program", "approve", digest, "--training-terms")
     assert not terms_of(clinic, digest)
     roost("data", "allow", *SCANS, "--image", f"sha256:{digest}")
     follow_advice(roost, roost("status", "--on", "clinic").out)
@@ -328,7 +331,7 @@ def test_record_names_the_senders_and_describes_the_terms(owner, clinic, roost):
     """OWNER-014."""
     roost("data", "allow", *SCANS, "--training", "--epsilon", 3)
     digest = clinic.send(READS_SCANS)
-    roost("program", "approve", digest, "--same-data-policy")
+    roost("program", "approve", digest, "--training-terms")
     (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
     log = EgressLog(proplet.state, lambda: 1e9)
     for task, program in (("a", digest), ("a", None), ("b", guest_digest())):

@@ -224,8 +224,8 @@ def _confirm_plan(call: CommandContext, version: Version) -> None:
     "approve",
     cls=SectionedCommand,
     sections={
-        "Execution": "--same-data-policy --wrapper --ranks --public-seeds --proxy-password "
-        "--no-sandbox",
+        "Execution": "--same-data-policy --training-terms --wrapper --ranks --public-seeds "
+        "--proxy-password --no-sandbox",
         "Dependencies": "--python --add-missing --index",
         "Scope": "--on --dir",
     },
@@ -234,8 +234,13 @@ def _confirm_plan(call: CommandContext, version: Version) -> None:
 @click.option(
     "--same-data-policy",
     is_flag=True,
-    help="Give this version the data policy entries that name the last approved version. A "
-    "project's first version gets the terms that its datasets have for built-in training.",
+    help="Give this version the data policy entries that name the last approved version.",
+)
+@click.option(
+    "--training-terms",
+    is_flag=True,
+    help="Like --same-data-policy, but also let this version read its other datasets on the terms "
+    "that they have for built-in training.",
 )
 @click.option(
     "--ranks",
@@ -262,6 +267,7 @@ def approve(
     """
     devices, same_policy = select_devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
+    takes_training_terms = options.pop("training_terms")
     _require_consent(call, options)
     approvals, prefix = [], _require_wrapper_support(options.pop("wrapper"))
     for version in versions:
@@ -270,10 +276,11 @@ def approve(
         )
         approvals.append(approval.model_copy(update={"plan": _show_plan(call, version, approval)}))
     for version, approval in zip(versions, approvals, strict=True):
-        if same_policy:
+        if takes_training_terms:
+            project_terms.accept_offers(version, project_terms.find_offers(version))
+        elif same_policy:
             project_terms.copy_data_policy(version)
-        if version.device.decisions().wrappers and not approval.wrapper:
-            call.out.note(f"Tasks run on {version.device.proplet.name} without a wrapper.")
+        _note_missing_wrapper(call, version, approval)
         _note_wrapper(call, approval.wrapper)
         version.device.approve(version.digest, approval)
     failures = []
@@ -366,6 +373,11 @@ def _require_wrapper_support(text: str | None) -> str | None:
     if text not in (None, "none") and not platform_guards.is_linux():
         raise UsageError("--wrapper needs Linux; run the project without it on this device")
     return text
+
+
+def _note_missing_wrapper(call: CommandContext, version: Version, approval: Approval) -> None:
+    if version.device.decisions().wrappers and not approval.wrapper:
+        call.out.note(f"Tasks run on {version.device.proplet.name} without a wrapper.")
 
 
 def _note_wrapper(call: CommandContext, wrapper: tuple[str, ...]) -> None:

@@ -119,16 +119,10 @@ def accept_offers(version: Version, offers: Iterable[TermsOffer]) -> None:
 
 
 def copy_data_policy(version: Version) -> None:
-    """Give a version the last approved version's entries, or a first version the training terms.
-
-    An update never gets the training terms here, so that a routine approval of updates cannot open
-    a dataset that the owner withheld from the project.
-    """
+    """Give a version the last approved version's entries, which open no new dataset to it."""
     if last := version.find_last_approved():
         grants = read_rules(version.device.proplet.rules)
         _copy(version, [grant for grant in grants if last.digest in grant.images])
-    else:
-        accept_offers(version, find_offers(version))
 
 
 def find_budgeted_datasets(version: Version) -> list[str]:
@@ -187,9 +181,8 @@ def _choose_fix(
     if offer is None:
         return "To let it train on the data", (*allow, "--training", *_list_limit_flags(entries))
     terms = f"the terms of {offer.source}" if offer.source else "the dataset's training terms"
-    if offer.source is None and version.find_last_approved():
-        return f"To give it {terms}", (*allow, "--renew")
-    words = ["roost", "program", "approve", version.digest[:SHORT_DIGITS], "--same-data-policy"]
+    flag = "--same-data-policy" if offer.source else "--training-terms"
+    words = ["roost", "program", "approve", version.digest[:SHORT_DIGITS], flag]
     if approval := version.device.decisions().approval_of(version.digest, version.record):
         words += ["--proxy-password"] if approval.proxy_password else []
         words += ["--public-seeds"] if approval.public_seeds else []
