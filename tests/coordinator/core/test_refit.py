@@ -23,13 +23,56 @@ SCALES, BOTH = (RefitPart.SCALES,), tuple(RefitPart)
 SERIES = {"classes": 0, "has_scales": True}
 
 
-def test_a_scheduled_round_has_at_least_300_steps_of_the_recipe():
+def test_a_scheduled_round_has_at_least_600_steps_of_the_recipe():
     """RECIPE-003."""
     site = start(recipe=(RecipePart.CLIPPING, RecipePart.EQUAL_STEPS))
     site.pass_check()
     request = site.starts["e:0001"]
-    assert (request.steps, request.hyperparams["lr"]) == ({"a": 300, "b": 300}, 0.075)
-    assert request.hyperparams["weight_decay"] == 0.01
+    assert (request.steps, request.hyperparams["lr"]) == ({"a": 600, "b": 600}, 0.075)
+    assert request.hyperparams["weight_decay"] == 0.0075
+
+
+def start_schedule(**fields):
+    site = _Tables(accuracy=(0,) * 10)
+    if "test_on" in fields:
+        site.connect_and_sync("lab")
+    defaults = {"recipe": (), "refit": SCALES, "rounds": 9}
+    return start(site, **defaults | fields)
+
+
+def decide_night(site, new, old, metric="loss"):
+    """Play a night on which the candidate and the incumbent have these scores."""
+    site.pass_check()
+    site.step()
+    for value in (new, old):
+        site.step(**{device: {metric: value} for device in ("a", "b", "lab")})
+    return site.decision.outcome
+
+
+@pytest.mark.parametrize(
+    ("metric", "scores"), [("loss", (0.5, 0.53, 0.56)), ("accuracy", (0.8, 0.74, 0.68))]
+)
+def test_a_schedule_tolerates_small_shortfalls_until_they_add_up(metric, scores):
+    """EXP-100. Regression: a stale version outlasted a week of candidates by tiny margins."""
+    site, (good, fair, poor) = start_schedule(), scores
+    assert decide_night(site, good, poor, metric) == "promoted", "this gain excuses nothing later"
+    assert "shortfall" not in site.decision.text
+    assert decide_night(site, fair, good, metric) == "promoted"
+    assert f"this shortfall, now {abs(fair - good):.2f} in total" in site.decision.text
+    assert [decide_night(site, poor, fair, metric) for _ in range(2)] == ["rejected"] * 2
+    assert decide_night(site, good, fair, metric) == "promoted"
+    assert decide_night(site, fair, good, metric) == "promoted"
+    assert site.served == [0, 1, 2, 5, 6]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"refit": None}, {"recipe": None}, {"objective": "min:loss"}, {"test_on": "lab"}],
+    ids=lambda fields: next(iter(fields)),
+)
+def test_other_schedules_tolerate_no_shortfall(fields):
+    """EXP-100."""
+    assert decide_night(start_schedule(**fields), 0.501, 0.5) == "rejected"
 
 
 def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():
@@ -246,12 +289,20 @@ def test_a_detector_in_other_scales_is_not_compared(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("share", "parts", "decay"),
-    [(0.3, (), 0.01), (0.01, (), 0.001), (0.3, (RecipePart.SCAFFOLD,), 0.00015)],
+    ("share", "accuracy", "parts", "decay"),
+    [
+        (0.3, 0.99, (), 0.01),
+        (0.4, 0.95, (), 0.008),
+        (0.3, 0.8, (), 0.005),
+        (0.01, 1.0, (), 0.001),
+        (0.3, 0.7, (RecipePart.SCAFFOLD,), 0.00015),
+    ],
 )
-def test_a_schedules_decay_spares_a_rare_class_and_a_mean_risk(share, parts, decay):
+def test_a_schedules_decay_spares_a_hard_label_a_rare_class_and_a_mean_risk(
+    share, accuracy, parts, decay
+):
     """RECIPE-003."""
-    metrics = {"positive_label_share": share}
+    metrics = {"positive_label_share": share, "accuracy": accuracy}
     previous = RoundComplete.model_construct(metrics=metrics, samples=100_000, updates=1)
     position = RoundPosition("fl/models/m_v1", ("a",), previous=previous, is_scheduled=True)
     assert plan_round(parts, position).hyperparams["weight_decay"] == decay

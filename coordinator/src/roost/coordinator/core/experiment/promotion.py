@@ -20,7 +20,7 @@ from roost.coordinator.core.experiment import (
     unscored_candidates,
 )
 from roost.coordinator.core.experiment.notices import add_notices
-from roost.coordinator.core.experiment.promotion_state import Comparison, PromotionProgress
+from roost.coordinator.core.experiment.promotion_state import Comparison
 from roost.coordinator.core.experiment.results import describe_population
 from roost.coordinator.core.experiment.start_requests import (
     RETRY_START_S,
@@ -41,7 +41,7 @@ from roost.protocol.round.messages import (
     RefitPart,
 )
 from roost.protocol.round.notices import Notice, NoticeCode
-from roost.protocol.round.objective import Split, sign_of
+from roost.protocol.round.objective import Split, metric_of, sign_of
 from roost.protocol.round.planning.evaluation_rounds import EvaluationKind, evaluation_kind_of
 from roost.protocol.round.planning.resumed_base import is_in_lineage
 from roost.protocol.round.privacy import subtract_mechanisms
@@ -54,6 +54,8 @@ from roost.wire.requester import attributed_topic, sender_properties
 MAX_ROUNDS: Final = 6
 """The most evaluation rounds in one comparison, while the data keeps changing between them."""
 RESPONSE_TIMEOUT_S: Final = 600.0
+_LOSS_TOLERANCE: Final = 0.1
+"""The largest shortfall in a schedule's loss, as a share of the incumbent's loss."""
 _SINGLE_CLASS: Final = (
     "it was trained on only one class: no round so far had samples of another; that changes once a "
     "training device has five"
@@ -219,7 +221,7 @@ def _compare(
     """Reject a worse candidate, and otherwise request its final fit or its promotion."""
     evidence = _build_evidence(experiment, comparison)
     has_final_fit = RefitPart.FINAL_FIT in (experiment.request.refit or ())
-    if _is_worse(evidence, has_final_fit=has_final_fit):
+    if _is_worse(evidence, has_final_fit=has_final_fit) and not _is_tolerated(experiment, evidence):
         experiment = phases.update(experiment, Comparing(replace(comparison, evidence=evidence)))
         return _decide(changes, experiment, at, PromotionOutcome.REJECTED, evidence.describe())
     if has_final_fit and (training := fedbuff.last_training_round(changes, experiment, at)):
@@ -239,6 +241,29 @@ def _is_worse(evidence: PromotionEvidence, *, has_final_fit: bool) -> bool:
     if not has_final_fit or old.anomaly_rate is None:
         return True
     return not (evidence.is_within_noise or old.anomaly_rate > final_fit.MAX_ANOMALY_RATE)
+
+
+def _sum_shortfall(experiment: Experiment, evidence: PromotionEvidence) -> float | None:
+    """Return the shortfall after a promotion, or None if the experiment tolerates none."""
+    request, old = experiment.request, evidence.incumbent
+    is_default_schedule = request.cron and request.refit and request.recipe is not None
+    if old is None or not is_default_schedule or request.test_on or request.objective:
+        return None
+    gain = sign_of(evidence.objective) * (evidence.candidate.value - old.value)
+    return max(0.0, experiment.promotion.shortfall - gain)
+
+
+def _is_tolerated(experiment: Experiment, evidence: PromotionEvidence) -> bool:
+    """Return whether a schedule promotes a candidate despite a worse score (EXP-100).
+
+    The incumbent won on mostly the same held-out rows, so its score is too good, and it would
+    outlast candidates that have seen newer rows. The limit is on the total over all nights.
+    """
+    shortfall, old = _sum_shortfall(experiment, evidence), evidence.incumbent
+    if shortfall is None or old is None:
+        return False
+    is_loss = metric_of(evidence.objective) == "loss"
+    return shortfall <= (_LOSS_TOLERANCE * old.value if is_loss else evidence.noise_margin)
 
 
 def _build_evidence(experiment: Experiment, comparison: Comparison) -> PromotionEvidence:
@@ -313,9 +338,7 @@ def on_index_read(
         if response.reason is not None:
             return _decide(changes, experiment, at, PromotionOutcome.SUPERSEDED, response.reason)
         assert request.evidence is not None
-        return _decide(
-            changes, experiment, at, PromotionOutcome.PROMOTED, request.evidence.describe()
-        )
+        return _record_promotion(changes, experiment, request.evidence, at)
     if experiment.promotion.decision is None or not isinstance(
         experiment.phase, Waiting | TableCheck
     ):
@@ -325,6 +348,17 @@ def on_index_read(
         return None
     progress = replace(experiment.promotion, sequence=sequence)
     return continue_from_incumbent(changes, replace(experiment, promotion=progress)), ()
+
+
+def _record_promotion(
+    changes: StateChanges, experiment: Experiment, evidence: PromotionEvidence, at: float
+) -> ExperimentChange:
+    """End a comparison whose candidate the model server has put in production."""
+    shortfall, reason = _sum_shortfall(experiment, evidence) or 0.0, evidence.describe()
+    if shortfall > experiment.promotion.shortfall:
+        reason += f"; a schedule tolerates this shortfall, now {shortfall:.2g} in total"
+    experiment = replace(experiment, promotion=replace(experiment.promotion, shortfall=shortfall))
+    return _decide(changes, experiment, at, PromotionOutcome.PROMOTED, reason)
 
 
 def _decide(
@@ -346,7 +380,8 @@ def _decide(
         text=f"{candidate} {verbs.get(outcome, 'was not')} promoted: {reason}",
         evidence=comparison.evidence,
     )
-    progress = PromotionProgress(_line(changes, experiment).promotion_sequence, decision)
+    sequence = _line(changes, experiment).promotion_sequence
+    progress = replace(experiment.promotion, sequence=sequence, decision=decision)
     after = replace(_report(changes, experiment, decision), promotion=progress)
     classes = comparison.new.classes if comparison.new else None
     if outcome is PromotionOutcome.PROMOTED and len(classes or ()) == 1:

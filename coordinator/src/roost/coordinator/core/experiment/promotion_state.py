@@ -53,7 +53,14 @@ class Comparison:
 
 @dataclass(frozen=True, slots=True)
 class PromotionProgress:
-    """An experiment's last decision, and the last move of the alias that it has accounted for."""
+    """An experiment's progress from one comparison to the next.
+
+    Attributes:
+        sequence: The last move of the alias that it has accounted for.
+        decision: Its last decision.
+        shortfall: How much its promotions have worsened the objective, less later gains (EXP-100).
+    """
 
     sequence: int | None = None
     decision: PromotionDecision | None = None
+    shortfall: float = 0.0

@@ -78,15 +78,21 @@ class PromotionEvidence(MessagePart):
         ) + (f"; {forecast}" if forecast else "")
 
     @property
-    def is_within_noise(self) -> bool:
-        """Whether sampling noise explains the difference between the two scores."""
+    def noise_margin(self) -> float:
+        """The largest difference between the scores that sampling noise explains; 0 with one."""
         new, old = self.candidate, self.incumbent
         if old is None:
-            return False
+            return 0.0
         if metric_of(self.objective) != "accuracy":
-            return abs(new.value - old.value) <= _RELATIVE_NOISE * abs(old.value)
+            return _RELATIVE_NOISE * abs(old.value)
         variance = sum(s.value * (1 - s.value) / max(s.samples, 1) for s in (new, old))
-        return abs(new.value - old.value) <= _STANDARD_ERRORS * sqrt(max(variance, 0.0))
+        return _STANDARD_ERRORS * sqrt(max(variance, 0.0))
+
+    @property
+    def is_within_noise(self) -> bool:
+        """Whether sampling noise explains the difference between the two scores."""
+        margin, old = self.noise_margin, self.incumbent
+        return old is not None and abs(self.candidate.value - old.value) <= margin
 
 
 class Promotion(MessagePart):

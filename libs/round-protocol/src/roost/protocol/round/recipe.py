@@ -43,7 +43,7 @@ _FULL_ROUNDS: Final = 10
 _PROGRESS_PER_ROW: Final = 0.005
 """A round's steps times the rate. More overfits a small table, and less underfits a large one."""
 _MIN_STEPS, _MAX_STEPS = 30, 600
-_MIN_SCHEDULED_STEPS: Final = 300
+_MIN_SCHEDULED_STEPS: Final = 600
 """A scheduled round is the only one before its version is served, so it must learn a new class."""
 _MAX_EPOCHS: Final = 100
 _DECAY_ROWS, _MAX_DECAY = 15, 0.02
@@ -51,6 +51,9 @@ _DECAY_ROWS, _MAX_DECAY = 15, 0.02
 _MIN_SCHEDULED_DECAY: Final = 0.01
 """A schedule trains without end, so less decay overfits inputs that drift, which held-out rows of
 the same days cannot show."""
+_SEPARABLE_SHARE, _NOISY_DECAY_FACTOR = 0.1, 0.5
+"""Above that unexplained share the smallest decay falls, at most by that factor, because the full
+decay keeps a network with a large training error nearly linear."""
 _COMMON_SHARE: Final = 0.1
 """The share of the rows outside the majority class from which that decay applies in full."""
 _ASSUMED_ROWS: Final = 2000
@@ -152,7 +155,9 @@ def _least_decay(parts: Collection[RecipePart], position: RoundPosition) -> floa
     if not position.is_scheduled or RecipePart.SCAFFOLD in parts:
         return 0.0
     metrics = with_baseline(position.previous.metrics if position.previous else {})
-    return _MIN_SCHEDULED_DECAY * min(1.0, (1 - metrics.get(BASELINE, 0.0)) / _COMMON_SHARE)
+    balance = min(1.0, (1 - metrics.get(BASELINE, 0.0)) / _COMMON_SHARE)
+    separability = min(1.0, _SEPARABLE_SHARE / _unexplained_share(position.previous))
+    return _MIN_SCHEDULED_DECAY * balance * max(_NOISY_DECAY_FACTOR, separability)
 
 
 def _estimate_rows(position: RoundPosition) -> tuple[float, float]:
