@@ -53,6 +53,9 @@ def describe_missing_score(
         holdout = "a larger `holdout`"
     else:
         holdout = "`--set holdout=0.1`, because a device with under 200 samples holds out none"
+        restart = (
+            f"wait for more rows, or {restart}" if has_more_candidates(experiment) else restart
+        )
     return f"no participant has evaluation samples; {restart} with `--test-on DEVICE` or {holdout}"
 
 
