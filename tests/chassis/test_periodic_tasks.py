@@ -2,9 +2,10 @@
 
 import queue
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError
-from roost.chassis.service import PeriodicTask, publish_final_message
+from roost.chassis.service import publish_final_message
 
 from tests.support.memory_broker import MemoryBroker
 from tests.support.waiting import DEADLINE_S

@@ -276,7 +276,8 @@ import sys, threading
 from pathlib import Path
 from types import SimpleNamespace
 from roost.chassis.core import NOTHING
-from roost.chassis.service import BackgroundComponent, ServiceComponents, serve
+from roost.chassis.service import ServiceComponents, serve
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.settings import ServiceSettings
 
 class Listener(BackgroundComponent):

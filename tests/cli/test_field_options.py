@@ -97,9 +97,11 @@ def test_nested_option_overrides_only_its_own_field() -> None:
         merge_nested_options(said, {"health": "well"})
 
 
-@pytest.mark.parametrize("group", [rounds.group, experiment.group], ids=["round", "experiment"])
-def test_every_round_policy_field_has_an_option_or_an_exemption(group: click.Group) -> None:
-    names = {each.name for each in group.commands["start"].params}
+@pytest.mark.parametrize(
+    "start", [rounds.group.commands["start"], experiment.start], ids=["round", "experiment"]
+)
+def test_every_round_policy_field_has_an_option_or_an_exemption(start: click.Command) -> None:
+    names = {each.name for each in start.params}
     assert set(RoundPolicy.model_fields) - names == set(FIELDS_WITHOUT_OPTION)
 
 

@@ -17,12 +17,13 @@ from roost.site import device_admin, team_admin
 from roost.site.accounts import auth_files, role_acl
 from roost.site.accounts.team import Team
 from roost.site.accounts.users import BrokerUsers, Role, User, hash_password
-from roost.site.acl import BRIDGE, Permissions
+from roost.site.acl import Permissions
 from roost.site.broker_config.mosquitto import mosquitto_version
 from roost.site.broker_folder import BrokerFolder
 from roost.site.login_check import log_in
 from roost.site.phone_invitations import invite_phone
 from roost.site.secret_files import write_private
+from roost.site.service_registry import BRIDGE
 from roost.supervisor.processes.log_sink import LogSink
 
 from tests.support.mosquitto_releases import mosquittos

@@ -13,10 +13,11 @@ from typing import Any
 from unittest.mock import patch
 
 from roost.agent.effects import Discard, SendOutputs
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.effects import Publish
 from roost.chassis.metrics import Metrics
 from roost.chassis.objects.durable_files import LOCAL_FILES
-from roost.chassis.service import BackgroundComponent, ServiceComponents, ServiceContext
+from roost.chassis.service import ServiceComponents, ServiceContext
 from roost.chassis.transfer import fetcher, inbox
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher

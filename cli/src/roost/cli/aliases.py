@@ -4,11 +4,13 @@ Help, completion and the manual show only the documented spellings. To rename a 
 add its released spelling here; the commands themselves know nothing about aliases.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
+from functools import partial
 from typing import Any, Final
 
 import click
+from roost.cli.lazy_group import LazyGroup
 
 RELEASED_COMMANDS: Final = {
     "proplet": "device",
@@ -199,23 +201,42 @@ def is_alias_given(flag: str) -> bool:
     return f"{__name__}{flag}" in click.get_current_context().meta
 
 
-def add_flag_aliases(root: click.Context, name: str, command: click.Command) -> None:
+def add_flag_aliases(name: str, command: click.Command) -> None:
     """Give a top-level command and its subcommands their hidden flags. Repeating it is harmless."""
     for (released, documented), paths in FLAG_ALIASES.items():
         for first, *rest in map(str.split, paths):
-            if first != name or (subcommand := _descend(root, command, rest)) is None:
-                continue
-            options = {flag: param for param in subcommand.params for flag in param.opts}
-            if isinstance(declared := options.get(released), click.Option):
-                declared.hidden = True
-            elif documented in options:  # The placeholder of an unavailable command has no options.
-                subcommand.params.append(_FlagAlias(released, options[documented]))
+            if first == name:
+                _change_subcommand(rest, partial(_add_released_flag, released, documented), command)
     for (path, flag), argument in GUESSED_FLAGS.items():
         first, *rest = path.split()
-        if first == name and (subcommand := _descend(root, command, rest)) is not None:
-            declared_names = {spelling for param in subcommand.params for spelling in param.opts}
-            if argument in declared_names and flag not in declared_names:
-                subcommand.params.append(_ArgumentFlag(flag, argument))
+        if first == name:
+            _change_subcommand(rest, partial(_add_argument_flag, flag, argument), command)
+
+
+def _change_subcommand(
+    path: Sequence[str], change: Callable[[click.Command], None], command: click.Command
+) -> None:
+    """Apply a change to the command at a path. A lazy command is changed when it is loaded."""
+    if not path:
+        change(command)
+    elif isinstance(command, LazyGroup) and path[0] in command.lazy:
+        command.call_on_load(path[0], partial(_change_subcommand, path[1:], change))
+    elif isinstance(command, click.Group) and path[0] in command.commands:
+        _change_subcommand(path[1:], change, command.commands[path[0]])
+
+
+def _add_released_flag(released: str, documented: str, command: click.Command) -> None:
+    options = {flag: param for param in command.params for flag in param.opts}
+    if isinstance(declared := options.get(released), click.Option):
+        declared.hidden = True
+    elif documented in options:  # The placeholder of an unavailable command has no options.
+        command.params.append(_FlagAlias(released, options[documented]))
+
+
+def _add_argument_flag(flag: str, argument: str, command: click.Command) -> None:
+    declared_names = {spelling for param in command.params for spelling in param.opts}
+    if argument in declared_names and flag not in declared_names:
+        command.params.append(_ArgumentFlag(flag, argument))
 
 
 def expand_aliases(root: click.Context, args: Sequence[str]) -> list[str]:

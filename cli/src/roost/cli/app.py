@@ -38,7 +38,7 @@ _SECTIONS = {
             "List, enroll, upgrade and remove proplets and phones.",
         ),
         "data": ("datasets.data", "group", "Import private data and manage its access policies."),
-        "experiment": ("experiment", "group", "Run and manage multi-round experiments."),
+        "experiment": ("experiment_group", "group", "Run and manage multi-round experiments."),
         "model": (
             "models.model_group",
             "group",
@@ -124,7 +124,7 @@ class _RootGroup(LazyGroup):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return a command with its hidden flags; None if the name is unknown."""
         if (command := super().get_command(ctx, cmd_name)) is not None:
-            add_flag_aliases(ctx, cmd_name, command)
+            add_flag_aliases(cmd_name, command)
         return command
 
     def resolve_command(

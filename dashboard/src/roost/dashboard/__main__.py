@@ -3,26 +3,22 @@
 import sys
 import time
 from functools import partial
+from importlib.util import find_spec
 from typing import Final
 
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.background import PeriodicTask
     from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
-    from roost.chassis.service import (
-        PeriodicTask,
-        ServiceComponents,
-        ServiceContext,
-        load_settings,
-        serve,
-    )
+    from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.client.mqtt.connection import reply_topic_client_name
     from roost.client.state.read_model import ReadModel
-    from roost.dashboard.adapters.app import create_app
     from roost.dashboard.adapters.credentials import AccessTokens
     from roost.dashboard.adapters.http_server import (
         WebServer,
         allowed_hosts,
+        build_on_first_request,
         is_loopback,
         open_public_socket,
         open_socket,
@@ -34,6 +30,10 @@ with server_imports():
     from roost.dashboard.adapters.silent_servers import SilentServers
     from roost.dashboard.core.noop_core import NoOpCore
     from roost.dashboard.settings import DashboardSettings
+    from starlette.types import ASGIApp
+
+    if find_spec("fastapi") is None:  # Fail now, although only the first request imports it.
+        raise ModuleNotFoundError(name="fastapi")
 
 NAME: Final = "dashboard"
 _SWEEP_INTERVAL_S: Final = 10.0
@@ -61,21 +61,30 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
     logins = LoginRegistry(settings.state_dir / "logins", time.time)
     if has_tokens or users_file.exists():
         logins.date_released_cookies()
-    build_app = partial(
-        create_app,
-        watch,
-        access_tokens=AccessTokens.load_or_create(settings.state_dir) if needs_tokens else None,
-        site=settings.dashboard_site,
-        machine=LocalStorage(
-            settings.dashboard_devices, settings.dashboard_images or settings.state_dir / "images"
-        ),
-        logins=logins,
-        users_file=users_file,
-        cors_origins=settings.cors_origins,
-    )
-    web = build_app(allowed_hosts(listening) if is_open else None, is_open=is_open)
-    if is_open and public is not None:
-        web = restrict_to_socket(web, listening, otherwise=build_app(None))
+    tokens = AccessTokens.load_or_create(settings.state_dir) if needs_tokens else None
+    images = settings.dashboard_images or settings.state_dir / "images"
+    machine = LocalStorage(settings.dashboard_devices, images)
+
+    def build_web_app() -> ASGIApp:
+        # FastAPI and the routes cost a sixth of a site's start, and many sites get no request.
+        from roost.dashboard.adapters.app import create_app  # noqa: PLC0415
+
+        build_app = partial(
+            create_app,
+            watch,
+            access_tokens=tokens,
+            site=settings.dashboard_site,
+            machine=machine,
+            logins=logins,
+            users_file=users_file,
+            cors_origins=settings.cors_origins,
+        )
+        app = build_app(allowed_hosts(listening) if is_open else None, is_open=is_open)
+        if is_open and public is not None:
+            return restrict_to_socket(app, listening, otherwise=build_app(None))
+        return app
+
+    web = build_on_first_request(build_web_app)
     servers = SilentServers(HeartbeatWatcher(context, NAME), context.clock)
     return ServiceComponents(
         core=NoOpCore(),

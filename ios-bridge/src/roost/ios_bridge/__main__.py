@@ -9,16 +9,11 @@ from roost.chassis.server_imports import server_imports
 
 with server_imports():
     from roost.agent.effects import Discard, SendOutputs
+    from roost.chassis.background import PeriodicTask
     from roost.chassis.effects import Publish
     from roost.chassis.errors import ChassisError
     from roost.chassis.runner import Performer
-    from roost.chassis.service import (
-        PeriodicTask,
-        ServiceComponents,
-        ServiceContext,
-        load_settings,
-        serve,
-    )
+    from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.transfer.file_publisher import FilePublisher
     from roost.chassis.transfer.transport import MqttTransport
     from roost.images.registry import Registry

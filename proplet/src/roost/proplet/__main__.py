@@ -17,16 +17,11 @@ from roost.chassis.import_gc import gc_paused_for_imports
 
 with gc_paused_for_imports():
     from roost.agent.effects import Discard, SendOutputs
+    from roost.chassis.background import PeriodicTask
     from roost.chassis.clock import boot_id as device_boot_id
     from roost.chassis.logs import LAST_LOG_FILE, copy_logs_to, get_logger
     from roost.chassis.mqtt.packet_loss import PacketLossMeter
-    from roost.chassis.service import (
-        PeriodicTask,
-        ServiceComponents,
-        ServiceContext,
-        load_settings,
-        serve,
-    )
+    from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.transfer.blobs import BlobFolder
     from roost.chassis.transfer.file_publisher import FilePublisher
     from roost.chassis.transfer.stable_parts import StablePartCache

@@ -1,4 +1,4 @@
-"""`roost experiment`: run and manage multi-round experiments."""
+"""The commands of `roost experiment` that start, follow, change and compare experiments."""
 
 import warnings
 from collections.abc import Callable, Mapping, Sequence
@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-from roost.cli.commands import experiment_results
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
@@ -42,7 +41,6 @@ from roost.cli.rounds.progress import (
 from roost.cli.rounds.settings_command import SettingsCommand, options_by_key, settings_path
 from roost.cli.rounds.settings_export import format_settings
 from roost.cli.rounds.tracking import LiveCurve, TrackingTargets, tracking_options
-from roost.cli.table_rows import warn_if_truncated
 from roost.client.dry_run import plan_experiment, plan_resume
 from roost.client.errors import RoostError, UsageError
 from roost.client.experiment_control import resume_experiment, stop_experiment
@@ -54,10 +52,8 @@ from roost.client.requests.draft import QueryContext
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.results.summary import format_comparison
 from roost.client.results.verdict import may_recommend
-from roost.client.state.device_rows import Row
 from roost.client.state.participant_failures import describe_failures
-from roost.client.state.queries import experiment_states, model_index
-from roost.client.state.time_left import estimate_time_left
+from roost.client.state.queries import model_index
 from roost.client.state.waiting import approval_hint, has_wait_news, preparation_error
 from roost.client.state.watch import experiment_changes, subscribe_experiment
 from roost.client.training_requests import (
@@ -84,16 +80,7 @@ from roost.wire.transfers import TransferProgress
 _TREES_PER_NOTE: Final = 25
 
 
-@click.group(name="experiment")
-def group() -> None:
-    """Run and manage multi-round experiments."""
-
-
-group.add_command(experiment_results.results)
-group.add_command(experiment_results.report)
-
-
-@group.command(
+@click.command(
     "start",
     cls=SettingsCommand,
     sections={
@@ -179,7 +166,7 @@ def start(
             )
 
 
-@group.command("watch")
+@click.command("watch")
 @experiment_argument
 @tracking_options
 @with_broker_options
@@ -204,7 +191,7 @@ def watch(
             return _follow(call, connection, experiment_id, curve, within_s=call.lookup_timeout_s)
 
 
-@group.command("show")
+@click.command("show")
 @experiment_argument
 @click.option(
     "--toml", is_flag=True, help="Print the file that repeats it with `experiment start --file`."
@@ -231,30 +218,7 @@ def _hyperparams(state: ExperimentState) -> dict[str, Any]:
     return settings if isinstance(settings, dict) else {}
 
 
-@group.command("list")
-@with_broker_options
-def list_(call: CommandContext) -> None:
-    """List the experiments that the broker retains."""
-    with call.connect() as connection:
-        states = experiment_states(connection)
-    rows: list[Row] = [
-        {"experiment": s.experiment_id, **s.model_dump(mode="json", exclude={"experiment_id"})}
-        for s in states
-    ]
-    for row, state in zip(rows, states, strict=True):
-        if state.waiting and not call.out.as_json:
-            row["state"] = "waiting"
-        if not call.out.as_json and (left := estimate_time_left(state)) is not None:
-            row["message"] = ": ".join(filter(None, [str(left), state.message]))
-    call.out.table(
-        ("experiment", "state", "rounds_completed", "rounds", "model_topic", "message"),
-        rows,
-        empty="no experiments yet; start one with `roost experiment start`",
-    )
-    warn_if_truncated(call, rows)
-
-
-@group.command("stop")
+@click.command("stop")
 @click.argument("experiment_id")
 @click.option("--reason", default="stopped", help="Reason to record in the experiment's state.")
 @click.option(
@@ -280,7 +244,7 @@ def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> in
     return 0
 
 
-@group.command("resume", cls=SectionedCommand, sections=PROJECT_SECTION)
+@click.command("resume", cls=SectionedCommand, sections=PROJECT_SECTION)
 @click.argument("experiment_id")
 @click.argument("project", required=False)
 @click.argument("args", nargs=-1)
@@ -353,7 +317,7 @@ def resume(
         )
 
 
-@group.command("export")
+@click.command("export")
 @experiment_argument
 @export_options
 @with_broker_options
@@ -377,7 +341,7 @@ def export(
     destinations.write(call.out, experiment_id, rows, _hyperparams(state))
 
 
-@group.command("compare")
+@click.command("compare")
 @click.argument("experiment_ids", metavar="EXPERIMENT_ID…", nargs=-1, required=True)
 @with_broker_options
 def compare(call: CommandContext, experiment_ids: tuple[str, ...]) -> None:

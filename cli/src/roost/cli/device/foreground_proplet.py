@@ -6,7 +6,8 @@ from typing import Any
 
 from roost.agent.effects import SendOutputs
 from roost.agent.events import GuestEnded, OutputsSent
-from roost.chassis.service import PeriodicTask, ServiceComponents, ServiceContext
+from roost.chassis.background import PeriodicTask
+from roost.chassis.service import ServiceComponents, ServiceContext
 from roost.cli import success_messages
 from roost.cli.output import CommandOutput
 from roost.proplet.__main__ import build, is_paused_on_battery, main

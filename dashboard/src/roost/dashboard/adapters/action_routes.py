@@ -14,9 +14,8 @@ from roost.dashboard.adapters.error_mapping import (
     RESPONSE_TIMEOUT_S,
     limit_concurrency_and_map_errors,
 )
-from roost.dashboard.adapters.live_read_model import LiveModelDep
-from roost.dashboard.adapters.local_storage import LocalStorageDep
 from roost.dashboard.adapters.program_routes import resolve_program_image
+from roost.dashboard.adapters.route_dependencies import LiveModelDep, LocalStorageDep
 from roost.dashboard.adapters.uploads import Upload, file_body_schema
 from roost.dashboard.core.openapi_operations import JSON
 from roost.dashboard.core.request_bodies import (

@@ -14,9 +14,10 @@ from roost import tables
 from roost.client.errors import RoostError
 from roost.client.formatting.column_values import format_category_counts, format_column_values
 from roost.client.state.read_model import EntityKind
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
-from roost.dashboard.adapters.local_storage import LocalStorage, LocalStorageDep
+from roost.dashboard.adapters.live_read_model import LiveReadModel
+from roost.dashboard.adapters.local_storage import LocalStorage
 from roost.dashboard.adapters.problem_details import HttpProblemError
+from roost.dashboard.adapters.route_dependencies import LiveModelDep, LocalStorageDep
 from roost.dashboard.adapters.uploads import Upload, file_body_schema, name_from_file
 from roost.dashboard.core.table_import_questions import (
     Answer,

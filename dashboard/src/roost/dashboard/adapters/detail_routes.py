@@ -3,7 +3,7 @@
 from typing import Annotated
 
 from fastapi import APIRouter, HTTPException, Query
-from roost.dashboard.adapters.live_read_model import LiveModelDep
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.core.device_history import DeviceHistory, build_history
 from roost.dashboard.core.model_serving import ServingPage, build_serving_page
 from roost.dashboard.core.model_version_details import VersionDetails, describe_version

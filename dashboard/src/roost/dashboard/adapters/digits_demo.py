@@ -18,8 +18,8 @@ from roost.dashboard.adapters.error_mapping import (
     RESPONSE_TIMEOUT_S,
     limit_concurrency_and_map_errors,
 )
-from roost.dashboard.adapters.live_read_model import LiveModelDep
-from roost.dashboard.adapters.local_storage import LocalStorage, LocalStorageDep
+from roost.dashboard.adapters.local_storage import LocalStorage
+from roost.dashboard.adapters.route_dependencies import LiveModelDep, LocalStorageDep
 from roost.dashboard.core.response_models import ExperimentItem
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 from roost.wire.ids import Id

@@ -9,8 +9,9 @@ from typing import Annotated, Final
 
 from fastapi import APIRouter, Header, Request
 from roost.client.state.read_model import EntityChange
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
+from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.dashboard.adapters.query_routes import serialize_list_item
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.core.response_builders import build_entity_response
 from roost.dashboard.core.response_models import ResponseModel
 from starlette.responses import StreamingResponse

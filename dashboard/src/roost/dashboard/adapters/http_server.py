@@ -4,15 +4,16 @@ import asyncio
 import socket
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cache
 from ipaddress import ip_address
 from typing import Final
 
 import uvicorn
 from roost.chassis.http_server import ServerThread, listen
-from roost.dashboard.adapters.same_origin import LOOPBACK_HOSTS
 from roost.dashboard.settings import DashboardSettings
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 _GRACE_S: Final = 0.5
 """The time that requests get to finish at shutdown. Event streams never finish."""
 _SHUTDOWN_TIMEOUT_S: Final = 2
@@ -52,6 +53,16 @@ def restrict_to_socket(app: ASGIApp, listening: socket.socket, *, otherwise: ASG
     return dispatch
 
 
+def build_on_first_request(build: Callable[[], ASGIApp]) -> ASGIApp:
+    """Return an application that calls `build` when its first request arrives."""
+    get_app = cache(build)
+
+    async def dispatch(scope: Scope, receive: Receive, send: Send) -> None:
+        await get_app()(scope, receive, send)
+
+    return dispatch
+
+
 def is_loopback(listening: socket.socket) -> bool:
     """Return whether a socket is bound to a loopback address."""
     return ip_address(listening.getsockname()[0].partition("%")[0]).is_loopback
@@ -61,7 +72,7 @@ def allowed_hosts(listening: socket.socket) -> set[str]:
     """Return the Host header values that browsers use for a loopback socket."""
     host, port = listening.getsockname()[:2]
     own = f"[{host}]" if ":" in host else host
-    hosts = (own, *LOOPBACK_HOSTS)
+    hosts = (own, *_LOOPBACK_HOSTS)
     return {f"{host}:{port}" for host in hosts} | (
         set(hosts) if port == _DEFAULT_HTTP_PORT else set()
     )

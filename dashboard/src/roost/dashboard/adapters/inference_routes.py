@@ -14,7 +14,8 @@ from roost.dashboard.adapters.error_mapping import (
     RESPONSE_TIMEOUT_S,
     limit_concurrency_and_map_errors,
 )
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
+from roost.dashboard.adapters.live_read_model import LiveReadModel
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.core.prediction_models import (
     InputItem,
     ModelSignature,

@@ -2,7 +2,7 @@
 
 from fastapi import APIRouter, Request
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
-from roost.dashboard.adapters.live_read_model import LiveModelDep
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.core.invitation import Invitation, InvitationRequest
 
 router = APIRouter(tags=["Actions"])

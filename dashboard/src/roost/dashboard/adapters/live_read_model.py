@@ -8,9 +8,8 @@ from copy import copy
 from functools import partial
 from itertools import islice
 from math import inf
-from typing import Annotated, Final
+from typing import Final
 
-from fastapi import Depends, Request
 from roost.chassis.clock import Clock
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError
@@ -27,7 +26,6 @@ from roost.client.state.read_model import (
     redact,
 )
 from roost.dashboard.adapters.fleet_pages import FleetPages
-from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.change_feed import ChangeFeed
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.problems import Problem
@@ -232,12 +230,3 @@ class LiveReadModel:
     def _notify_listeners(self) -> None:
         for listener in tuple(self._listeners):
             listener()
-
-
-def _watch(request: Request) -> LiveReadModel:
-    watch: LiveReadModel = request.app.state.watch
-    return watch.for_viewers() if is_viewer(request) else watch
-
-
-LiveModelDep = Annotated[LiveReadModel, Depends(_watch)]
-"""The dependency that gives a route the `LiveReadModel`, redacted if the caller is a viewer."""

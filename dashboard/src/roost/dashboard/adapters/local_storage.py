@@ -7,9 +7,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Annotated, TypeVar
+from typing import TypeVar
 
-from fastapi import Depends, Request
 from roost.chassis.files import sync
 
 Written = TypeVar("Written")
@@ -75,12 +74,3 @@ class LocalStorage:
         for stale in data.glob(".giving-*"):
             shutil.rmtree(stale, ignore_errors=True)
         return TemporaryDirectory(prefix=".giving-", dir=data)
-
-
-def _machine(request: Request) -> LocalStorage:
-    machine: LocalStorage = request.app.state.machine
-    return machine
-
-
-LocalStorageDep = Annotated[LocalStorage, Depends(_machine)]
-"""The dependency that gives a route the `LocalStorage`."""

@@ -16,8 +16,9 @@ from roost.client.wasm_images import (
     publish_image,
     store_image,
 )
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
-from roost.dashboard.adapters.local_storage import LocalStorage, LocalStorageDep
+from roost.dashboard.adapters.live_read_model import LiveReadModel
+from roost.dashboard.adapters.local_storage import LocalStorage
+from roost.dashboard.adapters.route_dependencies import LiveModelDep, LocalStorageDep
 from roost.dashboard.adapters.uploads import Upload, file_body_schema, name_from_file
 from roost.dashboard.core.request_bodies import TaskBody
 from roost.images.errors import ImageRejectedError

@@ -9,7 +9,8 @@ from pydantic import BaseModel, Field
 from roost.client.errors import NoBroker
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import WaitSeconds, entity_response, not_found_error
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
+from roost.dashboard.adapters.live_read_model import LiveReadModel
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.core import overview
 from roost.dashboard.core.learning_curves import (
     DEFAULT_MAX_POINTS,

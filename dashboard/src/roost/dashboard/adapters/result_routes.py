@@ -10,8 +10,9 @@ from roost.client.results.record import ExperimentRecord
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import not_found_error
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
+from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.dashboard.adapters.result_table import ResultTable, build_result_table
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.adapters.token_auth import is_viewer
 from roost.dashboard.core.openapi_operations import JSON
 from roost.protocol.round.topics import EXPERIMENT_RESULTS

@@ -20,7 +20,6 @@ SECURITY_HEADERS: Final = {
     "Referrer-Policy": "no-referrer",
 }
 """Security headers for every response. They forbid framing, which prevents clickjacking."""
-LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
 class SameOriginMiddleware:

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from fastapi import APIRouter
 from pydantic import BaseModel, ConfigDict, Field
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
-from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
+from roost.dashboard.adapters.live_read_model import LiveReadModel
 from roost.dashboard.adapters.problem_details import HttpProblemError, Refusal
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.stats.errors import AnalysisRefusedError
 from roost.wire.ids import Id
 

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final
 from fastapi import Depends, HTTPException, Request
 from roost.client.scratch import scratch_directory
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
-from roost.dashboard.adapters.live_read_model import LiveModelDep
+from roost.dashboard.adapters.route_dependencies import LiveModelDep
 from roost.dashboard.core.openapi_operations import MAX_BYTES_KEY
 from roost.tables.files.compression import without_gzip_suffix
 from starlette.requests import ClientDisconnect

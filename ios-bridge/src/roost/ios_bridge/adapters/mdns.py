@@ -7,8 +7,8 @@ gets the address from a QR code.
 import ipaddress
 import socket
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.mqtt.mdns_records import PHONES, ServiceRecord
-from roost.chassis.service import BackgroundComponent
 from roost.ios_bridge.settings import BridgeSettings
 
 

@@ -2,18 +2,19 @@
 
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from math import inf
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.early_exits import EarlyExitCounter
 from roost.chassis.effects import Publish
 from roost.chassis.ports import AckToken
 from roost.chassis.problems.records import RECONNECT_S, Fault
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.service import PeriodicTask, ServiceContext, publish_final_message
+from roost.chassis.service import ServiceContext, publish_final_message
 from roost.chassis.storage.disk_status import read_disk_status
 from roost.wire.problems import DISK_FULL, SERVER_DOWN
 from roost.wire.refusal import RejectedError
@@ -23,6 +24,7 @@ from roost.wire.service_messages import (
     DiskStatus,
     FailingChannel,
     Heartbeat,
+    list_site_servers,
 )
 
 MAX_SILENCE_S: Final = RECONNECT_S
@@ -107,15 +109,6 @@ class HeartbeatSender(PeriodicTask):
 
     def _message(self, heartbeat: Heartbeat) -> Publish:
         return Publish(self._topic, heartbeat.encode(), retain=True, durable=False)
-
-
-def list_site_servers(
-    heartbeats: Mapping[str, Heartbeat], listed: Collection[str] | None
-) -> set[str]:
-    """Return the servers that must be running: the manager's list, or else all known ones."""
-    if listed is not None:
-        return set(listed)
-    return {name for name, heartbeat in heartbeats.items() if not heartbeat.removed}
 
 
 class HeartbeatWatcher:

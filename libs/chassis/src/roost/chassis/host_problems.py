@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from pydantic import TypeAdapter
+from roost.chassis.background import BackgroundComponent, PeriodicTask
 from roost.chassis.effects import Publish
 from roost.chassis.files import write_atomic
 from roost.chassis.problems.records import Fault, OpenProblems
 from roost.chassis.problems.tracker import CheckTimes, track
-from roost.chassis.service import BackgroundComponent, PeriodicTask, ServiceContext
+from roost.chassis.service import ServiceContext
 
 FILE_NAME: Final = "host-problems.json"
 CHECK_INTERVAL_S: Final = 5.0

@@ -4,8 +4,8 @@ import socket
 import threading
 from typing import Final, Protocol
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.errors import ChassisError
-from roost.chassis.service import BackgroundComponent
 
 _BACKLOG: Final = 128
 

@@ -11,11 +11,11 @@ from roost.client.models import (
     find_newest_trusted_version,
     find_version,
     inherit_spend,
-    promotion_history,
     publish_next_version,
 )
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.guest_compatibility import GuestFeature, earlier_guest_images
+from roost.client.state.production import promotion_history
 from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import follows_model

@@ -30,8 +30,6 @@ from roost.client.models import (
     check_model_name,
     find_version,
     latest_with_content,
-    list_serving_devices,
-    promotion_history,
     publish_new_model,
     push_checkpoint,
     require_unused_name,
@@ -40,6 +38,7 @@ from roost.client.models import (
 from roost.client.privacy_protection import PrivacyProtection  # noqa: F401 - released
 from roost.client.projects.packing import Project
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
+from roost.client.state.production import list_serving_devices, promotion_history
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
 from roost.client.state.serving_status import ServingDevice

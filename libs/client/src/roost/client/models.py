@@ -14,10 +14,8 @@ from roost.client.mqtt.connection import (
     await_state,
     decode_received,
     get_retained,
-    list_retained,
 )
-from roost.client.state.queries import experiment_states, model_index, online_proplets
-from roost.client.state.serving_status import ServingDevice, describe_serving_device, follows_model
+from roost.client.state.queries import experiment_states, model_index
 from roost.client.version_selection import model_versions as model_versions  # noqa: PLC0414 - also exported here
 from roost.client.version_selection import production_alias_name as production_alias_name  # noqa: PLC0414 - also exported here
 from roost.client.version_selection import select_version as select_version  # noqa: PLC0414 - also exported here
@@ -38,7 +36,6 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.privacy import DEFAULT_DELTA, Spent
-from roost.protocol.round.promotion import Promotion
 from roost.protocol.round.protection import is_redundant_rollback
 from roost.protocol.round.publish_ids import rollback_publish_id
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
@@ -49,8 +46,6 @@ from roost.protocol.round.topics import (
     MODEL_ROLLBACK,
     model_name,
 )
-from roost.protocol.task.state import TaskState
-from roost.protocol.task.topics import STATE
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.requester import analyst_name
 
@@ -238,13 +233,6 @@ def find_newest_trusted_version(wire: BrokerConnection, name: str) -> ModelVersi
     return select_version(index, name, which)
 
 
-def promotion_history(connection: BrokerConnection, name: str) -> tuple[Promotion, ...]:
-    """Return a model's recent promotions, oldest first. Raise `NotFound` for an unknown model."""
-    index = model_index(connection) or ModelIndex()
-    select_version(index, name, "latest")
-    return index.models[name].promotions or ()
-
-
 def await_version(
     wire: BrokerConnection,
     wanted: Callable[[ModelIndex], ModelVersion | None],
@@ -395,22 +383,3 @@ def check_model_name(name: str) -> None:
         raise UsageError(
             f"invalid model name {name!r}: use letters, digits and dashes, with _ between words"
         )
-
-
-def list_serving_devices(connection: BrokerConnection, name: str) -> list[ServingDevice]:
-    """Return the devices that serve a model, as they last reported.
-
-    Raises:
-        NotFound: If there is no such model.
-    """
-    promotion_history(connection, name)
-    tasks = {task.task_id: task for task in list_retained(connection, STATE, TaskState)}
-    online = set(online_proplets(connection))
-    index = model_index(connection) or ModelIndex()
-    return [
-        describe_serving_device(
-            task, tasks.get(task.group or "", task), name, index, is_online=task.proplet in online
-        )
-        for task in tasks.values()
-        if task.proplet and follows_model(task, name)
-    ]

@@ -7,6 +7,7 @@ are not retained, and the log level reverts automatically.
 A server is a service that is not a device. It also publishes a retained heartbeat.
 """
 
+from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Annotated, Final
 
@@ -190,3 +191,12 @@ SERVICE_PROBLEMS: Final = Topic(
 TOPICS: Final = (LOG_LEVEL, LOG_LEVEL_NOW, TROUBLE, HEARTBEAT, SERVICE_PROBLEMS)
 OPTIONAL_TOPICS: Final = (HEARTBEAT, SERVICE_PROBLEMS)
 """The topics that an ACL from before 0.6.0 denies. A site works without them."""
+
+
+def list_site_servers(
+    heartbeats: Mapping[str, Heartbeat], listed: Collection[str] | None
+) -> set[str]:
+    """Return the servers that must be running: the manager's list, or else all known ones."""
+    if listed is not None:
+        return set(listed)
+    return {name for name, heartbeat in heartbeats.items() if not heartbeat.removed}

@@ -35,8 +35,8 @@ from roost.protocol.task.topics import (
 )
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.sensor_acl import sensor_rules
+from roost.site.service_registry import BRIDGE, ServiceDefinition, service_names
 from roost.site.service_registry import SERVICES as ALL_SERVICES
-from roost.site.service_registry import ServiceDefinition, service_names
 from roost.site.topic_filters import ANY, minimal_filters, template_to_filter
 from roost.wire.blob import BLOB_REQUEST
 from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
@@ -53,7 +53,7 @@ _OTHER_SERVICES: Final = tuple(
 )
 SERVICES: Final = (MANAGER, FORWARDER, *service_names(_OTHER_SERVICES))
 """The user names of all services that do not run tasks."""
-BRIDGE, PHONES = "ios-bridge", "phones"
+PHONES = "phones"
 """The user of the phone bridge, and the user that all phones behind it share."""
 PROPLET, OWNER, ANYONE = "proplet", "owner", "anyone"
 

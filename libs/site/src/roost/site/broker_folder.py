@@ -45,7 +45,7 @@ from roost.site.accounts.users import (
     hash_password,
     new_password,
 )
-from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, REDACTING_SERVICES
+from roost.site.acl import FORWARDER, MANAGER, OPERATOR, PHONES, REDACTING_SERVICES
 from roost.site.broker_config.mosquitto import BASELINE_RELEASE, MosquittoRelease
 from roost.site.broker_config.mosquitto_process import wait_for_reload, wait_until_started
 from roost.site.broker_config.mosquitto_secure_config import render_secure_config
@@ -59,8 +59,10 @@ from roost.site.secret_files import (
     read_env_value,
     write_private,
 )
+from roost.site.service_registry import BRIDGE
 from roost.site.settings import SiteSettings, refreshed_site_hosts
 from roost.site.shared.membership import WORKLOADS, Membership
+from roost.site.state_dir import is_numbered_proplet
 from roost.site.tls.certificate_renewal import ensure_certificates, needs_renewal
 
 _PASSWORD = "ROOST_PASSWORD"  # noqa: S105 - the name of a variable
@@ -92,7 +94,7 @@ class BrokerFolder:
     def has_cluster(self) -> bool:
         """Whether the site is declared to use an external cluster. False if that is unreadable."""
         try:
-            return self.site().cluster is not None
+            return self.exists and self.site().cluster is not None
         except (RoostError, OSError, UnicodeError):
             return False
 
@@ -186,6 +188,13 @@ class BrokerFolder:
             return BrokerUsers.parse(self.paths.users.read_text())
         except FileNotFoundError:
             return BrokerUsers()
+
+    def count_remote_devices(self) -> int:
+        """Return the number of enrolled devices, without the proplets that `roost up` runs."""
+        return sum(
+            not (is_numbered_proplet(name) and self.paths.settings("services", name).exists())
+            for name in self.users().names_with_role(Role.DEVICE)
+        )
 
     def prepare(self, site: SiteSettings) -> None:
         """Create the directory and its subdirectories.

@@ -10,12 +10,11 @@ from roost.chassis.settings import format_url_host
 from roost.client.errors import RoostError
 from roost.client.formatting.quantities import format_count
 from roost.site import site_file
-from roost.site.accounts.users import Role
-from roost.site.acl import BRIDGE
 from roost.site.broker_config.mosquitto import is_loopback_config
-from roost.site.broker_folder import BrokerFolder
+from roost.site.paths import SitePaths
+from roost.site.service_registry import BRIDGE
 from roost.site.settings import SiteSettings
-from roost.site.state_dir import StateDir, is_numbered_proplet, lock_holder_pid
+from roost.site.state_dir import StateDir, lock_holder_pid
 from roost.site.supervision import RoostUp, find_supervisor
 
 _PHONE_KIND: Final = "phone"
@@ -53,22 +52,28 @@ def find_lockout(state: StateDir) -> Lockout | None:
 
 
 def _find_lockout(state: StateDir) -> Lockout | None:
-    instance, folder = state.read_instance(), BrokerFolder(state.broker)
+    instance, paths = state.read_instance(), SitePaths(state.broker.absolute())
     if instance is None or instance.kind == "external" or state.site is not None:
         return None
-    if folder.has_cluster or not isinstance(find_supervisor(state), RoostUp):
+    if not isinstance(find_supervisor(state), RoostUp):
         return None
     stored, is_running = site_file.read_options(state.site_file), state.running_pid() is not None
     if is_running:
-        listens = instance.kind == "mosquitto" and not is_loopback_config(folder.paths.config)
+        listens = instance.kind == "mosquitto" and not is_loopback_config(paths.config)
     else:
         listens = bool(stored.get("listen"))
-    devices = 0 if listens or not folder.exists else _count_remote_devices(folder)
     is_suspended = site_file.suspends_phones(stored, used_https=phones_use_https(state))
     is_chosen = "phones" in stored and not is_suspended
     has_bridge = lock_holder_pid(state.service(BRIDGE)) is not None
     phones = 0 if is_chosen or has_bridge else _count_paired_phones(state)
-    if not devices and not phones:
+    may_lock_out_devices = not listens and paths.site.exists()
+    if not may_lock_out_devices and not phones:
+        return None
+    from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - slow, and rarely needed
+
+    folder = BrokerFolder(state.broker)
+    devices = folder.count_remote_devices() if may_lock_out_devices else 0
+    if folder.has_cluster or not (devices or phones):
         return None
     words, caveat = [], ""
     if (devices or not listens) and folder.exists and not stored.get("listen"):
@@ -99,7 +104,7 @@ def phones_use_https(state: StateDir) -> bool:
         return last.phones_use_https
     with suppress(OSError):  # An earlier release used HTTPS exactly if its broker listened.
         if last.phone_ports and last.kind == "mosquitto":
-            return not is_loopback_config(BrokerFolder(state.broker).paths.config)
+            return not is_loopback_config(SitePaths(state.broker).config)
     return False
 
 
@@ -138,13 +143,6 @@ def _listener_options(
         for key in filter(restored.get, _PUBLIC_KEYS):
             words += [site_file.option_flag(key), restored[key]]
     return words
-
-
-def _count_remote_devices(folder: BrokerFolder) -> int:
-    return sum(
-        not (is_numbered_proplet(name) and folder.paths.settings("services", name).exists())
-        for name in folder.users().names_with_role(Role.DEVICE)
-    )
 
 
 def _count_paired_phones(state: StateDir) -> int:

@@ -15,6 +15,9 @@ from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.wire.topic import Topic
 
+BRIDGE: Final = "ios-bridge"
+"""The name of the service through which phones connect."""
+
 
 class StartPolicy(Enum):
     """When `roost up` starts a service."""
@@ -73,7 +76,7 @@ SERVICES: Final = (
     ),
     ServiceDefinition("sum-server", StartPolicy.ALWAYS, roles=("sum-server", "launcher")),
     ServiceDefinition("dashboard", StartPolicy.ALWAYS, roles=("operator",), comes_with="cli"),
-    ServiceDefinition("ios-bridge", StartPolicy.ON_REQUEST, runs_tasks=True),
+    ServiceDefinition(BRIDGE, StartPolicy.ON_REQUEST, runs_tasks=True),
 )
 
 

@@ -5,14 +5,18 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from typing import Final
 
-from roost.chassis.heartbeats import list_site_servers
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.site.broker.external_broker_checks import PING_TIMEOUT_S, ping_services
 from roost.site.service_registry import SERVICES
 from roost.site.state_dir import SERVICES as ALWAYS_STARTED
 from roost.site.state_dir import StateDir
-from roost.wire.service_messages import HEARTBEAT, HEARTBEAT_INTERVAL_S, Heartbeat
+from roost.wire.service_messages import (
+    HEARTBEAT,
+    HEARTBEAT_INTERVAL_S,
+    Heartbeat,
+    list_site_servers,
+)
 
 RUNNING, DOWN, UNKNOWN = "running", "not responding", "unknown"
 HEARTBEAT_TIMEOUT_S: Final = HEARTBEAT_INTERVAL_S + PING_TIMEOUT_S

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from roost.client.models import list_serving_devices
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.state.production import list_serving_devices
 from roost.client.state.queries import fetch_problems, load_snapshot, model_index
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.site.device.device_problems import LocalProblem, find_machine_problems

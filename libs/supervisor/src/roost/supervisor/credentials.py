@@ -11,10 +11,11 @@ from pathlib import Path
 
 from roost.client.errors import UsageError
 from roost.site.accounts.dashboard_users import register_dashboard
-from roost.site.acl import BRIDGE, OPERATOR
+from roost.site.acl import OPERATOR
 from roost.site.broker_folder import BrokerFolder
 from roost.site.phone_invitations import copy_registrar
 from roost.site.secret_files import make_private_folder, write_for_service
+from roost.site.service_registry import BRIDGE
 from roost.site.settings import parse_host
 from roost.site.state_dir import SERVICES, StateDir
 from roost.site.tls.key_certificate_issuer import certify_local_proplets

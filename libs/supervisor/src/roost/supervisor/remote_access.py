@@ -11,11 +11,12 @@ from pathlib import Path
 from roost.client.errors import NoBroker, UsageError
 from roost.client.mqtt.broker_discovery import is_port_open
 from roost.manager.binding_layers import BindingLayers
-from roost.site.acl import BRIDGE, OPERATOR, SERVICES
+from roost.site.acl import OPERATOR, SERVICES
 from roost.site.broker import BrokerLaunchPlan
 from roost.site.broker_config.mosquitto import detect_release, install_command
 from roost.site.broker_folder import BrokerFolder
 from roost.site.ports import find_port_owner
+from roost.site.service_registry import BRIDGE
 from roost.site.settings import SiteSettings, is_loopback
 from roost.site.tls.key_certificate_issuer import certify_local_proplets
 from roost.supervisor.processes.child_process import ProcessSpec

@@ -14,7 +14,7 @@ from roost.chassis.storage.postgres.backend import describe_folder
 from roost.client.errors import NoBroker, UsageError
 from roost.client.mqtt.connection import broker_settings
 from roost.manager.binding_layers import BindingLayers
-from roost.site.acl import BRIDGE, OPERATOR, SERVICES
+from roost.site.acl import OPERATOR, SERVICES
 from roost.site.broker import BrokerLaunchPlan, parse_broker_url, plan_broker
 from roost.site.broker_config.mosquitto import (
     MOSQUITTO_ENV,
@@ -25,6 +25,7 @@ from roost.site.broker_config.mosquitto import (
 from roost.site.broker_folder import BrokerFolder
 from roost.site.ports import free_port
 from roost.site.reporting import Reporter
+from roost.site.service_registry import BRIDGE
 from roost.site.settings import (
     default_mosquitto_user,
     local_connect_address,

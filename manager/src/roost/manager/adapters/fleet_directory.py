@@ -12,9 +12,10 @@ from itertools import islice
 from math import inf
 from typing import Any, Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.service import PeriodicTask, ServiceContext
+from roost.chassis.service import ServiceContext
 from roost.manager.adapters.fleet_index import FleetIndex
 from roost.manager.adapters.message_decoding import decode
 from roost.manager.adapters.queue_monitor import SAFE_BACKLOG, QueueMonitor

@@ -4,11 +4,12 @@ import random
 from typing import Final
 
 from roost.chassis.alerts.dispatcher import AlertDispatcher
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.heartbeats import HeartbeatSender
 from roost.chassis.logs import get_logger
 from roost.chassis.machine_limits import known_proplet_limit
 from roost.chassis.mqtt.session import Session
-from roost.chassis.service import BackgroundComponent, ServiceComponents, ServiceContext
+from roost.chassis.service import ServiceComponents, ServiceContext
 from roost.chassis.settings import BrokerSettings
 from roost.images.registry import Registry
 from roost.manager.adapters.alerts import format_alert

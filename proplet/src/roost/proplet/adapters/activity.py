@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from roost.chassis.service import PeriodicTask
+from roost.chassis.background import PeriodicTask
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.services.output_rules import OUTPUT_RULES, ErrorRate, find_broken_rule
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from roost.chassis.service import PeriodicTask
+from roost.chassis.background import PeriodicTask
 from roost.proplet.core.events import AllowedProgramsReported
 from roost.proplet.runtimes.program.config import POLL_S
 from roost.proplet.runtimes.program.runtime import ProgramRuntime

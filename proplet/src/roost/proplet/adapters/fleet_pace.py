@@ -3,11 +3,11 @@
 import zlib
 from typing import Final
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.session import Session
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.service import BackgroundComponent
 from roost.proplet.heartbeat_schedule import HeartbeatSchedule
 from roost.protocol.task.presence import FleetPace
 from roost.protocol.task.topics import FLEET_PACE

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
 from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.session import SESSION_EXPIRY_S, Session
-from roost.chassis.service import PeriodicTask
 from roost.chassis.storage.store import STORE_NAME, open_readonly
 from roost.proplet.adapters.fleet_pace import PaceFollower
 from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache

@@ -5,8 +5,9 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.effects import Publish
-from roost.chassis.service import BackgroundComponent, ServiceContext
+from roost.chassis.service import ServiceContext
 from roost.chassis.transfer.transport import MqttTransport
 from roost.images.signature import TrustedKey
 from roost.proplet.adapters.device_info import python_version

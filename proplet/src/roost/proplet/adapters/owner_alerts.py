@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
-from roost.chassis.service import PeriodicTask
 from roost.projects.errors import ProjectError
 from roost.proplet.runtimes.program.project_records import ProjectRecord
 from roost.proplet.runtimes.program.project_store import ProjectStore

@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
+from roost.chassis.background import PeriodicTask
 from roost.chassis.errors import ChassisError, FetchTimeoutError
 from roost.chassis.files import write_atomic
-from roost.chassis.service import PeriodicTask
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.partial_files import PartialFiles

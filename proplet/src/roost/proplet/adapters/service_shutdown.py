@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from roost.chassis.service import BackgroundComponent
+from roost.chassis.background import BackgroundComponent
 from roost.proplet.adapters.executor import Executor
 
 SHUTDOWN_GRACE_S: Final = 5.0

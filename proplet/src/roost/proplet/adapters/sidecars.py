@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.logs import get_logger
-from roost.chassis.service import PeriodicTask
 
 SIDECAR_SUFFIX: Final = ".sidecar.json"
 _PACKAGE: Final = re.compile(r"roost(\.[a-z_]+)+")

@@ -5,11 +5,11 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
-from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.data.mounts import Mounts, find_policies, read_tags
 from roost.proplet.adapters.device_info import sample_telemetry
 from roost.proplet.adapters.transfer_progress import TransferMeter

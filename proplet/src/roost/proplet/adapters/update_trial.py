@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.logs import get_logger
-from roost.chassis.service import BackgroundComponent
 from roost.proplet.adapters.update_program_check import ProgramRegressionCheck
 from roost.proplet.adapters.update_service_check import ServiceRegressionCheck, read_services
 from roost.proplet.guest import GuestRun, ModuleCache, run_guest

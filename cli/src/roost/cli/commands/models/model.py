@@ -66,13 +66,13 @@ from roost.client.models import (
     describe_affected_experiments,
     find_version,
     latest_with_content,
-    list_serving_devices,
     publish_initial_version,
     publish_new_model,
     roll_back,
 )
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.device_rows import Row
+from roost.client.state.production import list_serving_devices
 from roost.client.state.queries import model_index
 from roost.client.state.serving_status import ServingDevice
 from roost.client.streaming_inference import LatestModelPredictor

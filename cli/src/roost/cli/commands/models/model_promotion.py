@@ -6,7 +6,7 @@ from roost.cli.model_selection import ModelSelection, model_argument, model_name
 from roost.cli.options import CommandContext, with_broker_options
 from roost.client.errors import UsageError
 from roost.client.model_storage import find_version_to_promote, promote_version, protect_model
-from roost.client.models import list_serving_devices, promotion_history
+from roost.client.state.production import list_serving_devices, promotion_history
 from roost.client.state.queries import model_index
 from roost.client.state.serving_status import ServingDevice
 from roost.wire.name_lists import abbreviate_names

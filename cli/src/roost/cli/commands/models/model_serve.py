@@ -11,9 +11,9 @@ from roost.cli.spellings import split_devices
 from roost.cli.tasks.launch import launch_task
 from roost.client.errors import UsageError
 from roost.client.model_serving import THEN_AT_ONCE, check_deployment, serving_request
-from roost.client.models import promotion_history
 from roost.client.projects.packing import names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE
+from roost.client.state.production import promotion_history
 from roost.client.tasks import parse_task
 from roost.protocol.round.promotion import PRODUCTION
 from roost.protocol.task.request import DEFAULT_SESSION_EXPIRY_S, MAX_SESSION_EXPIRY_S

@@ -12,9 +12,9 @@ from roost.chassis.alerts.channels import SUBJECT_KIND, Channel, create_channels
 from roost.chassis.alerts.queues import MAX_QUEUED, AlertRecord, ChannelQueue, QueuedAlert
 from roost.chassis.alerts.senders import DeliveryError
 from roost.chassis.alerts.settings import AlertSettings
+from roost.chassis.background import BackgroundComponent, PeriodicTask
 from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
-from roost.chassis.service import BackgroundComponent, PeriodicTask
 from roost.wire.service_messages import MAX_FAILING_CHANNELS, MAX_FAILING_S, FailingChannel
 
 FILE_NAME: Final = "alerts.json"

@@ -19,7 +19,8 @@ from functools import cached_property
 
 from pydantic import TypeAdapter, ValidationError
 from roost.client.errors import RoostError, UsageError
-from roost.site.acl import BRIDGE, OPERATOR, PHONES, SERVICES
+from roost.site.acl import OPERATOR, PHONES, SERVICES
+from roost.site.service_registry import BRIDGE
 from roost.wire.ids import ID_PATTERN
 from roost.wire.message import summarize_validation_error
 

@@ -9,7 +9,7 @@ from roost.chassis.errors import ChassisError
 from roost.chassis.storage.postgres.backend import describe_folder, lease_holders
 from roost.chassis.storage.postgres.database import SharedSessionError
 from roost.client.errors import RoostError, UsageError
-from roost.site.acl import BRIDGE
+from roost.site.service_registry import BRIDGE
 from roost.site.shared.database import LEASED_SERVICES, Machine, SiteDatabase
 from roost.site.shared.membership import BROKER, Membership
 from roost.site.state_dir import StateDir

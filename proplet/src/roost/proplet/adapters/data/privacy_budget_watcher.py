@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Callable
 
-from roost.chassis.service import PeriodicTask
+from roost.chassis.background import PeriodicTask
 from roost.proplet.adapters.data.mounts import Mounts
 from roost.proplet.core.events import PrivacyBudgetsReported
 from roost.protocol.task.privacy_budgets import Budget

@@ -14,9 +14,9 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Final
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.clock import boot_id
 from roost.chassis.files import sync_descriptor
-from roost.chassis.service import BackgroundComponent
 from roost.proplet.adapters.logs.input_summary import summarize_task_inputs
 from roost.proplet.errors import DataRefusedError
 from roost.protocol.task.request import TaskSpec

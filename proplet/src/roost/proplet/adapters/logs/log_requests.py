@@ -6,12 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.effects import Publish
 from roost.chassis.handwritten import decode_request
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.service import BackgroundComponent
 from roost.proplet.adapters.logs.egress_log import EgressRecord, ignore_egress_record
 from roost.proplet.adapters.logs.output_log import Entry, OutputLog
 from roost.protocol.task.logs import LogLine, LogPage, ReadLog, Source

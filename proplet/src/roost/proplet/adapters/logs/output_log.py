@@ -15,8 +15,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.logs import get_logger
-from roost.chassis.service import PeriodicTask
 from roost.proplet.guest.output_capture import OnOutput
 
 FLUSH_S: Final = 60.0

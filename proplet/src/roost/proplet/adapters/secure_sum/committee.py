@@ -7,12 +7,12 @@ import queue
 import threading
 from dataclasses import dataclass, field
 
+from roost.chassis.background import BackgroundComponent
 from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.service import BackgroundComponent
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.adapters.secure_sum.plans import UntrustedPlanError, VerifiedPlanCache
 from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard

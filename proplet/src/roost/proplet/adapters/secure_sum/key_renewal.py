@@ -7,10 +7,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.errors import ChassisError
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.ca_rotation import CARD_PATH, UntrustedCAError, request_enrollment_server
-from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.secure_sum.sums import CardAnswer, DeviceKeys

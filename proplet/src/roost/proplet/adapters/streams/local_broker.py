@@ -9,10 +9,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.errors import TLSConfigError
 from roost.chassis.files import safe_filename
 from roost.chassis.mqtt.session import Session
-from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.streams.broker_link import BrokerLink
 from roost.proplet.adapters.streams.local_broker_file import (
     PORT_RETRY_S,

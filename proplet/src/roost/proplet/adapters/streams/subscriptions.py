@@ -7,10 +7,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.streams.broker_link import BrokerLink
 from roost.proplet.adapters.streams.first_message import FirstMessageWatch
 from roost.proplet.adapters.streams.load_balancing import PRESENCES, StreamLoadBalancer

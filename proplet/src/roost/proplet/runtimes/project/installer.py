@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from roost.chassis.background import PeriodicTask
 from roost.chassis.logs import get_logger
-from roost.chassis.service import PeriodicTask
 from roost.projects.errors import MissingWheelsError, ProjectError
 from roost.proplet.runtimes.program.config import GPU, ProjectEntry
 from roost.proplet.runtimes.program.package_plans import PackagePlan
