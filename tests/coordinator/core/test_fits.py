@@ -16,6 +16,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.external_state import RetentionLimits, TaskInfo
 from roost.coordinator.core.model.new_classes import NewClasses
+from roost.coordinator.core.planning.device_readiness import FleetSnapshot, find_unready_reason
 from roost.coordinator.core.round.fit.effects import SumLaunched, SumTaskChanged, WithdrawQuery
 from roost.coordinator.core.round.secure_aggregation import SecureSum
 from roost.coordinator.settings import CoordinatorSettings
@@ -424,6 +425,29 @@ def test_a_device_whose_terms_refuse_trees_is_not_ready(fleet, settings, partner
     fleet.bring_online("d", runtimes=RUNTIMES, owner_terms=terms)
     fleet.start_fit(at_least=3, participants=(), among={})
     assert "".join(fleet.requests[-1].devices) == devices
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_check_of_one_owners_terms_does_not_read_the_whole_fleet(fleet, is_named):
+    """FIT-005: otherwise checking every device would take quadratic time."""
+
+    class Unlistable(dict):
+        __iter__ = items = None
+
+    policy = MountPolicy(
+        images=("*",), settings={"analyses": ["trees"]}, partners=(f"a:{'0' * 32}",)
+    )
+    terms = Presence(
+        proplet_id="d", status=PresenceStatus.ONLINE, boot_id="b", runtimes=RUNTIMES,
+        guarded=("train",), policies={"train": (policy,)}, sums_of={"train": 3},
+    )  # fmt: skip
+    fleet.bring_online("d", runtimes=RUNTIMES, owner_terms=terms)
+    fleet.start_fit(at_least=3, participants=(), among={})
+    request = fleet.states.get("experiment", "e").request
+    if is_named:
+        request = request.model_copy(update={"participants": ("d", "a"), "among": None})
+    snapshot = FleetSnapshot(Unlistable(fleet.states.all("proplet")), {}, is_complete=True)
+    assert find_unready_reason(request, snapshot, "d") is None
 
 
 def test_a_completed_fit_cannot_be_extended(fleet):

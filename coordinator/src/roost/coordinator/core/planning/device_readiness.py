@@ -1,10 +1,10 @@
 """Readiness checks for experiments with `at_least`: which devices can take part, and why not."""
 
-from collections.abc import Iterator, Mapping
+from collections import ChainMap
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
-from itertools import chain
 from math import isinf
-from typing import Final
+from typing import Any, Final, cast
 
 from roost.chassis.pending_changes import Kind
 from roost.chassis.wall_time import NO_STEPS, ClockSteps
@@ -150,10 +150,15 @@ def selected_devices(request: ExperimentStart, fleet: FleetSnapshot) -> list[str
     """Return the remaining devices that a request names, or the sorted ones with its labels."""
     if request.among is None:
         return [name for name in request.participants if name not in fleet.removed]
-    labels = request.among.labels
+    return _select_by_labels(request, request.among.labels, fleet.proplets)
+
+
+def _select_by_labels(
+    request: ExperimentStart, labels: Mapping[str, str], proplets: Mapping[str, PropletInfo]
+) -> list[str]:
     matching = (
         name
-        for name, info in fleet.proplets.items()
+        for name, info in proplets.items()
         if not labels
         or matches_labels(labels, merge_labels(info.capabilities.labels, info.operator_labels))
     )
@@ -177,7 +182,12 @@ def _individual_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str
 def _absent_partner_reason(request: ExperimentStart, fleet: FleetSnapshot, name: str) -> str | None:
     """Return which partners of a device cannot join a round, or None."""
     partners = _required_partners(request, fleet, name)
-    selected = selected_devices(request, fleet) if partners else []
+    selected: Collection[str] = request.participants
+    if partners and request.among is not None:
+        known = {name: fleet.proplets[name] for name in partners if name in fleet.proplets}
+        selected = _select_by_labels(request, request.among.labels, known)
+    elif partners:
+        selected = [name for name in partners if name in selected and name not in fleet.removed]
     absent = [p for p in partners if p not in selected or _individual_reason(request, fleet, p)]
     return f"its owner requires {', '.join(absent)} in every sum" if absent else None
 
@@ -194,7 +204,10 @@ def _owner_terms_reason(request: ExperimentStart, fleet: FleetSnapshot, name: st
     terms = fleet.proplets[name].capabilities.owner_terms
     if terms is None:
         return None
-    devices = chain(fleet.proplets, _required_partners(request, fleet, name))
+    partners = _required_partners(request, fleet, name)
+    devices: Collection[str] = fleet.proplets  # A copy for each device would take quadratic time.
+    if any(partner not in devices for partner in partners):
+        devices = ChainMap(dict.fromkeys(partners), cast("dict[str, Any]", fleet.proplets))
     model_type = find_model_type(request.architecture)
     refusal = model_type.find_owner_refusal(request, dataset_name(request), terms, devices)
     return refusal and refusal.removeprefix(f"{name} ")

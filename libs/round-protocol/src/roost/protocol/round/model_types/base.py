@@ -1,6 +1,6 @@
 """The interface that every model type implements."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final, TypeAlias
@@ -162,7 +162,7 @@ class ModelType:
         return []
 
     def find_owner_refusal(
-        self, request: ExperimentStart, dataset: str, terms: Presence, devices: Iterable[str]
+        self, request: ExperimentStart, dataset: str, terms: Presence, devices: Collection[str]
     ) -> str | None:
         """Return why an owner's terms rule out training together with `devices`, or None."""
         return None

@@ -121,7 +121,7 @@ def _sum_objections(
         yield f"its owner requires secure sums of at least {required} devices; {fix}"
     policies = presence.policies_for(dataset, image)
     partners = {partner_name(partner) for policy in policies for partner in policy.partners}
-    if absent := sorted(partners - {*devices}):
+    if absent := sorted(name for name in partners if name not in devices):
         yield f"its owner requires {', '.join(absent)} in every sum; include them with --on"
 
 

@@ -1,6 +1,6 @@
 """Gradient-boosted trees, which the coordinator fits to secure sums of histograms."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Mapping
 from types import MappingProxyType
 from typing import Any, Final
 
@@ -151,7 +151,7 @@ class Trees(ModelType):
         return sorted({partner_name(partner) for policy in policies for partner in policy.partners})
 
     def find_owner_refusal(
-        self, request: ExperimentStart, dataset: str, terms: Presence, devices: Iterable[str]
+        self, request: ExperimentStart, dataset: str, terms: Presence, devices: Collection[str]
     ) -> str | None:
         """Return why an owner's terms rule out a fit (STAT-096), or None."""
         is_summed = request.update_type is UpdateType.SUM
@@ -160,7 +160,7 @@ class Trees(ModelType):
             dataset,
             statistics_image=request.histogram_image or "",
             training_image=request.task_wasm_image,
-            devices=[*devices],
+            devices=devices,
             sum_of=(request.sum_of or MIN_SUM_DEVICES) if is_summed else 1,
         )
 
