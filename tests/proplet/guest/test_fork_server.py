@@ -12,6 +12,7 @@ from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, Stopper, ru
 from roost.proplet.guest.fork_server_client import ForkServerClient
 from roost.proplet.guest.wasmtime_discovery import bytecode_flags
 from roost.protocol.task.report import FailureReason
+from wasmtime import wat2wasm
 
 from tests.proplet import guests
 from tests.support.child_processes import children
@@ -19,6 +20,15 @@ from tests.support.waiting import DEADLINE_S
 
 #: A guest must end well before this limit, which would end it anyway.
 WALL_LIMIT_S = 60
+PRINTS_RANDOM_BYTES = """(module
+  (import "wasi_snapshot_preview1" "random_get" (func $random (param i32 i32) (result i32)))
+  (import "wasi_snapshot_preview1" "fd_write" (func $write (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (func (export "_start")
+    (drop (call $random (i32.const 16) (i32.const 16)))
+    (i32.store (i32.const 0) (i32.const 16))
+    (i32.store (i32.const 4) (i32.const 16))
+    (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))))"""
 
 
 class Guests:
@@ -49,6 +59,20 @@ class Guests:
 def sleepers(tmp_path: Path, modules: ModuleCache) -> Guests:
     """Return what begins guests that sleep."""
     return Guests(tmp_path, modules)
+
+
+def test_workers_of_one_server_draw_different_random_bytes(
+    tmp_path: Path, modules: ModuleCache
+) -> None:
+    """The engine that they inherit must hold no random state, because guests draw noise."""
+    image = tmp_path / "random.wasm"
+    image.write_bytes(wat2wasm(PRINTS_RANDOM_BYTES))
+    printed = set()
+    for _ in range(3):
+        run = GuestRun(image, tmp_path / "out", tmp_path / "stdout")
+        assert run_guest(run, modules).reason is None
+        printed.add(run.stdout.read_bytes())
+    assert [len(text) for text in printed] == [16] * 3
 
 
 def test_worker_exit_is_detected_while_other_workers_run(sleepers: Guests) -> None:

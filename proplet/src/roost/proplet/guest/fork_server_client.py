@@ -14,12 +14,13 @@ from typing import Final
 from roost.proplet.guest.wasmtime_discovery import (
     bytecode_flags,
     engine_library,
+    engine_version,
     worker_import_paths,
 )
 
 START_LIMIT_S: Final = 60.0
 _CODE: Final = (
-    "import sys; sys.path[1:1] = sys.argv[2:]; "
+    "import sys; sys.path[1:1] = sys.argv[3:]; "
     "from roost.proplet.worker.fork_server import main; main()"
 )
 _ANSWER_BYTES: Final = 16
@@ -83,9 +84,10 @@ class ForkServerClient:
         control, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         control.settimeout(START_LIMIT_S)
         flags = ["-I", "-S", *bytecode_flags(bytecode)]
+        engine = engine_library(), engine_version().partition(".")[0]
         with child_end:
             process = subprocess.Popen(  # noqa: S603 - runs the current interpreter
-                [sys.executable, *flags, "-c", _CODE, engine_library(), *worker_import_paths()],
+                [sys.executable, *flags, "-c", _CODE, *engine, *worker_import_paths()],
                 stdin=child_end.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,

@@ -18,8 +18,7 @@ import signal
 import socket
 import sys
 
-from roost.proplet.worker import capi, entry
-from roost.proplet.worker import runner as _runner  # noqa: F401 - else each worker would load it
+from roost.proplet.worker import entry, runner
 
 assert sys.platform == "linux"
 
@@ -32,8 +31,11 @@ IDLE_S = 60
 
 
 def main() -> None:
-    """Serve requests until the proplet exits or is idle. ``argv`` names the engine library."""
-    capi.load(sys.argv[1])
+    """Serve requests until the proplet exits or is idle.
+
+    ``argv`` has the engine's library and its major version.
+    """
+    runner.prepare_engine(sys.argv[1], int(sys.argv[2]))
     control = socket.socket(fileno=0)
     starter = _ForkServer(control)
     poll = starter.poll

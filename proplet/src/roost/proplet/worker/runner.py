@@ -41,11 +41,15 @@ def run(
         ready: Called just before the guest starts.
         kind: The class that runs it, or None for a command.
     """
-    api = capi.load(job["library"])
-    memory: Any = _EnginesMemory()
-    if sys.platform == "linux":
-        memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
     kind = kind or (_ComponentGuest if job["component"] else ModuleGuest)
+    memory: Any = _EnginesMemory()
+    if kind is ModuleGuest and job["roomy"] and _PreparedGuest.engine is not None:
+        kind, api, memory = _PreparedGuest, _PreparedGuest.api, _PreparedGuest.memory
+        memory.limit = job["memory_bytes"]
+    else:
+        api = capi.load(job["library"])
+        if sys.platform == "linux":
+            memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
     guest = kind(api, memory.creator, job)
     problem = guest.load(job["cwasm"])
     if problem is not None:
@@ -66,6 +70,23 @@ def run(
         return {"kind": "cramped", "bytes": memory.lacked}
     result = guest.describe(error, trap)
     return {**result, **usage, "memory_refused": memory.refused, "peak_kb": peak}
+
+
+def prepare_engine(library: str, version: int) -> None:
+    """Create the engine and linker that most modules need, for the workers forked afterwards.
+
+    Neither has threads or random state. Each worker still creates its own store and WASI context.
+    """
+    assert sys.platform == "linux"
+    api = capi.load(library)
+    memory, config = LimitedMemory(api, version, 0), api.wasm_config_new()
+    capi.configure(api, config, roomy=True)
+    api.wasmtime_config_host_memory_creator_set(config, ctypes.byref(memory.creator))
+    engine = api.wasm_engine_new_with_config(config)
+    linker = api.wasmtime_linker_new(engine)
+    if not api.wasmtime_linker_define_wasi(linker):  # Otherwise each worker reports the error.
+        _PreparedGuest.api, _PreparedGuest.memory = api, memory
+        _PreparedGuest.engine, _PreparedGuest.linker = engine, linker
 
 
 def limit_open_files(most: int) -> None:
@@ -234,6 +255,22 @@ class ModuleGuest:
         message = capi.ByteVec()
         self._api.wasmtime_error_message(error, ctypes.byref(message))
         return ctypes.string_at(message.data, message.size).decode(errors="replace").rstrip()
+
+
+class _PreparedGuest(ModuleGuest):
+    """A module's store on the engine that `prepare_engine` created before this process forked."""
+
+    api: Any = None
+    memory: Any = None
+    engine: Any = None
+    linker: Any = None
+
+    def _create_store(self) -> Any:
+        self._engine = self.engine
+        return self._api.wasmtime_store_new(self._engine, None, None)
+
+    def _link_wasi(self) -> None:
+        self._linker = self.linker
 
 
 class _ComponentGuest(ModuleGuest):
