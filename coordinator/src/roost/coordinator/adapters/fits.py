@@ -79,6 +79,7 @@ class FitHandlers:
         self._session, self._fetcher, self._clock = session, fetcher, clock
         self._spool, self._models = spool, models
         self._queries: dict[str, Manifest] = {}
+        self._latest: tuple[bytes, Fit] | None = None
 
     def table(self) -> Mapping[type[Any], Callable[[Any], Iterable[Any] | None]]:
         """Return the handler for each effect type."""
@@ -196,7 +197,9 @@ class FitHandlers:
         return [AggregationSucceeded(self._clock(), effect.round_id, digest)]
 
     def _store(self, effect: FitEffect, step_id: str, fit: Fit, metadata: str) -> FitAdvanced:
-        spool = self._spool.store_file(effect.round_id, "checkpoint", encode_fit(fit))
+        content = encode_fit(fit)
+        spool = self._spool.store_file(effect.round_id, "checkpoint", content)
+        self._latest = None if fit.is_done else (content, fit)
         checkpoint = Checkpoint(spool, metadata, 0)
         if not fit.is_done:
             checkpoint = replace(checkpoint, answer_bytes=fit.total_length * _INT32.itemsize)
@@ -217,8 +220,10 @@ class FitHandlers:
             raise _CheckpointLostError(f"the coordinator has lost the file {name}") from None
 
     def _load(self, name: str) -> Fit:
+        """Return the fit in a checkpoint. The one that was stored last is not decoded again."""
+        content, latest = self._read(name), self._latest
         try:
-            return decode_fit(self._read(name))
+            return latest[1] if latest and latest[0] == content else decode_fit(content)
         except BoostingError as error:
             raise _CheckpointLostError(str(error)) from None
 

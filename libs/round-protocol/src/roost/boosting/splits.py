@@ -63,6 +63,7 @@ class SplitFinder:
         self._is_missing = np.arange(sizes.sum()) == self._starts[self._position]
         self._is_categorical = is_categorical
         self._is_category = is_categorical[self._position] & ~self._is_missing
+        self._category_cells = np.flatnonzero(self._is_category)
 
     def node_sums(self, histogram: NDArray[np.float64]) -> tuple[float, float]:
         """Return the sums of a node's gradients and Hessians."""
@@ -76,9 +77,12 @@ class SplitFinder:
         if node[1] < 2 * min_hessian or not min_hessian:
             return None
         order = self._order_cells(histogram, node, rules)
-        with_missing = histogram[order].cumsum(axis=0) - node * self._position[:, None]
-        left = np.stack([with_missing - histogram[self._starts][self._position], with_missing])
-        right = node - left
+        # Gradients and Hessians are computed as rows, because NumPy is slow on an axis of two.
+        rows, total = histogram.T, node[:, None]
+        with_missing = rows.take(order, axis=1).cumsum(axis=1) - total * self._position
+        missing = rows[:, self._starts].repeat(self._sizes, axis=1)
+        sides = np.stack([with_missing - missing, with_missing])
+        left, right = sides.transpose(0, 2, 1), (total - sides).transpose(0, 2, 1)
         is_valid = (np.minimum(left[..., 1], right[..., 1]) >= min_hessian) & ~self._is_missing
 
         def score(sums: NDArray[np.float64]) -> NDArray[np.float64]:
@@ -117,8 +121,10 @@ class SplitFinder:
         self, histogram: NDArray[np.float64], node: NDArray[np.float64], rules: SplitRules
     ) -> Integers:
         """Sort each column's categories by mean gradient, so that the best subset is a prefix."""
-        gradients, hessians = histogram.T
+        order, cells = np.arange(len(histogram)), self._category_cells
+        gradients, hessians = histogram[cells].T
         smoothing = _CATEGORY_SMOOTHING_ROWS * rules.row_hessian
         means = (gradients - hessians * node[0] / node[1]) / (np.abs(hessians) + smoothing)
         means = np.where(hessians > 0, means, np.inf)
-        return np.lexsort((np.where(self._is_category, means, -np.inf), self._position))
+        order[cells] = cells[np.lexsort((means, self._position[cells]))]
+        return order

@@ -3,6 +3,7 @@
 import hashlib
 import json
 from dataclasses import asdict, dataclass, field
+from functools import lru_cache
 from typing import Any
 
 from roost.boosting.binning import Distribution, Integers
@@ -140,11 +141,13 @@ class Fit:
     def query(self, full: bool = False) -> str:
         """Return the statistics guest's next query. A `full` one does not rely on its cache."""
         query: dict[str, Any] = {"v": 1, "data": self.settings.dataset, "op": "trees"}
+        holdout = self.settings.holdout
         if self.encoding is None:
             *edges, label_edges = self.count_edges
             label = {} if self.layout.classes else {"label_edges": label_edges}
-            return _to_json(query | {"step": "counts", "setup": self._setup(edges=edges, **label)})
-        setup = self._setup(**asdict(self.encoding))
+            setup = _format_setup(self.fit_id, self.schema_json, holdout, edges=edges, **label)
+            return _to_json(query | {"step": "counts", "setup": setup})
+        setup = _format_gradient_setup(self.fit_id, self.schema_json, holdout, self.encoding)
         query["step"] = "gradients"
         if full or not self.losses:
             query |= {"setup": setup, "trees": self.trees}
@@ -166,10 +169,18 @@ class Fit:
         trees = [decode_tree(text) for text in self.trees[: self.best_trees * self.layout.outputs]]
         return build_model(trees, self.layout, self.encoding, self.best_gains)
 
-    def _setup(self, **fields: Any) -> str:
-        holdout = {} if self.settings.holdout is None else {"holdout": self.settings.holdout}
-        schema = json.loads(self.schema_json)
-        return _to_json({"fit": self.fit_id, "schema": schema, **holdout, **fields})
+
+def _format_setup(fit_id: str, schema_json: str, holdout: float | None, **fields: Any) -> str:
+    share = {} if holdout is None else {"holdout": holdout}
+    return _to_json({"fit": fit_id, "schema": json.loads(schema_json), **share, **fields})
+
+
+@lru_cache(maxsize=4)
+def _format_gradient_setup(
+    fit_id: str, schema_json: str, holdout: float | None, encoding: Encoding
+) -> str:
+    """Return the setup that all of a fit's gradient queries share, with thousands of edges."""
+    return _format_setup(fit_id, schema_json, holdout, **asdict(encoding))
 
 
 def _to_json(value: Any) -> str:
