@@ -2,7 +2,9 @@
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.sum_server.core.events import SumRequestCleared
+from roost.sum_server.core.events import KeysPublished, SumRequestCleared
+
+from tests.sums.devices import cached_keys, device_name
 
 from .core_harness import CoreHarness
 
@@ -22,6 +24,29 @@ def test_only_an_ended_transient_sum_is_deleted(transient, inputs, stays):
     deleted = {kind for (kind, _), state in decision.puts.items() if state is None}
     assert deleted == (set() if stays else {"sum"})
     assert bool(core.states.all("part")) is stays
+
+
+def test_transient_sum_publishes_only_its_first_and_last_state():
+    """SUM-100."""
+    core = CoreHarness(3)
+    core.request_sum(transient=True)
+    for number in range(3):
+        core.submit(number)
+    assert [state.state for state in core.said] == ["collecting", "added"]
+
+
+@pytest.mark.parametrize(("current", "at_least", "signs"), [(4, 4, 0), (3, 4, 4), (4, 3, 4)])
+def test_committee_signs_unless_all_devices_are_required_and_current(current, at_least, signs):
+    """SUM-019."""
+    core = CoreHarness(4)
+    for number in range(current):
+        keys = cached_keys(number)[1].model_copy(update={"skips_agreement": True})
+        core.handle(KeysPublished(0.0, device_name(number), keys))
+    core.request_sum(at_least)
+    for number in range(4):
+        core.submit(number)
+    assert core.total == [4, 8]
+    assert sum("/agree/" in getattr(effect, "topic", "") for effect in core.done) == signs
 
 
 def test_unknown_sum_is_ignored():

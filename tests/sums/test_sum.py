@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.protocol.task.secure_sum.sums import SumPlan
-from roost.sums import masks
+from roost.sums import keys, masks
 from roost.sums.fixed_point import (
     InvalidNumbersError,
     decode_total,
@@ -87,6 +87,31 @@ def test_unmasking_requires_enough_devices_and_signatures_on_the_same_list() -> 
     boxes = [devices[each].cover.boxes[0] for each in everybody]
     with pytest.raises(masks.UnmaskError, match="0 committee members signed"):
         masks.reveal_shares(plan, 0, devices[0].own, everybody, signatures, boxes)
+
+
+def test_signatures_are_needed_unless_the_plan_requires_all_devices() -> None:
+    """SUM-019: without signatures, no other list than that of all devices is unmasked."""
+
+    def reveal(at_least: int, present: list[int]) -> bytes:
+        plan = plan_for(4, at_least)
+        boxes = [Device(plan, n, to_words([n]), Random(n)).cover.boxes[0] for n in present]
+        return masks.reveal_shares(plan, 0, cached_keys(0)[0], present, {}, boxes)
+
+    assert len(reveal(4, [0, 1, 2, 3])) == 4 * masks.SEED_BYTES
+    with pytest.raises(masks.UnmaskError, match="too few devices: 3 of the required 4"):
+        reveal(4, [0, 1, 2])
+    with pytest.raises(masks.UnmaskError, match="0 committee members signed"):
+        reveal(3, [0, 1, 2, 3])
+
+
+def test_cache_of_shared_secrets_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(keys, "_MAX_CACHED_SECRETS", 2)
+    own = keys.generate()
+    for number in (0, 1, 2, 2):
+        other, public = cached_keys(number)
+        expected = keys.shared_secret(other.agree, keys.public_key_bytes(own.agree))
+        assert own.secret_with(public.agree) == expected
+    assert len(own._secrets) == 1
 
 
 def test_wrong_share_is_detected_and_excluded() -> None:

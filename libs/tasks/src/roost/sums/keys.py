@@ -3,7 +3,7 @@
 There are two keys, both P-256, because browsers support that curve and bind each key to one use.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from roost.protocol.task.secure_sum.sums import DeviceKeys, SumPlan
@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 LABEL: Final = b"roost-sum/1 "
 NONCE_BYTES: Final = 12
 _HALF: Final = 32
+_MAX_CACHED_SECRETS: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +24,19 @@ class PrivateKeys:
 
     sign: "EllipticCurvePrivateKey"
     agree: "EllipticCurvePrivateKey"
+    _secrets: dict[str, bytes] = field(default_factory=dict, compare=False, repr=False)
+
+    def secret_with(self, other: str) -> bytes:
+        """Return the ECDH secret shared with a key in hex. It does not depend on the sum.
+
+        Raises:
+            ValueError: If the other key is not a valid P-256 point.
+        """
+        if (secret := self._secrets.get(other)) is None:
+            if len(self._secrets) >= _MAX_CACHED_SECRETS:
+                self._secrets.clear()
+            secret = self._secrets[other] = shared_secret(self.agree, bytes.fromhex(other))
+        return secret
 
 
 def generate() -> PrivateKeys:

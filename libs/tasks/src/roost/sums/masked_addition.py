@@ -8,7 +8,9 @@ import atexit
 import functools
 import math
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
@@ -22,6 +24,8 @@ if TYPE_CHECKING:
 NUMBER_BYTES: Final = 4
 _GUARD_BYTES: Final = 65_536
 _SUBTRACT: Final = -1
+_idle: "deque[_Instance]" = deque(maxlen=1)
+"""An instance for the next addition, because creating one costs more than a small addition."""
 
 
 class AdditionError(Exception):
@@ -66,7 +70,30 @@ def add(
         AdditionError: If a file is unreadable or too short, or a value exceeds its limit.
         OSError: If the total cannot be written.
     """
-    program = _Instance()
+    with _borrow_instance() as program:
+        _add_pieces(program, out, count, files, masks, steps)
+
+
+@contextmanager
+def _borrow_instance() -> "Iterator[_Instance]":
+    """Lend an instance to one thread. It is reused only after success, with its values erased."""
+    try:
+        program = _idle.pop()
+    except IndexError:
+        program = _Instance()
+    yield program
+    program.part[:] = program.total[:] = program.zeros
+    _idle.append(program)
+
+
+def _add_pieces(
+    program: "_Instance",
+    out: BinaryIO,
+    count: int,
+    files: Sequence[Uint32File | Float32File],
+    masks: Sequence[Mask],
+    steps: float | None,
+) -> None:
     streams = [(keys.keystream(mask.key), mask.added) for mask in masks]
     for first in range(0, count, program.piece):
         numbers = min(program.piece, count - first)
@@ -145,4 +172,5 @@ def _compiled() -> "tuple[Engine, Module, Linker]":
     module, linker = Module.from_file(engine, str(PROGRAM)), Linker(engine)
     linker.define_unknown_imports_as_traps(module)
     atexit.register(_compiled.cache_clear)  # Free it before the engine's library is unloaded.
+    atexit.register(_idle.clear)
     return engine, module, linker

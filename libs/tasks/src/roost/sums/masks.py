@@ -90,8 +90,7 @@ def generate_masks(
     """
     others, devices = plan.neighbours(device), plan.content.devices
     secrets = {
-        peer: keys.shared_secret(own.agree, bytes.fromhex(devices[peer].agree))
-        for peer in {*others, *plan.content.members}
+        peer: own.secret_with(devices[peer].agree) for peer in {*others, *plan.content.members}
     }
     seeds, masks = [chance(SEED_BYTES)], []
     masks.append(Mask(derive_keystream_key(seeds[0]), added=True))
@@ -155,7 +154,8 @@ def reveal_shares(
         device: The member's index among the plan's devices.
         own: The member's private keys.
         present: The indexes of the devices included in the sum.
-        signatures: The members' signatures, by 1-based member number.
+        signatures: The members' signatures, by 1-based member number. A plan that requires all
+            its devices needs none.
         boxes: This member's box from each included device, in the order of `present`.
         page: The page of the seeds, or None for all. With a page, `boxes` holds only the nonces,
             and the result is the keystream that decrypts the shares (SUM-086).
@@ -168,7 +168,8 @@ def reveal_shares(
     if problem is not None:
         raise UnmaskError(problem)
     signed = count_valid_signatures(plan, present, signatures)
-    if signed < plan.content.need or len(boxes) != len(present):
+    is_agreed = plan.requires_all_devices or signed >= plan.content.need
+    if not is_agreed or len(boxes) != len(present):
         raise UnmaskError(
             f"{signed} committee members signed this device list, {plan.content.need} are required"
         )
@@ -179,7 +180,7 @@ def reveal_shares(
         wanted = wanted[page * PAGE_SEEDS : (page + 1) * PAGE_SEEDS]
     opened, box_from = {}, dict(zip(present, boxes, strict=True))
     for sender in {owner for owner, _ in wanted}:
-        secret = keys.shared_secret(own.agree, bytes.fromhex(plan.content.devices[sender].agree))
+        secret = own.secret_with(plan.content.devices[sender].agree)
         key = keys.derive_key(secret, plan.digest, f"box {sender} {device}", _BOX_KEY_BYTES)
         if page is None:
             opened[sender] = keys.unseal(key, box_from[sender])

@@ -2,11 +2,16 @@
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from hashlib import sha256
 from typing import Final
 
-from roost.protocol.task.secure_sum.sum_graph import MaskGraph, fixed_graph, private_graph
+from roost.protocol.task.secure_sum.sum_graph import (
+    MAX_SMALL_SUM_DEVICES,
+    MaskGraph,
+    fixed_graph,
+    private_graph,
+)
 from roost.protocol.task.secure_sum.sums import DeviceKeys, SummingDevice, SumPlan, ValueType
 from roost.sums.key_certificates import TrustAnchors, find_first_certificate_error
 from roost.sums.keys import LABEL, agreement_key_statement, is_signature_valid, keystream_bytes
@@ -51,6 +56,11 @@ class PublishedSumPlan:
         """Whether all devices except phones have key certificates, which each device verifies."""
         staying = {index for index, device in enumerate(self.content.devices) if not device.leaves}
         return bool(staying) and staying <= self._carded
+
+    @property
+    def requires_all_devices(self) -> bool:
+        """Whether only the list of all devices can be unmasked, so there is nothing to agree on."""
+        return self.content.at_least >= len(self.content.devices)
 
     def count_toward_minimum(self, present: Collection[int]) -> int:
         """Count the devices that qualify toward a secure sum's minimum size.
@@ -188,12 +198,15 @@ def find_plan_error(
     ):
         return "its committee or masking graph was tampered with"
     for peer in content.devices:
-        agree, signature = bytes.fromhex(peer.agree), bytes.fromhex(peer.signature)
-        if not is_signature_valid(
-            bytes.fromhex(peer.sign), agreement_key_statement(agree), signature
-        ):
+        if not _is_agreement_key_signed(peer.sign, peer.agree, peer.signature):
             return f"the keys of {peer.id} have an invalid signature"
     return None if trust is None else find_certification_error(plan, trust)
+
+
+@lru_cache(maxsize=MAX_SMALL_SUM_DEVICES)
+def _is_agreement_key_signed(sign: str, agree: str, signature: str) -> bool:
+    statement = agreement_key_statement(bytes.fromhex(agree))
+    return is_signature_valid(bytes.fromhex(sign), statement, bytes.fromhex(signature))
 
 
 def find_certification_error(plan: PublishedSumPlan, trust: TrustAnchors) -> str | None:

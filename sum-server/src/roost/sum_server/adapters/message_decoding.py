@@ -1,5 +1,6 @@
 """Decoding of messages into events. An inline part is saved before its event is returned."""
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
@@ -52,6 +53,9 @@ SUBSCRIPTIONS: Final = (
 _RETAINED: Final = tuple(row for row in SUBSCRIPTIONS if row.retained)
 
 _MAX_MESSAGE_CHARS: Final = 1_000
+_FINAL_STATUS: Final = re.compile(
+    "|".join(f'"{status.value}"' for status in TaskStatus if status.final).encode()
+)
 
 
 class Decoder:
@@ -86,7 +90,7 @@ class Decoder:
 
 
 def _task(received: ReceivedMessage, at: float, task_id: str) -> TaskFinished | None:
-    if not received.payload:
+    if not _FINAL_STATUS.search(received.payload):  # Most states are of unfinished tasks.
         return None
     task = TaskState.decode(received.payload)
     succeeded, message = (

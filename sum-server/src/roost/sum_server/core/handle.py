@@ -2,6 +2,7 @@
 
 A sum closes when all devices have submitted their parts, or at its deadline. The device list is
 then final. Committee members sign it, and reveal their shares only after enough have signed.
+A sum that requires all its devices has only one possible list, which needs no signatures.
 """
 
 from collections import Counter
@@ -186,6 +187,8 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
         return
     plan = plan_sum(event.sum_id, request, known)
     state = replace(state, plan=plan.encode().decode(), outdated=describe_outdated_devices(known))
+    if get_sum_plan(state).requires_all_devices:
+        state = replace(state, skips_agreement=all(own.skips_agreement for own in known.values()))
     store_sum(changes, state)
     changes.emit(
         plan_message(state, request.within_s + PLAN_RETENTION_S),
@@ -220,7 +223,7 @@ def _part_arrived(changes: PendingChanges, event: MaskedInputSaved) -> None:
     changes.put(PART, masked_input_id(state.id, index), part)
     state = replace(state, here=state.here | {index}, gone=state.gone - {index})
     store_sum(changes, state)
-    if _close_if_complete(changes, state, event.at):
+    if _close_if_complete(changes, state, event.at) or state.is_transient:
         return
     if len(state.here) % max(1, len(plan.indexes) // _PROGRESS_UPDATES) == 0:
         changes.emit(state_message(state))
@@ -348,7 +351,7 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
     counts_from = max(at, state.until) if _has_until_deadline(state, present) else at
     closed = replace(
         state,
-        phase=Phase.AGREEING,
+        phase=Phase.OPENING if state.skips_agreement else Phase.AGREEING,
         present=tuple(present),
         until=counts_from + UNMASK_TIMEOUT_S,
         asked=0,
@@ -356,7 +359,8 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
         unextended=shortest if len(shortest) < len(present) else (),
     )
     changes.emit(SetTimer(_deadline_timer(closed), closed.until))
-    changes.emit(state_message(closed))
+    if not state.is_transient:
+        changes.emit(state_message(closed))
     _send_requests(changes, closed, at)
 
 

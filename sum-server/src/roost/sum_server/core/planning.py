@@ -26,7 +26,7 @@ def describe_outdated_devices(keys: Mapping[str, DeviceKeys]) -> str | None:
 def plan_sum(sum_id: str, request: OrderSum, keys: Mapping[str, DeviceKeys]) -> SumPlan:
     """Plan a sum of the devices with these keys, in a version that all of them support."""
     devices = [
-        SummingDevice(id=name, **own.model_dump(exclude={"v", "plan_version"}))
+        SummingDevice(id=name, **own.model_dump(include=set(SummingDevice.model_fields)))
         for name, own in keys.items()
     ]
     size, graph = len(devices), None

@@ -55,6 +55,7 @@ class Sum:
         segments: The names of the segments that hold a large sum's bulk. Empty after `load_sum`.
         awaits_committee: Whether committee members may respond until the deadline for parts.
         is_transient: Whether it is deleted when its request is cleared.
+        skips_agreement: Whether its committee is asked for shares without signing the device list.
     """
 
     id: str
@@ -84,6 +85,7 @@ class Sum:
     segments: tuple[str, ...] = ()
     awaits_committee: bool = False
     is_transient: bool = False
+    skips_agreement: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ it needs.
 import subprocess
 import sys
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -41,6 +41,9 @@ class SumKeys:
 
     folder: Path
     ca_file: Path | None = None
+    _loaded: dict[tuple[str, bytes, bytes], keys.PrivateKeys] = field(
+        default_factory=dict, compare=False, repr=False
+    )
 
     def ensure_keys(self) -> None:
         """Generate this device's first secure sum keys if it has none."""
@@ -56,7 +59,11 @@ class SumKeys:
     def public(self) -> DeviceKeys:
         """The public keys, stored separately because loading private keys takes much memory."""
         public_keys = self._read_public("public") or self._make()
-        current = {"card": self.certificate, "plan_version": SumPlan.VERSION}
+        current = {
+            "card": self.certificate,
+            "plan_version": SumPlan.VERSION,
+            "skips_agreement": True,
+        }
         return public_keys.model_copy(update=current)
 
     @property
@@ -128,9 +135,13 @@ class SumKeys:
         """
         for name in ("agree", "before"):
             if (file := self.folder / f"{name}.pem").exists():
-                key = keys.load(file.read_bytes())
+                content = file.read_bytes()
+                source = agree, content, self._sign.read_bytes()
+                if (loaded := self._loaded.get(source)) is not None:
+                    return loaded
+                key = keys.load(content)
                 if keys.public_key_bytes(key).hex() == agree:
-                    return keys.PrivateKeys(self.signing, key)
+                    return self._loaded.setdefault(source, keys.PrivateKeys(self.signing, key))
         raise CorruptStateError(
             f"the private key for this secure sum is missing from {self.folder}"
         )
@@ -151,6 +162,8 @@ class SumKeys:
             subprocess.run(argv, check=True, timeout=_GENERATE_TIMEOUT_S)  # noqa: S603 - this module
         except subprocess.SubprocessError as error:
             raise OSError(f"cannot generate a new key: {error}") from error
+        finally:
+            self._loaded.clear()  # A deleted key must not stay in memory either.
 
     def rotate_in_process(self) -> None:
         """Generate a new key agreement key, keeping the previous one for sums in progress."""

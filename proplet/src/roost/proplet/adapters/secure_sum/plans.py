@@ -1,6 +1,6 @@
 """Fetching and verification of secure sum plans."""
 
-import tempfile
+import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable
@@ -52,10 +52,12 @@ class VerifiedPlanCache:
         cached = self._known.get(sum_id)
         if cached is not None:
             return cached
-        with tempfile.TemporaryDirectory(dir=self.folder) as folder:
-            path = Path(folder) / "plan"
+        path = self.folder / f"plan-{threading.get_ident()}"
+        try:
             self.transport.fetch_topic(SUM_PLAN.format(sum_id=sum_id), path, _FETCH_TIMEOUT_S)
             plan = PublishedSumPlan(path.read_bytes())
+        finally:
+            path.unlink(missing_ok=True)
         index = plan.indexes.get(self.proplet_id)
         agree = None if index is None else plan.content.devices[index].agree
         own_keys, trust = self.keys.public_keys_for(agree), self.keys.trust(self.now())

@@ -157,6 +157,10 @@ class DeviceKeys(Message):
     plan_version: Count | None = Field(
         default=None, description="latest version of a sum's plan that it supports; absent: 1"
     )
+    skips_agreement: bool | None = Field(
+        default=None,
+        description="true if it reveals shares without signatures when a plan requires all devices",
+    )
 
     @property
     def is_outdated(self) -> bool:
@@ -255,7 +259,10 @@ class OpenSum(Message):
 
     plan: Sha256
     present: tuple[Count, ...]
-    signatures: dict[str, Signature] = Field(description="signatures by one-based member number")
+    signatures: dict[str, Signature] = Field(
+        description="signatures by one-based member number; may be empty if the plan requires all "
+        "its devices"
+    )
     boxes: tuple[HexBytes, ...] = Field(
         description="this member's encrypted shares from each device in `present`, in order; "
         "with `page`, only their nonces"
