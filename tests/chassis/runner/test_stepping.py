@@ -252,3 +252,19 @@ def test_pre_commit_effects_run_once_and_in_lane_order(
         pass
     assert shell.store.outbox() == []
     shell.store.close()
+
+
+def test_only_leading_messages_are_sent_ahead_of_the_commit(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A message never overtakes an earlier one that waits for the commit."""
+    shell.runner.begin()
+    first, last = (Publish("bell", text, durable=False, ahead=True) for text in (b"1", b"3"))
+    decision = Decision(effects=(Ring("a"), first, Publish("bell", b"2"), last))
+    monkeypatch.setattr(BellCore, "handle", lambda *_: decision)
+    at_commit: list[bytes] = []
+    monkeypatch.setattr(shell.runner, "commit", lambda _batch: at_commit.extend(shell.said))
+    shell.runner.post(Rung(shell.now, "a"))
+    shell.runner.step()
+    assert at_commit == [b"started", b"1"]
+    assert shell.said == [b"started", b"1", b"2", b"3"]

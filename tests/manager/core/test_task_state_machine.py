@@ -43,7 +43,7 @@ from roost.manager.core.task.transitions import (
     classify_event,
 )
 from roost.protocol.task.proplet_requests import StartTask
-from roost.protocol.task.report import FailureReason, Report, ReportStatus
+from roost.protocol.task.report import FailureReason, Report, ReportStatus, Usage
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import Launch, TaskStatus
 
@@ -320,3 +320,17 @@ def test_resent_start_carries_the_remaining_time() -> None:
     """Otherwise a device that receives it late would run past the deadline."""
     task = at_state(TaskStatus.DISPATCHED)
     assert StartTask.decode(start_request(task, AT + 40).payload).remaining_s == 60
+
+
+@pytest.mark.parametrize(
+    ("wall_s", "dispatched_s", "running_s"), [(0.5, 2, 1), (1.125, 1.875, 1.125), (9, 1.75, 1.25)]
+)
+def test_run_time_includes_the_delay_of_the_first_report(
+    wall_s: float, dispatched_s: float, running_s: float
+) -> None:
+    """A guest may have started before its proplet reported it (TASK-034)."""
+    task = at_state(TaskStatus.DISPATCHED)
+    task = apply_event(task, AttemptReported(AT + 2, "p", report("running"))).task
+    outcome = report("succeeded", usage=Usage(wall_s=wall_s))
+    task = apply_event(task, AttemptReported(AT + 3, "p", outcome)).task
+    assert (task.dispatched_s, task.running_s) == (dispatched_s, running_s)

@@ -30,6 +30,8 @@ class Publish:
         properties: MQTT 5 user properties, in order.
         durable: If False, the message is sent once after the commit, and not journaled or retried.
         tell: If set, the core receives ``Published(tell)`` when the broker responds.
+        ahead: Whether a message that is not ``durable`` is sent before the commit, so that no
+            other effect that runs ahead overtakes it. It never overtakes an earlier message.
     """
 
     topic: str
@@ -41,6 +43,7 @@ class Publish:
     properties: tuple[tuple[str, str], ...] = ()
     durable: bool = True
     tell: str | None = None
+    ahead: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,6 @@
 """The proplet's core event handler, which manages tasks, run slots, connection and presence."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any, Final
@@ -29,7 +29,8 @@ from roost.chassis.core import (
     StateView,
     TimerFired,
 )
-from roost.chassis.effects import ClearTimer, Publish, SetTimer, note
+from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer, note
+from roost.proplet.core import report_delay
 from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import (
     AllowedProgramsReported,
@@ -51,6 +52,7 @@ from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, RunningTask
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.secure_sum.sums import DeviceKeys
+from roost.protocol.task.timeouts import REPORT_DELAY_S
 
 PRESENCE_TIMER: Final = "presence"
 PRESENCE_DELAY_S: Final = 0.5
@@ -75,16 +77,18 @@ class PropletCore:
         slots: The maximum number of tasks that run concurrently.
         max_preparing: The maximum number of additional tasks in prolonged preparation.
         keys: Its public secure sum keys at startup, if it has any.
+        report_delay_s: How long the status reports of a new task may wait for a newer one.
     """
 
     base_presence: Presence
     slots: int
     max_preparing: int = MAX_PREPARING
     keys: DeviceKeys | None = None
+    report_delay_s: float = REPORT_DELAY_S
     kinds: Mapping[str, type[Any]] = field(
         default_factory=lambda: {TASK: HeldTask, DRAINING: Draining}
     )
-    volatile: frozenset[str] = frozenset({LINK, OPEN, STARTED})
+    volatile: frozenset[str] = frozenset({LINK, OPEN, STARTED, report_delay.DELAYED_REPORT})
     dormant: Mapping[str, Callable[[HeldTask], bool]] = field(
         default_factory=lambda: {TASK: is_finished}
     )
@@ -133,6 +137,9 @@ class PropletCore:
     def _dispatch(self, event: Any, changes: Changes) -> None:
         match event:
             case DrainRequested(at=at, drain=drain):
+                # The manager reclaims the tasks that a draining proplet has not accepted.
+                for task_id in list(changes.all(report_delay.DELAYED_REPORT)):
+                    _emit(changes, report_delay.release_report(changes, task_id))
                 _drain(changes, at, drain=drain)
             case SecureSumKeysChanged(keys=keys):
                 changes.link = replace(changes.link, keys=keys)
@@ -153,6 +160,10 @@ class PropletCore:
         if fired.key == PRESENCE_TIMER:
             changes.link = replace(changes.link, is_presence_pending=False)
             self._publish_presence(fired.at, changes, at_once=True)
+            return
+        if fired.key.startswith(report_delay.TIMER_PREFIX):
+            task_id = fired.key.removeprefix(report_delay.TIMER_PREFIX)
+            _emit(changes, report_delay.release_report(changes, task_id))
             return
         event = timer_to_event(fired)
         before = changes.task(event.task_id)
@@ -179,13 +190,10 @@ class PropletCore:
             step = LIFE.step(before, event, self.identity)
         if _removes_session(before, event):
             changes.emit(StopGuest(event.task_id, event.attempt, ends_session=True))
+        effects = report_delay.delay_reports(changes, event, step.effects, self.report_delay_s)
         if step.held != before:
             changes.put_task(event.task_id, step.held)
-        connected = changes.link.connected
-        # Drop reports while offline, or they would pile up in memory. Reconnecting resends them.
-        changes.emit(
-            *(effect for effect in step.effects if connected or not isinstance(effect, Publish))
-        )
+        _emit(changes, effects)
 
     def _publish_keys(self, changes: Changes) -> None:
         keys = changes.link.keys or self.keys
@@ -300,6 +308,12 @@ class PropletCore:
             "draining": changes.draining,
         }
         return changes.link.fill_presence(self.base_presence).model_copy(update=changed_fields)
+
+
+def _emit(changes: Changes, effects: Iterable[Effect]) -> None:
+    """Emit a task's effects. While offline, drop its reports, which would pile up in memory."""
+    connected = changes.link.connected
+    changes.emit(*(effect for effect in effects if connected or not isinstance(effect, Publish)))
 
 
 def _restore_tasks(changes: Changes) -> None:

@@ -287,12 +287,26 @@ class Runner:
                 batch, MAX_BATCH_SIZE
             )  # A backlog must be processed before timers.
         self._stopping = self._stopping or batch.stops
+        self._publish_ahead(batch)
         batch.entries = [
             None if row is None else self._store.allocate_outbox_id() for row in batch.rows
         ]
         if not begins:  # At startup, the previous process's effects must run first.
             self._performer.begin(batch.entries, batch.effects)
         return self._finish(batch)
+
+    def _publish_ahead(self, batch: CommitBatch) -> None:
+        """Send the batch's first messages now if they need not wait for the commit."""
+        index = 0
+        while index < len(batch.effects):
+            effect = batch.effects[index]
+            if not isinstance(effect, Publish):
+                index += 1
+            elif effect.ahead and not effect.durable:
+                del batch.effects[index], batch.rows[index]
+                self._publisher.publish(None, effect)
+            else:
+                return
 
     def _gather(self, items: Sequence[Any], batch: CommitBatch) -> None:
         for index, item in enumerate(items):

@@ -8,6 +8,8 @@ TOMBSTONE_S: Final = 3600.0
 """Seconds for which a stop that arrived before its start is remembered (rule TASK-032)."""
 FOREVER_S: Final = 100 * 365 * 86_400.0
 """The time limit used for tasks that have no deadline."""
+REPORT_DELAY_S: Final = 0.25
+"""Seconds after a task's start within which its status reports may be combined (TASK-034)."""
 FIRST_BACKOFF_S: Final = 2.0
 LONGEST_BACKOFF_S: Final = 60.0
 

@@ -42,6 +42,7 @@ from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.services import output_rules
 from roost.protocol.task.services.health import CRASH_LOOP_WINDOW_S, ServiceStatus
 from roost.protocol.task.state import Tally, TaskStatus
+from roost.protocol.task.timeouts import REPORT_DELAY_S
 
 LEASE_S: Final = 30.0
 MISSING_GRACE_S: Final = 5.0
@@ -171,7 +172,20 @@ def _apply_transition(
         changed = replace(_with_elapsed_time(changed, event.at), status=target, since=event.at)
     if target.final:
         changed = replace(changed, lease_at=None, missing_at=None)
+        if isinstance(event, AttemptReported):
+            changed = _with_reported_run_time(changed)
     return changed
+
+
+def _with_reported_run_time(task: Task) -> Task:
+    """Move the time that a guest ran before its delayed first report into `running_s`."""
+    ran_s = (task.usage and task.usage.wall_s) or 0.0
+    unreported_s = min(ran_s - task.running_s, task.dispatched_s, REPORT_DELAY_S)
+    if unreported_s <= 0:
+        return task
+    return replace(
+        task, dispatched_s=task.dispatched_s - unreported_s, running_s=task.running_s + unreported_s
+    )
 
 
 def _image_known(task: Task, event: ImageDigestResolved) -> Task:

@@ -1,0 +1,74 @@
+"""The delay of a new attempt's status reports, so that a short task sends only one (TASK-034).
+
+Each report costs the manager a commit, and most also cost every reader of the task's state a
+message. Within the delay, a newer status replaces an older one. Progress is never replaced.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Final
+
+from roost.agent.events import GuestProgressed, GuestStarted, StartRequested, TaskScheduled
+from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer
+from roost.proplet.core.state_changes import Changes
+
+DELAYED_REPORT: Final = "delayed_report"
+"""The kind of the unsent reports, by task id. After a restart, the manager repeats the start."""
+TIMER_PREFIX: Final = "report/"
+
+
+@dataclass(frozen=True, slots=True)
+class DelayedReport:
+    """The latest status report of an attempt, which has not been sent yet."""
+
+    message: Publish
+    has_progress: bool = False
+
+
+def delay_reports(
+    changes: Changes, event: Any, effects: Sequence[Effect], delay_s: float
+) -> Sequence[Effect]:
+    """Return the effects of a task's event, without a report that can wait.
+
+    Args:
+        changes: The pending changes, without those of this event.
+        event: The event.
+        effects: The effects of the event's transition.
+        delay_s: How long after its start an attempt's reports may wait; 0 sends them at once.
+    """
+    task_id = event.task_id
+    reports = [effect for effect in effects if isinstance(effect, Publish)]
+    others = [effect for effect in effects if not isinstance(effect, Publish)]
+    delayed: DelayedReport | None = changes.get(DELAYED_REPORT, task_id)
+    if delayed is None:
+        if not (delay_s and reports and _may_be_short(changes, event)):
+            return effects
+        others.append(SetTimer(TIMER_PREFIX + task_id, event.at + delay_s, durable=False))
+    elif isinstance(event, TaskScheduled):
+        return effects
+    elif delayed.has_progress or not (
+        reports and isinstance(event, GuestStarted | GuestProgressed)
+    ):
+        return (*release_report(changes, task_id), *effects)
+    (report,) = reports
+    changes.put(DELAYED_REPORT, task_id, DelayedReport(report, isinstance(event, GuestProgressed)))
+    return others
+
+
+def release_report(changes: Changes, task_id: str) -> tuple[Effect, ...]:
+    """End the delay of a task's reports, and return the effects that send the latest one."""
+    delayed: DelayedReport | None = changes.get(DELAYED_REPORT, task_id)
+    if delayed is None:
+        return ()
+    changes.put(DELAYED_REPORT, task_id, None)
+    # Outputs are sent ahead of the commit, and their consumer needs the progress first.
+    return replace(delayed.message, ahead=True), ClearTimer(TIMER_PREFIX + task_id)
+
+
+def _may_be_short(changes: Changes, event: Any) -> bool:
+    """Return whether an event starts a new task that is neither a service nor a stream."""
+    return (
+        isinstance(event, StartRequested)
+        and changes.task(event.task_id) is None
+        and not (event.spec.is_service or event.spec.stream)
+    )
