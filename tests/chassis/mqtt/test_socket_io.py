@@ -75,3 +75,18 @@ def test_queued_packets_are_written_in_order(connection: Connection) -> None:
     client.loop_write()
     assert client.socket() is None
     assert broker.recv(100) == b"\x40\2\0\1\x40\2\0\2\x40\2\0\3\xe0\0"
+
+
+def test_batch_wakes_the_network_thread_once_at_its_end(connection: Connection) -> None:
+    """Otherwise the threads would take turns for every packet."""
+    client, broker, _ = connection
+    client._thread = threading.current_thread()
+    woken, client._sockpairW = socket.socketpair()
+    with woken, client._sockpairW:
+        with client.batch_writes():
+            client._send_puback(1)
+            client._send_puback(2)
+            assert not select.select([woken], [], [], 0)[0]
+        assert woken.recv(100, socket.MSG_DONTWAIT) == b"0"
+    client.loop_write()
+    assert broker.recv(100) == b"\x40\2\0\1\x40\2\0\2"

@@ -307,6 +307,7 @@ class _Process:
             before_commit=wiring.before_commit,
             files=self._files,
             tell_trouble=DiskFaultReporter(self._name, self._session),
+            batch_writes=self._session.batch_writes,
         )
         runner.intake.read_clock_steps = clock.steps
         runner.disk.on_local_fault = partial(backend.lease.yield_to_standby, store.folder)

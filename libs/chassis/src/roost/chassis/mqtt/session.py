@@ -10,7 +10,7 @@ import random
 import socket
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Any, Final
 
 import paho.mqtt.client as paho
@@ -229,6 +229,10 @@ class Session(SessionBase):
             # It goes first, so that ``done`` covers it. A callback makes it wait in a full queue.
             self._outgoing.publish(copy, lambda _problem: None)
         self._outgoing.publish(message, done)
+
+    def batch_writes(self) -> AbstractContextManager[None]:
+        """Return a context whose messages and acknowledgements are sent together at its end."""
+        return self._client.batch_writes()
 
     def probe_read_access(self, topic: str) -> None:
         """Request a topic's retained message once, and set `probe_delivered` if it arrives.

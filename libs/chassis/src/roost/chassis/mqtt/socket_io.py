@@ -5,8 +5,10 @@ hands the interpreter lock to another thread, which costs more than a small pack
 """
 
 import socket
+import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import Any, Final
 
@@ -35,6 +37,7 @@ class BufferedClient(paho.Client):
     _is_draining = False
     _is_awake = False
     """Whether the network thread will check for outgoing packets before it next waits."""
+    _batching_thread: int | None = None
 
     @cached_property
     def _buffer(self) -> PacketBuffer:
@@ -150,11 +153,26 @@ class BufferedClient(paho.Client):
 
     def _enqueue(self, *entries: Any) -> MQTTErrorCode:
         self._out_packet.extend(entries)  # This is atomic, so no other packet gets between them.
+        if self._batching_thread != threading.get_ident():
+            self._wake_network_thread()
+        return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+    def _wake_network_thread(self) -> None:
         if not self._is_awake and (wakeup := self._sockpairW) is not None:
             self._is_awake = True
             with suppress(BlockingIOError):
                 wakeup.send(b"0")
-        return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+    @contextmanager
+    def batch_writes(self) -> Iterator[None]:
+        """Wake the network thread once for this thread's packets. The block must not wait."""
+        self._batching_thread = threading.get_ident()
+        try:
+            yield
+        finally:
+            self._batching_thread = None
+            if self.want_write():
+                self._wake_network_thread()
 
     def _send_publish(
         self,

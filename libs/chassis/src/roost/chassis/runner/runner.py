@@ -7,6 +7,7 @@ the broker redelivers the messages, and after it the outbox holds the remaining 
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
 from roost.chassis.clock import Clock
@@ -76,6 +77,7 @@ class Runner:
             If it raises, the batch's messages are not acknowledged.
         files: Stores a batch's files before its commit, and adds their index entries to it.
         tell_trouble: Called repeatedly with the error while the store cannot be written.
+        batch_writes: Returns a context that sends the packets of one batch together.
 
     Attributes:
         intake: Builds batches from incoming items.
@@ -101,11 +103,13 @@ class Runner:
         before_commit: Callable[[], None] = lambda: None,
         files: FileStorage | None = None,
         tell_trouble: Callable[[str], None] = lambda _text: None,
+        batch_writes: Callable[[], AbstractContextManager[None]] = nullcontext,
     ) -> None:
         """Initialize the runner without starting it."""
         _check_performers(core, performers)
         self._core, self._store, self._session = core, store, session
         self._clock, self._metrics, self._pause = clock, metrics, pause
+        self._batch_writes = batch_writes
         self._states = EntityStates(disk_only_kinds(core), store.get, dormancy_predicates(core))
         self.intake = EventIntake(core, self._states, store.bodies, decode, clock, metrics)
         self._files = files or FileStorage(store.folder, (), is_state_shared=False)
@@ -337,12 +341,13 @@ class Runner:
         self._states.committed()
         if batch.durable and not self._queue.has_held_items:
             self._disk.recovered()
-        for token in batch.tokens:
-            self._session.ack(token)
-        if batch.republish:
-            self.republish()
-        leftover, self._left = self._left, []
-        self.perform([*leftover, *zip(batch.entries, batch.effects, strict=True)])
+        with self._batch_writes():
+            for token in batch.tokens:
+                self._session.ack(token)
+            if batch.republish:
+                self.republish()
+            leftover, self._left = self._left, []
+            self.perform([*leftover, *zip(batch.entries, batch.effects, strict=True)])
         self._metrics.queue.set(len(self._queue))
         return True
 
