@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from roost.chassis.core import NOTHING, Decision, Started, StateView, TimerFired
-from roost.chassis.effects import Publish, SetTimer
+from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.chassis.errors import MissingEffectHandlerError
 from roost.chassis.metrics import Metrics
 from roost.chassis.received_message import ReceivedMessage
@@ -259,6 +259,7 @@ def test_only_leading_messages_are_sent_ahead_of_the_commit(
 ) -> None:
     """A message never overtakes an earlier one that waits for the commit."""
     shell.runner.begin()
+    shell.runner.step()
     first, last = (Publish("bell", text, durable=False, ahead=True) for text in (b"1", b"3"))
     decision = Decision(effects=(Ring("a"), first, Publish("bell", b"2"), last))
     monkeypatch.setattr(BellCore, "handle", lambda *_: decision)
@@ -268,3 +269,22 @@ def test_only_leading_messages_are_sent_ahead_of_the_commit(
     shell.runner.step()
     assert at_commit == [b"started", b"1"]
     assert shell.said == [b"started", b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("is_set_again", [False, True])
+def test_deleting_a_timer_waits_for_the_next_write(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch, is_set_again: bool
+) -> None:
+    """The deletion alone is not worth a sync, and must not remove a newer timer."""
+    shell.runner.begin()
+    shell.runner.step()
+    monkeypatch.setattr(BellCore, "handle", lambda _core, effect, _view: Decision({}, (effect,)))
+    for effect in [SetTimer("a", 200), ClearTimer("a")]:
+        shell.runner.post(effect)
+        shell.runner.step()
+    assert shell.store.timers() == {"a": 200}
+    if is_set_again:
+        shell.runner.post(SetTimer("a", 300))
+        shell.runner.step()
+    shell.runner.step()
+    assert shell.store.timers() == ({"a": 300} if is_set_again else {})

@@ -53,9 +53,14 @@ class CommitBatch:
 
     @property
     def durable(self) -> bool:
-        """Whether the batch has any changes that must be written to the state store."""
-        changes = self.puts or self.timers or self.dead_letters or self.audit or self.reused
-        return bool(changes or self.begins or any(self.rows))
+        """Whether the batch has any changes that must be written to the state store now.
+
+        If a batch acknowledges no message and only deletes timers, a later write deletes them. A
+        crash in between has the same result as a crash just before the batch.
+        """
+        changes = self.puts or self.dead_letters or self.audit or self.reused or self.begins
+        timers = self.timers and (self.tokens or any(at is not None for at in self.timers.values()))
+        return bool(changes or timers or any(self.rows))
 
 
 class BatchCommitter:
@@ -81,12 +86,13 @@ class BatchCommitter:
         self._store, self._clock, self._metrics = store, clock, metrics
         self._before_commit, self._disk = before_commit, disk
         self._done: list[int] = []
+        self._deleted_timers: set[str] = set()
         self.poison = PoisonMessageGuard(store, clock)
 
     @property
     def is_idle(self) -> bool:
-        """Whether no completed effects or crash record deletions are waiting to be written."""
-        return not (self._done or self.poison.has_pending_deletions)
+        """Whether no deletion of an effect, a timer or a crash record is waiting to be written."""
+        return not (self._done or self._deleted_timers or self.poison.has_pending_deletions)
 
     def commit(self, batch: CommitBatch) -> None:
         """Write a batch's states, timers and effects to the store in one transaction.
@@ -104,10 +110,12 @@ class BatchCommitter:
         if not batch.durable:
             self._store.require_lease()  # Its messages are about to be acknowledged.
             self._done += batch.done
+            self._deleted_timers.update(batch.timers)
             self.poison.mark_handled(batch.noted)
             return
         self._before_commit()
         with self._metrics.commits.time(), self._store as store:
+            self._delete_timers(store)  # This precedes the batch, which may set them again.
             self._put(store, batch)
             for topic in batch.reused:
                 store.forget_cleared(topic)
@@ -117,8 +125,13 @@ class BatchCommitter:
             store.deaths.mark_finished(batch.noted)
             self.poison.delete_handled_records(is_begin=batch.begins)
         self._done.clear()
+        self._deleted_timers.clear()
         self.poison.mark_handled(batch.noted)
         self.poison.on_committed()
+
+    def _delete_timers(self, store: StateStore) -> None:
+        for timer in self._deleted_timers:
+            store.set_timer(timer, None)
 
     @staticmethod
     def _put(store: StateStore, batch: CommitBatch) -> None:
@@ -154,6 +167,7 @@ class BatchCommitter:
         try:
             with self._store as store:
                 store.mark_done(self._done)
+                self._delete_timers(store)
                 self.poison.delete_handled_records(is_end=is_end)
         except STORE_ERRORS as error:
             if not is_storage_error(error):
@@ -162,5 +176,6 @@ class BatchCommitter:
             return False
         self._disk.recovered()
         self._done.clear()
+        self._deleted_timers.clear()
         self.poison.on_committed()
         return True
