@@ -130,3 +130,12 @@ def test_request_beyond_the_device_names_both_amounts(train, monkeypatch):
     assert outcome.reason is FailureReason.MEMORY_LIMIT
     assert "MiB of memory, but this device allows 30" in outcome.message
     assert "lower batch_size" in outcome.stderr_tail
+
+
+def test_empty_cache_is_reused_until_the_periodic_sweep(cache, data):
+    """A series of short tasks does not create and delete a directory each."""
+    with cache.open("p", {"a": data}) as folder:
+        pass
+    assert folder.is_dir()
+    cache.sweep()
+    assert list(cache.root.iterdir()) == []

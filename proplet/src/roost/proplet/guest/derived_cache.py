@@ -56,7 +56,9 @@ class DerivedCache:
         finally:
             with self._lock:
                 self._users -= users
-            self.sweep()
+            # Most guests store nothing. The periodic sweep deletes their empty directories.
+            if entry is None or not _is_empty(entry / _FILES):
+                self.sweep()
 
     def _create(self, program: str, mounts: Mapping[str, Path]) -> Path | None:
         try:
@@ -67,9 +69,10 @@ class DerivedCache:
             sources = json.dumps(_stamps(paths))
             key = "\n".join([program, *sorted(mounts), sources])
             entry = self.root / hashlib.sha256(key.encode()).hexdigest()
-            self.root.mkdir(mode=0o700, exist_ok=True)
-            (entry / _FILES).mkdir(parents=True, exist_ok=True)
-            (entry / _SOURCES).write_text(sources, encoding="ascii")
+            if not ((entry / _FILES).is_dir() and (entry / _SOURCES).is_file()):
+                self.root.mkdir(mode=0o700, exist_ok=True)
+                (entry / _FILES).mkdir(parents=True, exist_ok=True)
+                (entry / _SOURCES).write_text(sources, encoding="ascii")
             os.utime(entry, (self.clock(), self.clock()))
         except OSError:
             return None
@@ -111,6 +114,12 @@ def read_sources(entry: Path) -> dict[str, list[int]]:
         return dict(json.loads((entry / _SOURCES).read_bytes()))
     except (OSError, TypeError, ValueError):
         return {}
+
+
+def _is_empty(folder: Path) -> bool:
+    with suppress(OSError), os.scandir(folder) as entries:
+        return next(entries, None) is None
+    return False
 
 
 def _stamps(paths: Iterable[str]) -> dict[str, list[int]]:

@@ -1,6 +1,7 @@
 """Loading of the owner's mount rules file (rules GUEST-040, -041, -049)."""
 
 import threading
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +14,8 @@ from roost.wire.refusal import sanitize_text
 RULES_FILE_NAME: Final = "mounts.toml"
 LOCAL_BROKER_FILE_NAME: Final = "local-broker.toml"
 MAX_BYTES: Final = 1_000_000
+_parse: Final = lru_cache(maxsize=1)(read_grants)
+"""Parses the content only when it has changed, because one task checks the rules several times."""
 
 
 class RulesLoadError(ChassisError):
@@ -61,7 +64,7 @@ class MountRulesFile:
         with self._lock:
             before = self._rules
             try:
-                self._rules = before.reloaded(read_grants(str(self._path), self._read(self._path)))
+                self._rules = before.reloaded(_parse(str(self._path), self._read(self._path)))
             except (OSError, InvalidRulesError) as error:
                 self._rules = before.with_error(_describe_error(self._path, error))
             if self._rules.broken != before.broken:
