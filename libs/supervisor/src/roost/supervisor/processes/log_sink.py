@@ -132,12 +132,11 @@ class LogSink:
 
     def _append(self, name: str, line: str) -> None:
         file = self._files.get(name)
-        path = self._folder / f"{name}.log"
-        if file is not None and file.tell() > _ROTATE_AT_BYTES:
-            file.close()
-            path.replace(path.with_suffix(".log.1"))
-            file = None
-        if file is None:
+        if file is None or file.tell() > _ROTATE_AT_BYTES:
+            path = self._folder / f"{name}.log"
+            if file is not None:
+                file.close()
+                path.replace(path.with_suffix(".log.1"))
             file = self._files[name] = path.open("a", encoding="utf-8", buffering=1)
             file.seek(0, 2)
         file.write(line + "\n")

@@ -147,13 +147,16 @@ class Supervisor:
 
     def _wait(self, timeout_s: float | None) -> None:
         """Wait for the children's output and reports, and reap those that exited."""
-        for key, _ in self._selector.select(timeout_s):
+        ready = self._selector.select(timeout_s)
+        for key, _ in ready:
             if key.data is None:
                 os.read(key.fd, 64)  # the signals' wake-up pipe
             elif key.fd in self._reports:
                 self._read_report(key.fd, key.data)
             else:
                 self._read_output(key.data)
+        if ready and all(key.data is not None for key, _ in ready):
+            return  # Only output has arrived. An exit also raises SIGCHLD.
         for child in self._all_children():
             if child.alive:
                 self._reap(child)
