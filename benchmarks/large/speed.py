@@ -14,6 +14,7 @@ import numpy as np
 from roost.chassis.mqtt.session import Session
 from roost.chassis.settings import BrokerSettings
 
+from benchmarks.comparison import alternate
 from benchmarks.large.cases import Options, Row, row, run_cases
 from benchmarks.large.deployment import SCRIPTS, Deployment
 from benchmarks.large.paho_loop import run_loop
@@ -27,8 +28,9 @@ from benchmarks.training.flower import deployment as flower
 
 METHOD = (
     "Time from the end of one round to the end of the next (median, without the first round), "
-    "with float32 NumPy clients that only add a constant. For 82M parameters, Roost's and Flower's "
-    f"figures are the median of {HEADLINE_RUNS} runs. Every final model is checked. Devices "
+    "with float32 NumPy clients that only add a constant. For 82M parameters, the three systems "
+    f"alternate, and each has the median of {HEADLINE_RUNS} runs. Every final model is checked. "
+    "Devices "
     "share no directory with the server, and no system uses TLS. Flower runs deployed, with a "
     "SuperLink and SuperNodes, which restart the client every round; Roost's script is preloaded "
     "(`--stay`). The paho loop uses Roost's broker, a process per device, QoS 1 "
@@ -40,7 +42,7 @@ METHOD = (
     "target. CPU seconds are per round, summed over the devices."
 )
 DEVICES, ROUNDS, FLOWER_ROUNDS = 2, 6, 3
-OF_FLOWER, OF_LOOP, OF_DURABLE_FLOOR = 0.2, 1.5, 1.5
+OF_FLOWER, OF_LOOP, OF_DURABLE_FLOOR = 0.2, 1.3, 1.5
 SMALL_TURNS, SMALL_RUNS = 5, 5
 SMALL_LAYERS = (784, 1000, 200, 10)
 _SAMPLE_S = 0.1
@@ -76,10 +78,20 @@ def measure(options: Options) -> list[Row]:
     """Run the selected cases. Both baselines are compared with the same timing of Roost."""
     millions, rounds = options.millions or DEFAULT_MILLIONS, max(2, options.rounds or ROUNDS)
     name = f"{DEVICES} × {millions}M parameters"
-    roost_timing = cache(lambda: median_timing(time_roost, millions, rounds))
+    systems = {
+        "roost": partial(time_in_new_folder, time_roost, millions, rounds),
+        "paho": partial(time_in_new_folder, time_loop, millions, rounds),
+        "flower": partial(time_in_new_folder, time_flower, millions, min(rounds, FLOWER_ROUNDS)),
+    }
+    selected = [name for name in systems if name == "roost" or name in (options.only or systems)]
 
-    def against_loop(folder: Path) -> list[Row]:
-        loop, roost = time_loop(folder, millions, rounds), roost_timing()
+    @cache
+    def median_timings() -> dict[str, Timing]:
+        runs = alternate([systems[name] for name in selected], HEADLINE_RUNS)
+        return dict(zip(selected, map(median_timing, runs), strict=True))
+
+    def against_loop(_: Path) -> list[Row]:
+        loop, roost = median_timings()["paho"], median_timings()["roost"]
         return [
             row(name, roost.seconds, "s", ("bare paho loop", loop.seconds), max_ratio=OF_LOOP),
             roost.cpu_row("Roost"),
@@ -87,10 +99,10 @@ def measure(options: Options) -> list[Row]:
         ]
 
     def against_flower(_: Path) -> list[Row]:
-        other = median_timing(time_flower, millions, min(rounds, FLOWER_ROUNDS))
+        other, roost = median_timings()["flower"], median_timings()["roost"]
         baseline = f"Flower {flower.VERSION}", other.seconds
         return [
-            row(name, roost_timing().seconds, "s", baseline, max_ratio=OF_FLOWER),
+            row(name, roost.seconds, "s", baseline, max_ratio=OF_FLOWER),
             other.cpu_row("Flower"),
         ]
 
@@ -99,14 +111,19 @@ def measure(options: Options) -> list[Row]:
     return run_cases(cases, options)
 
 
-def median_timing(run: Callable[[Path, int, int], Timing], millions: int, rounds: int) -> Timing:
-    """Repeat a run, each time in a new folder, and return the one with the median duration."""
-    timings = []
-    for _ in range(HEADLINE_RUNS):
-        with tempfile.TemporaryDirectory(prefix="roost-bench-") as folder:
-            timings.append(run(Path(folder), millions, rounds))
-        print(f"  {run.__name__}: {timings[-1].seconds:.3g} s per round", flush=True)
-    return sorted(timings, key=lambda timing: timing.seconds)[HEADLINE_RUNS // 2]
+def time_in_new_folder(
+    run: Callable[[Path, int, int], Timing], millions: int, rounds: int
+) -> Timing:
+    """Time one system's rounds in a temporary folder."""
+    with tempfile.TemporaryDirectory(prefix="roost-bench-") as folder:
+        timing = run(Path(folder), millions, rounds)
+    print(f"  {run.__name__}: {timing.seconds:.3g} s per round", flush=True)
+    return timing
+
+
+def median_timing(timings: list[Timing]) -> Timing:
+    """Return the run with the median duration, so that its CPU times belong together."""
+    return sorted(timings, key=lambda timing: timing.seconds)[len(timings) // 2]
 
 
 def time_loop(folder: Path, millions: int, rounds: int) -> Timing:
