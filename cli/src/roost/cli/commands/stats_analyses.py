@@ -107,6 +107,29 @@ _VARIANCE: Final = combine_options(
 )
 
 
+def _parse_ridge(_context: click.Context, _option: click.Parameter, text: str | None) -> Any:
+    try:
+        return text if text in (None, "auto") else float(text or "")
+    except ValueError:
+        raise click.BadParameter(f"must be a positive number or auto, got {text!r}") from None
+
+
+_REGULARIZATION: Final = combine_options(
+    click.option(
+        "--drop-aliased",
+        is_flag=True,
+        help="Omit each term that is a linear combination of earlier terms, as R does.",
+    ),
+    click.option(
+        "--ridge",
+        metavar="PENALTY|auto",
+        callback=_parse_ridge,
+        help="Shrink the standardized coefficients with an L2 penalty, which auto estimates. "
+        "The fit then has no p-values.",
+    ),
+)
+
+
 def _survival_options(*, required: bool) -> Callable[[Callable[..., Result]], Any]:
     return combine_options(
         click.option(
@@ -271,6 +294,7 @@ def corr(stats: Stats, **options: Any) -> Result:
     metavar="NAME",
     help="Publish the fit as a new model, for `roost model predict` and `roost stats roc`.",
 )
+@_REGULARIZATION
 @_VARIANCE
 @_CONFIDENCE
 def glm(stats: Stats, **options: Any) -> Result:
@@ -307,6 +331,7 @@ def km(stats: Stats, **options: Any) -> Result:
 @click.option(
     "--step", type=float, show_default="exact times", help="Round times up to multiples of this."
 )
+@_REGULARIZATION
 @_VARIANCE
 @click.option("--test-hazards", is_flag=True, help="Test the proportional hazards assumption.")
 @_CONFIDENCE

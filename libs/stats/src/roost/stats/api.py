@@ -18,6 +18,7 @@ from roost.stats.classification import Classifier
 from roost.stats.errors import require_packages
 from roost.stats.options import OptionArguments, Options, check_range
 from roost.stats.regressions import regression
+from roost.stats.regressions.regularization import Regularization, Ridge
 from roost.stats.results import Result
 from roost.stats.study import Study
 from roost.stats.time_to_event.cox import cox
@@ -117,7 +118,7 @@ class Stats:
         with self._study("corr", " ".join(_as_list(columns)), data, options) as study:
             return correlation.corr(study, _as_list(columns), confidence)
 
-    def glm(
+    def glm(  # noqa: PLR0913 - one argument per option of the command
         self,
         data: str,
         formula: str,
@@ -126,6 +127,8 @@ class Stats:
         weights: str | None = None,
         standard_errors: str = "model",
         adjust_for_site: bool = False,
+        drop_aliased: bool = False,
+        ridge: Ridge = None,
         publish: str | None = None,
         confidence: float = 0.95,
         **options: Unpack[OptionArguments],
@@ -139,6 +142,10 @@ class Stats:
             weights: A column of positive weights, or arithmetic such as `1 / p`; None for none.
             standard_errors: `model`, `robust` (HC0) or `cluster` (robust, clustered by person).
             adjust_for_site: Whether each device has its own intercept, which stays on the device.
+            drop_aliased: Whether to omit each term that is a linear combination of earlier terms,
+                as R does. The table `aliased` lists them.
+            ridge: The L2 penalty on the standardized coefficients, or `auto` to estimate it; None
+                for none. A penalized fit has no standard errors, intervals or tests.
             publish: A new name under which to publish the fit as a table model, whose topic is
                 then `details["model"]`; None publishes nothing.
             confidence: The confidence level of the intervals.
@@ -146,7 +153,8 @@ class Stats:
         """
         _check_inference("glm", confidence, "formulaic")
         subject = f"{formula!r} --family {family}{_variance_flags(weights, standard_errors)}"
-        subject += " --adjust-for-site" * adjust_for_site
+        regularization = Regularization(drop_aliased, ridge)
+        subject += " --adjust-for-site" * adjust_for_site + regularization.flags
         if publish is not None:
             check_model_name(publish)
             self._require_unused_name(publish)
@@ -160,6 +168,7 @@ class Stats:
                 weights=weights,
                 standard_errors=standard_errors,
                 adjust_for_site=adjust_for_site,
+                regularization=regularization,
                 on_model=None if publish is None else models.append,
             )
         if publish is None:
@@ -200,7 +209,7 @@ class Stats:
         with self._study("km", f"--time {time} --event {event!r}", data, options) as study:
             return km(study, time, event, step, until, confidence)
 
-    def cox(
+    def cox(  # noqa: PLR0913 - as above
         self,
         data: str,
         formula: str,
@@ -210,6 +219,8 @@ class Stats:
         weights: str | None = None,
         standard_errors: str = "model",
         test_hazards: bool = False,
+        drop_aliased: bool = False,
+        ridge: Ridge = None,
         step: float | None = None,
         confidence: float = 0.95,
         **options: Unpack[OptionArguments],
@@ -224,6 +235,8 @@ class Stats:
             weights: See `glm`.
             standard_errors: See `glm`.
             test_hazards: Whether to add the table `proportional_hazards`, which tests them.
+            drop_aliased: See `glm`.
+            ridge: See `glm`.
             step: Round times up to its multiples; None uses exact times.
             confidence: The confidence level of the intervals.
             options: The shared options.
@@ -231,6 +244,8 @@ class Stats:
         _check_inference("cox", confidence, "formulaic")
         subject = repr(formula) + ("" if time is None else f" --time {time} --event {event!r}")
         subject += _variance_flags(weights, standard_errors) + " --test-hazards" * test_hazards
+        regularization = Regularization(drop_aliased, ridge)
+        subject += regularization.flags
         with self._study("cox", subject, data, options) as study:
             return cox(
                 study,
@@ -242,6 +257,7 @@ class Stats:
                 weights=weights,
                 standard_errors=standard_errors,
                 test_hazards=test_hazards,
+                regularization=regularization,
             )
 
     def roc(

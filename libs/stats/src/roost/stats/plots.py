@@ -277,7 +277,7 @@ def _format_estimate(*values: float) -> str:
     texts = [f"{value:.{decimals}f}" for value in values]
     if max(map(len, texts)) > _MAX_ESTIMATE_LENGTH:
         texts = [f"{value:.8g}" if abs(value - 1) < 1 / 2 else f"{value:.3g}" for value in values]
-    return "{} ({} to {})".format(*texts)
+    return texts[0] if math.isnan(values[1]) else "{} ({} to {})".format(*texts)
 
 
 def _forest(figure: Any, result: Fields) -> None:
@@ -306,7 +306,8 @@ def _forest(figure: Any, result: Fields) -> None:
     if ratio is not None:
         _label_ratios(axes)
     name = "coefficient" if ratio is None else ratio.replace("_", " ")
-    axes.set_xlabel(f"{name}, with its {100 * result['details']['confidence']:g}% interval")
+    interval = f"with its {100 * result['details']['confidence']:g}% interval"
+    axes.set_xlabel(f"{name}, {'penalized' if 'ridge' in result['details'] else interval}")
     _name_rows(axes, [_title(result, term) for term in terms])
     _legend(axes, handles)
 

@@ -192,15 +192,21 @@ def _corr(result: Fields) -> Iterator[list[str]]:
         yield from _matrix(rounded, "", "x", "y", "r")
 
 
-def _model(result: Fields) -> Iterator[list[str]]:
+def _coefficients(result: Fields) -> list[str]:
+    rows = result["tables"]["coefficients"]
+    if "p" not in rows[0]:
+        return _table(rows, _headings(result))
     rows = [
         {**row, "*": next((stars for limit, stars in _STARS if row["p"] < limit), "")}
-        for row in result["tables"]["coefficients"]
+        for row in rows
     ]
     if "ratio_low" in rows[0]:  # Of the two equivalent intervals, show that of the ratio.
         rows = [{k: v for k, v in row.items() if not k.startswith("ci_")} for row in rows]
-    legend = "Significance: *** 0.001, ** 0.01, * 0.05, . 0.1"
-    yield [*_table(rows, _headings(result)), legend]
+    return [*_table(rows, _headings(result)), "Significance: *** 0.001, ** 0.01, * 0.05, . 0.1"]
+
+
+def _model(result: Fields) -> Iterator[list[str]]:
+    yield _coefficients(result)
     yield _table(result["tables"]["fit"], _headings(result))
     for name, title in _MODEL_TESTS.items():
         if tests := result["tables"].get(name):

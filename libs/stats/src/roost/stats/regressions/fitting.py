@@ -11,8 +11,9 @@ from roost.stats import inference
 from roost.stats.errors import AnalysisRefusedError, FitError
 from roost.stats.inference import Array
 from roost.stats.moments import Moments, block_moments, sum_moments
-from roost.stats.regressions.design import Term
+from roost.stats.regressions.design import Scaling, Term
 from roost.stats.regressions.newton import Evaluation, NewtonFit
+from roost.stats.regressions.regularization import AUTO, Regularization
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals
@@ -42,19 +43,23 @@ class GroupFit:
         return self.moments[0].rows if self.moments else None
 
 
-def start_groups(study: Study, terms: Sequence[Term], size: int) -> list[GroupFit]:
+def start_groups(
+    study: Study, terms: Sequence[Term], size: int, regularization: Regularization, **keys: Any
+) -> list[GroupFit]:
     """Compute the moments of terms in each group, and mark the groups that are too small.
 
     Args:
         study: The study.
         terms: All terms that a row needs to be complete.
         size: The number of coefficients.
+        regularization: With a penalty, a group may have fewer rows than coefficients.
+        keys: Further keys of the query.
 
     Raises:
         RoostError: If a term is undefined for some rows.
         FitError: If no group is large enough.
     """
-    total = sum_moments(study, [term.to_query() for term in terms], complete=True)
+    total = sum_moments(study, [term.to_query() for term in terms], complete=True, **keys)
     if total.has_undefined:
         names = [
             t.name
@@ -73,8 +78,9 @@ def start_groups(study: Study, terms: Sequence[Term], size: int) -> list[GroupFi
             for term, moments in zip(terms, group.moments, strict=False)
             if term.is_indicator and 0 < moments.minority < least
         ]
-        if (group.rows or 0) <= size:
+        if (group.rows or 0) <= (1 if regularization.is_penalized else size):
             problem = f"too few rows have every value to estimate {size} coefficients"
+            problem += "; remove terms, or use --ridge auto" * ((group.rows or 0) > 1)
             group.error = FitError(problem, reason="too_few_rows", terms=[])
         elif rare:
             problem = (
@@ -91,6 +97,54 @@ def pooled(groups: Sequence[GroupFit]) -> list[Moments]:
     """Return the moments of each term over the groups that can be fitted."""
     usable = (group.moments for group in groups if group.error is None)
     return [Moments.combine(parts) for parts in zip(*usable, strict=True)]
+
+
+def penalty_factors(group: GroupFit, scaling: Scaling, *, centred: bool) -> Array:
+    """Return each term's multiple of a ridge penalty, which is 0 for the intercept.
+
+    All groups share `scaling`. The factors make the penalty apply to terms that are standardized
+    within the group, so that a group's fit does not depend on the other groups.
+    """
+    factors = []
+    for term, moments, scale in zip(scaling.terms, group.moments, scaling.scales, strict=False):
+        own = math.hypot(moments.spread, 0.0 if centred else moments.mean) or scale
+        factors.append((own / scale) ** 2 if term.factors else 0.0)
+    return np.array(factors)
+
+
+def note_regularization(study: Study, fitted: Sequence[GroupFit], terms: Sequence[Term]) -> None:
+    """Name the dropped terms, and explain what a penalized fit lacks."""
+    for group in fitted:
+        fit = group.newton
+        assert fit is not None
+        if fit.aliased:
+            study.note(
+                f"{group.block.prefix}Dropped as aliased (constant, or a linear combination of "
+                f"earlier terms): {', '.join(terms[index].name for index in fit.aliased)}. "
+                "Their effects cannot be separated from those of the rest of the model."
+            )
+        if fit.penalty:
+            chosen = " The penalty maximizes the marginal likelihood of the fitted rows."
+            study.note(
+                "The ridge penalty shrinks the standardized coefficients towards 0, so there are "
+                "no standard errors, intervals or p-values."
+                + chosen
+                * (fit.regularization.ridge == AUTO)
+            )
+
+
+def aliased_rows(fitted: Sequence[GroupFit], terms: Sequence[Term]) -> list[Row]:
+    """Return a row for each term that a group's fit dropped."""
+    return [
+        {**group.block.labels, "term": terms[index].name}
+        for group in fitted
+        for index in (group.newton.aliased if group.newton else ())
+    ]
+
+
+def penalty_fields(fit: NewtonFit, intercepts: int = 0) -> Row:
+    """Return a penalized fit's entries in the table `fit`, given the devices' own intercepts."""
+    return {"ridge": fit.penalty, "effective_df": fit.effective_freedom + intercepts}
 
 
 def iterate(
@@ -168,10 +222,10 @@ def coefficient_rows(
     ratio: str | None = None,
     freedom: int | None = None,
 ) -> list[Row]:
-    """Return each coefficient with its Wald test and interval.
+    """Return each estimated coefficient, with its Wald test and interval unless it is penalized.
 
     Args:
-        group: The group, for its labels.
+        group: The group.
         terms: The terms.
         estimates: Their coefficients.
         covariance: The covariance of the coefficients.
@@ -180,18 +234,27 @@ def coefficient_rows(
         freedom: The degrees of freedom of t tests; None for z tests.
     """
     critical, rows = inference.critical_value(confidence, freedom), []
-    errors = np.sqrt(np.diag(covariance))
-    for term, estimate, error in zip(terms, estimates.tolist(), errors.tolist(), strict=True):
+    assert group.newton is not None
+    for index in group.newton.estimated:
+        estimate = float(estimates[index])
+        row = {**group.block.labels, "term": terms[index].name, "coef": estimate}
+        if group.newton.penalty:
+            rows.append(row if ratio is None else {**row, ratio: _exponentiate(estimate)})
+            continue
+        row["std_err"] = error = float(np.sqrt(covariance[index, index]))
         low, high = estimate - critical * error, estimate + critical * error
-        row = {**group.block.labels, "term": term.name, "coef": estimate, "std_err": error}
         row["z" if freedom is None else "t"] = estimate / error
         row |= {"p": inference.two_sided_p(estimate / error, freedom)}
         row |= {"ci_low": low, "ci_high": high}
         if ratio is not None:
-            ratios = (math.exp(v) if v < _MAX_EXPONENT else None for v in (estimate, low, high))
+            ratios = map(_exponentiate, (estimate, low, high))
             row |= dict(zip((ratio, "ratio_low", "ratio_high"), ratios, strict=True))
         rows.append(row)
     return rows
+
+
+def _exponentiate(value: float) -> float | None:
+    return math.exp(value) if value < _MAX_EXPONENT else None
 
 
 def joint_tests(
@@ -202,8 +265,11 @@ def joint_tests(
     freedom: int | None = None,
 ) -> list[Row]:
     """Return a Wald test for each effect with several coefficients; an F test with `freedom`."""
+    assert group.newton is not None
+    if group.newton.penalty:
+        return []
     rows = []
-    for effect, indexes in effects(terms).items():
+    for effect, indexes in effects(terms, group.newton.estimated).items():
         if (size := len(indexes)) > 1:
             value = inference.quadratic_form(
                 estimates[indexes], covariance[np.ix_(indexes, indexes)]
@@ -221,10 +287,10 @@ def joint_tests(
     return rows
 
 
-def effects(terms: Sequence[Term]) -> dict[str, list[int]]:
-    """Return the indexes of the coefficients of each term of the formula."""
-    names = dict.fromkeys(term.effect for term in terms)
-    return {name: [i for i, term in enumerate(terms) if term.effect == name] for name in names}
+def effects(terms: Sequence[Term], estimated: Sequence[int]) -> dict[str, list[int]]:
+    """Return the indexes of the estimated coefficients of each term of the formula."""
+    names = dict.fromkeys(terms[index].effect for index in estimated)
+    return {name: [i for i in estimated if terms[i].effect == name] for name in names}
 
 
 def references(terms: Sequence[Term]) -> dict[str, str]:

@@ -2,13 +2,20 @@
 
 import math
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import compress
 from typing import Final, Self
 
 import numpy as np
 from roost.stats.errors import FitError
 from roost.stats.inference import Array
+from roost.stats.regressions.regularization import (
+    AUTO,
+    UNREGULARIZED,
+    Quadratic,
+    Regularization,
+    find_aliased,
+)
 
 MAX_STEPS: Final = 30
 _TOLERANCE: Final = 1e-8
@@ -21,6 +28,8 @@ _COLLAPSED: Final = 1e-7
 """Under separation, the information along the step vanishes relative to that at the start."""
 _COLLAPSING: Final = 0.1
 _ROUNDING: Final = 1e-10
+_TUNING_STEPS: Final = 12
+"""An automatic penalty stays fixed after this many steps, so that it cannot cycle."""
 _COX_STRATA: Final = (
     ", among the rows at risk in one stratum. Devices are strata, whose baseline hazards absorb it"
 )
@@ -28,11 +37,15 @@ _COX_STRATA: Final = (
 
 @dataclass(frozen=True)
 class Evaluation:
-    """A model's log-likelihood (up to a constant), score and information at some coefficients."""
+    """A model's log-likelihood (up to a constant), score and information at some coefficients.
+
+    `residual_rows` is that of `Quadratic`.
+    """
 
     objective: float
     score: Array
     information: Array
+    residual_rows: int | None = None
 
     @classmethod
     def unpack(cls, objective: float, numbers: Sequence[float], size: int) -> Self:
@@ -41,6 +54,15 @@ class Evaluation:
         information[np.triu_indices(size)] = numbers[size:]
         return cls(objective, np.array(numbers[:size]), information + np.triu(information, 1).T)
 
+    def penalize(self, penalties: Array, coefficients: Array) -> Self:
+        """Subtract half of each term's penalty times its squared coefficient."""
+        return replace(
+            self,
+            objective=self.objective - float(penalties @ coefficients**2) / 2,
+            score=self.score - penalties * coefficients,
+            information=self.information + np.diag(penalties),
+        )
+
 
 class NewtonFit:
     """The state of one fit on a standardized design matrix.
@@ -48,8 +70,12 @@ class NewtonFit:
     Evaluate the model at `coefficients` and call `update`, until `is_converged`.
 
     Attributes:
+        aliased: The indexes of the dropped terms, whose coefficients stay 0.
         coefficients: The point to evaluate next or, after convergence, the estimate.
         is_converged: Whether the fit is complete.
+        penalty: The ridge penalty; 0 for none.
+        penalty_factors: The multiple of the penalty that applies to each term.
+        regularization: The remedies that the user chose.
         start: The first coefficients.
         steps: The number of evaluations so far.
         weight: The information of a standardized term at the start, roughly.
@@ -64,6 +90,8 @@ class NewtonFit:
         is_linear: bool = False,
         stratified: Sequence[str] = (),
         absorption: str = _COX_STRATA,
+        regularization: Regularization = UNREGULARIZED,
+        penalty_factors: Array | None = None,
     ) -> None:
         """Start a fit.
 
@@ -74,7 +102,13 @@ class NewtonFit:
             is_linear: Whether the log-likelihood is quadratic, so that no step is too long.
             stratified: In a model stratified by device, the terms that vary in the pooled rows.
             absorption: Why one that is "constant within each device" cannot be estimated.
+            regularization: The remedies for aliased terms and separation.
+            penalty_factors: The multiple of a ridge penalty for each term; None means 1.
         """
+        self.regularization, ridge = regularization, regularization.ridge
+        self.penalty = 0.0 if ridge is None else 1.0 if ridge == AUTO else float(ridge)
+        self.penalty_factors = np.ones_like(start) if penalty_factors is None else penalty_factors
+        self.aliased: list[int] = []
         self._stratified, self._absorption = stratified, absorption
         self.coefficients, self.is_converged, self.steps = start, False, 0
         self._names, self.start, self.weight, self._is_linear = names, start, weight, is_linear
@@ -84,15 +118,29 @@ class NewtonFit:
 
     @property
     def first(self) -> Evaluation:
-        """The evaluation at the start."""
+        """The evaluation at the start, without the penalty."""
         assert self._first is not None
         return self._first
 
     @property
     def covariance(self) -> Array:
-        """The inverse of the information at the estimate."""
+        """The inverse of the penalized information at the estimate; 0 for dropped terms."""
         assert self._best is not None
-        return np.linalg.inv(self._best.information).astype(np.float64)
+        information = self._penalize(self._best, self._base).information
+        covariance, block = np.zeros_like(information), np.ix_(self.estimated, self.estimated)
+        covariance[block] = np.linalg.inv(information[block])
+        return covariance
+
+    @property
+    def estimated(self) -> list[int]:
+        """The indexes of the terms that are not dropped."""
+        return [index for index in range(len(self.start)) if index not in self.aliased]
+
+    @property
+    def effective_freedom(self) -> float:
+        """The effective degrees of freedom: the number of estimates, less their shrinkage."""
+        assert self._best is not None
+        return float(np.trace(self.covariance @ self._best.information))
 
     def update(self, evaluation: Evaluation | None) -> None:
         """Take a step, or halve the last one if it failed. None means that its sums overflowed.
@@ -102,13 +150,15 @@ class NewtonFit:
         """
         self.steps += 1
         if evaluation is not None and self._first is None:
-            self._check_rank(evaluation.information)
             self._first = evaluation
+            self._check_rank(evaluation)
         if evaluation is None or self._is_worse(evaluation):
             self._step = self._step / 2
         else:
             self._base, self._best = self.coefficients, evaluation
-            self._step = self._newton_step(evaluation)
+            if self.regularization.ridge == AUTO and self.steps <= _TUNING_STEPS:
+                self.penalty = self._choose_penalty(evaluation)
+            self._step = self._newton_step(self._penalize(evaluation, self._base))
         self.coefficients = self._base + self._step
         if not self.is_converged and (self.steps >= MAX_STEPS or self._first is None):
             raise self.divergence() or self._non_convergence()
@@ -120,12 +170,27 @@ class NewtonFit:
     def _is_worse(self, evaluation: Evaluation) -> bool:
         if self._best is None:
             return False
-        best = self._best.objective
-        return evaluation.objective < best - _ROUNDING * (abs(best) + self.weight)
+        best = self._penalize(self._best, self._base).objective
+        objective = self._penalize(evaluation, self.coefficients).objective
+        return objective < best - _ROUNDING * (abs(best) + self.weight)
+
+    def _penalize(self, evaluation: Evaluation, coefficients: Array) -> Evaluation:
+        return evaluation.penalize(self.penalty * self.penalty_factors, coefficients)
+
+    def _choose_penalty(self, evaluation: Evaluation) -> float:
+        kept = self.estimated
+        point, score = self._base[kept], evaluation.score[kept]
+        information = evaluation.information[np.ix_(kept, kept)]
+        constant = evaluation.objective - float(point @ (score + information @ point / 2))
+        linear = score + information @ point
+        quadratic = Quadratic(constant, linear, information, evaluation.residual_rows)
+        return quadratic.choose_penalty(self.penalty_factors[kept], self.weight)
 
     def _newton_step(self, evaluation: Evaluation) -> Array:
+        step, kept = np.zeros_like(self.start), self.estimated
+        information = evaluation.information[np.ix_(kept, kept)]
         try:
-            step = np.linalg.solve(evaluation.information, evaluation.score).astype(np.float64)
+            step[kept] = np.linalg.solve(information, evaluation.score[kept])
         except np.linalg.LinAlgError:
             raise self._separation() from None
         size = self._size(step)
@@ -141,35 +206,77 @@ class NewtonFit:
 
     def _size(self, step: Array) -> float:
         """Return the root mean square change of the linear predictor that a step causes."""
-        return math.sqrt(max(0.0, float(step @ self.first.information @ step)) / self.weight)
+        information = self._penalize(self.first, self.start).information
+        return math.sqrt(max(0.0, float(step @ information @ step)) / self.weight)
 
-    def _check_rank(self, information: Array) -> None:
-        values, vectors = np.linalg.eigh(information)
-        is_null = values < _SINGULAR * max(self.weight, values[-1])
-        if not is_null.any():
-            return
-        terms = self._largest(np.abs(vectors[:, is_null]).max(axis=1), 1e-3)
-        problem = (
-            f"{terms[0]} is constant in the rows used; remove it from the formula"
-            if len(terms) == 1
-            else f"the terms {', '.join(terms)} are collinear; remove one from the formula"
-        )
-        is_flat = np.diag(information) < _SINGULAR * max(self.weight, values[-1])
-        if flat := [name for name in compress(self._names, is_flat) if name in self._stratified]:
-            problem = (
-                f"{', '.join(flat)} is constant within each device{self._absorption}; remove it "
-                "from the formula"
+    def _check_rank(self, evaluation: Evaluation) -> None:
+        """Drop the aliased terms if the user chose that, and reject any that remain."""
+        information = evaluation.information
+        tolerance = _SINGULAR * max(self.weight, np.linalg.eigvalsh(information)[-1])
+        if self.regularization.drop_aliased:
+            self.aliased = find_aliased(information, tolerance)
+        elif self.penalty:
+            # The penalty would give a constant term the coefficient 0, which reads as no effect.
+            intercept = np.flatnonzero(self.penalty_factors == 0).tolist()
+            self.aliased = [
+                index
+                for index in np.flatnonzero(self.penalty_factors).tolist()
+                if find_aliased(information[np.ix_(*[[*intercept, index]] * 2)], tolerance)
+            ]
+        elif aliased := find_aliased(information, tolerance):
+            raise self._collinearity(information, aliased, tolerance)
+        if not self.estimated:
+            absorbed = f" within each device{self._absorption}" * bool(self._stratified)
+            problem = f"every term ({', '.join(self._names)}) is constant{absorbed}"
+            raise FitError(problem, reason="collinearity", terms=list(self._names))
+        if self.penalty and self.regularization.ridge != AUTO:
+            penalized = self._penalize(evaluation, self.start).information
+            if find_aliased(penalized[np.ix_(self.estimated, self.estimated)], tolerance):
+                problem = f"the penalty is too small for collinear terms; {self._suggest_ridge()}"
+                raise FitError(problem, reason="collinearity", terms=[])
+
+    def _collinearity(
+        self, information: Array, indexes: Sequence[int], tolerance: float
+    ) -> FitError:
+        null_vectors = np.linalg.eigh(information)[1][:, : len(indexes)]
+        terms = self._largest(np.abs(null_vectors).max(axis=1), 1e-3)
+        aliased = [self._names[index] for index in indexes]
+        flat = list(compress(self._names, np.diag(information) <= tolerance))
+        absorbed = [name for name in flat if name in self._stratified]
+        causes = []
+        if constant := [name for name in flat if name not in absorbed]:
+            causes.append(f"{', '.join(constant)} is constant in the rows used")
+        if absorbed:
+            causes.append(f"{', '.join(absorbed)} is constant within each device{self._absorption}")
+        if len(aliased) > len(flat):
+            collinear = [name for name in terms if name not in flat]
+            causes.append(
+                f"the terms {', '.join(collinear)} are collinear"
+                if len(collinear) > 1
+                else f"{', '.join(collinear)} is constant in the rows used"
             )
-        raise FitError(problem, reason="collinearity", terms=terms)
+        return FitError(
+            f"{'; '.join(causes)}. Remove the aliased term{'s' * (len(aliased) > 1)} "
+            f"{', '.join(aliased)} from the formula, which --drop-aliased does as in R, or "
+            f"{self._suggest_ridge()}",
+            reason="collinearity",
+            terms=terms,
+        )
 
     def _separation(self) -> FitError:
         terms = self._largest(np.abs(self._step), 0.2)
         return FitError(
             f"separation: the outcome is predicted perfectly for some rows by {', '.join(terms)}, "
-            "so an estimate is infinite; remove the term, or exclude or combine its categories",
+            "so an estimate is infinite; remove the term, exclude or combine its categories, or "
+            f"{self._suggest_ridge()} (--drop-aliased removes only collinear terms)",
             reason="separation",
             terms=terms,
         )
+
+    def _suggest_ridge(self) -> str:
+        if self.penalty:
+            return f"raise --ridge above {self.penalty:g}"
+        return "shrink the estimates with --ridge auto"
 
     def _non_convergence(self) -> FitError:
         terms = self._largest(np.abs(self._step), 0.2)

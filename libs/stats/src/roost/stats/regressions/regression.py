@@ -28,6 +28,7 @@ from roost.stats.regressions.fitting import GroupFit
 from roost.stats.regressions.formulas import Formula, parse_formula, uses_all_columns
 from roost.stats.regressions.newton import Evaluation, NewtonFit
 from roost.stats.regressions.regression_model import TableModel, refuse_publishing
+from roost.stats.regressions.regularization import UNREGULARIZED, Regularization
 from roost.stats.regressions.variance import MODEL, Variance
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
@@ -67,6 +68,7 @@ class _Model:
     scale: float
     failures: Term | None
     variance: Variance
+    regularization: Regularization
     has_site_intercepts: bool = False
 
     @property
@@ -140,13 +142,14 @@ def glm(
     weights: str | None = None,
     standard_errors: str = MODEL,
     adjust_for_site: bool = False,
+    regularization: Regularization = UNREGULARIZED,
     on_model: Callable[[Model], None] | None = None,
 ) -> Result:
     """Fit a generalized linear model with the canonical link.
 
     `on_model`, unless it is None, receives the fit as a table model.
     """
-    variance = Variance.parse(study, weights, standard_errors)
+    variance = Variance.parse(study, weights, standard_errors, regularization)
     if on_model:
         _check_publishable(study, text, family, adjust_for_site=adjust_for_site)
     if adjust_for_site:
@@ -163,10 +166,10 @@ def glm(
 
     size = len(terms)
     others = [response, *filter(None, [failures, offset]), *variance.terms.values()]
-    groups = fitting.start_groups(study, [*terms, *others], size)
+    groups = fitting.start_groups(study, [*terms, *others], size, regularization)
     moments = fitting.pooled(groups)
     scaling = Scaling.of(terms, moments[:size], centred=formula.has_intercept)
-    model = _Model(family, scaling, response, offset, 0.0, 1.0, failures, variance)
+    model = _Model(family, scaling, response, offset, 0.0, 1.0, failures, variance, regularization)
     if family == GAUSSIAN:
         own = Scaling.of([response], moments[size : size + 1], centred=formula.has_intercept)
         model = replace(model, center=float(own.centers[0]), scale=float(own.scales[0]))
@@ -175,15 +178,16 @@ def glm(
         if group.error is None:
             _start(model, group, undefined, study.options.min_count)
     fit = _fit_by_site if adjust_for_site else _fit_pooled
-    tables = _tabulate(*fit(model, groups, variance.explain_undefined(undefined)), confidence)
+    model, fitted, nulls = fit(model, groups, variance.explain_undefined(undefined))
+    tables = _tabulate(model, fitted, nulls, confidence)
     used = (group.rows for group in groups)
     details: dict[str, Any] = {"formula": text, "family": family, "confidence": confidence}
     details |= {**variance.details, "references": fitting.references(terms)}
-    details |= {"adjust_for_site": adjust_for_site}
+    details |= {"adjust_for_site": adjust_for_site, **regularization.details}
     title = f"{_TITLES[family]} regression{', adjusted for site' * adjust_for_site}: {text}"
     result = study.result(title, tables, used, **details)
     if plan and on_model:
-        estimates = [row["coef"] for row in tables["coefficients"]] + [1.0] * (offset is not None)
+        estimates = _estimates(model, fitted[0]).tolist() + [1.0] * (offset is not None)
         scalings = [*moments[:size], *moments[size + 1 :]][: len(inputs)]
         description = {"formula": text, "family": family, "where": study.options.filters}
         on_model(plan.build(estimates, scalings, moments[size], description))
@@ -249,7 +253,11 @@ def _fit_by_site(pooled: _Model, groups: Sequence[GroupFit], undefined: str) -> 
     for group in groups:
         site_adjustment.restart(group, slopes.terms, is_linear=model.family == GAUSSIAN)
     fitted = _iterate(model, groups, undefined)
-    site_adjustment.note_adjusted(study, [(group, _count_sites(group)) for group in fitted])
+    site_adjustment.note_adjusted(
+        study,
+        [(group, _count_sites(group)) for group in fitted],
+        is_penalized=model.regularization.is_penalized,
+    )
     zeros = np.zeros(len(scaling.terms))
     coefficients = [starts.get(index, zeros).tolist() for index in range(study.block_count)]
     total = study.sum({**pooled.to_query(), "coefficients": coefficients}, pooled.sections)
@@ -276,6 +284,9 @@ def _tabulate(
     for group, covariance, null in zip(fitted, covariances, nulls, strict=True):
         for name, rows in _summarize(model, group, covariance, null, confidence).items():
             tables[name] += rows
+    fitting.note_regularization(model.variance.study, fitted, model.scaling.terms)
+    if model.regularization.may_drop_terms:
+        tables["aliased"] = fitting.aliased_rows(fitted, model.scaling.terms)
     return tables
 
 
@@ -313,18 +324,27 @@ def _start(model: _Model, group: GroupFit, undefined: str, min_count: int) -> No
     names = [term.name if term.factors else "" for term in terms]
     weight = response.rows * (variance if model.has_intercept else min(variance, 1.0))
     weight *= trials * model.variance.mean_weight(group)
-    group.newton = NewtonFit(names, start, weight, is_linear=model.family == GAUSSIAN)
+    group.newton = NewtonFit(
+        names,
+        start,
+        weight,
+        is_linear=model.family == GAUSSIAN,
+        regularization=model.regularization,
+        penalty_factors=fitting.penalty_factors(group, model.scaling, centred=model.has_intercept),
+    )
 
 
 def _evaluate(model: _Model, group: GroupFit) -> Evaluation:
     values = group.block.sections[0][0].values or ()
     deviance, _, _, *derivatives = decode_reals(values[2:])
+    is_penalized, intercepts = model.regularization.is_penalized, int(model.has_intercept)
     if model.has_site_intercepts:
-        _count_sites(group).check(values[1], len(model.scaling.terms))
+        sites = _count_sites(group)
+        sites.check(values[1], 0 if is_penalized else len(model.scaling.terms))
+        intercepts = sites.with_rows
         derivatives = derivatives[site_adjustment.COUNTS :]
-    if model.family == GAUSSIAN and deviance < _EXACT_FIT * values[1] * model.variance.mean_weight(
-        group
-    ):
+    is_exact = deviance < _EXACT_FIT * values[1] * model.variance.mean_weight(group)
+    if model.family == GAUSSIAN and is_exact and not is_penalized:
         names = [term.name for term in model.scaling.terms if term.factors]
         raise FitError(
             f"the response {model.response.name} is an exact linear function of "
@@ -333,7 +353,9 @@ def _evaluate(model: _Model, group: GroupFit) -> Evaluation:
             reason="collinearity",
             terms=names,
         )
-    return Evaluation.unpack(-deviance / 2, derivatives, len(model.scaling.terms))
+    evaluation = Evaluation.unpack(-deviance / 2, derivatives, len(model.scaling.terms))
+    residual_rows = values[1] - intercepts if model.family == GAUSSIAN else None
+    return replace(evaluation, residual_rows=residual_rows)
 
 
 def _null_deviance(model: _Model, coefficients: Array, start: Evaluation) -> float | None:
@@ -354,6 +376,15 @@ def _null_deviance(model: _Model, coefficients: Array, start: Evaluation) -> flo
     return -2 * (start.objective + gain) * model.unit**2
 
 
+def _estimates(model: _Model, group: GroupFit) -> Array:
+    """Return a converged group's coefficients in the formula's units; 0 for dropped terms."""
+    assert group.newton is not None
+    estimates: Array = model.scaling.to_original_units() * model.unit @ group.newton.coefficients
+    if model.has_intercept:
+        estimates[0] += model.center * model.response.multiplier
+    return estimates
+
+
 def _summarize(
     model: _Model, group: GroupFit, covariance: Array, null: float | None, confidence: float
 ) -> dict[str, list[Row]]:
@@ -362,13 +393,12 @@ def _summarize(
     assert fit is not None
     _, rows, *digits = group.block.sections[0][0].values or ()
     deviance, pearson, likelihood = decode_reals(digits)[:_STATISTICS]
-    parameters = len(terms) + (_count_sites(group).with_rows if model.has_site_intercepts else 0)
+    intercepts = _count_sites(group).with_rows if model.has_site_intercepts else 0
+    parameters = len(fit.estimated) + intercepts
     freedom, is_gaussian = rows - parameters, model.family == GAUSSIAN
     mapping = model.scaling.to_original_units() * model.unit
-    estimates = mapping @ fit.coefficients
-    if model.has_intercept:
-        estimates[0] += model.center * model.response.multiplier
-    is_model_based = model.variance.kind == MODEL
+    estimates = _estimates(model, group)
+    is_model_based = model.variance.kind == MODEL and not fit.penalty
     t_freedom = freedom if is_gaussian and is_model_based else None
     covariance = mapping @ covariance @ mapping.T * (deviance / freedom if t_freedom else 1)
     coefficients = fitting.coefficient_rows(
@@ -386,6 +416,10 @@ def _summarize(
             "an offset. Fit the null model separately to compare deviances."
         )
     deviance *= model.unit**2
+    if fit.penalty:
+        summary = {**group.block.labels, "n": rows, "deviance": deviance, "null_deviance": null}
+        summary |= {**fitting.penalty_fields(fit, intercepts), "iterations": fit.steps}
+        return {"coefficients": coefficients, "fit": [summary]}
     row: Row = {**group.block.labels, "n": rows, "df_resid": freedom}
     row |= {"deviance": deviance, "null_deviance": null}
     if is_gaussian:

@@ -77,13 +77,18 @@ def restart(group: GroupFit, slopes: Sequence[Term], *, is_linear: bool) -> None
             f"{'' if is_linear else ' whose outcome varies'}, so the intercepts of {_OPTION} "
             "absorb it"
         ),
+        regularization=group.newton.regularization,
+        penalty_factors=group.newton.penalty_factors[1:],
     )
 
 
-def note_adjusted(study: Study, groups: Iterable[tuple[GroupFit, SiteCounts]]) -> None:
+def note_adjusted(
+    study: Study, groups: Iterable[tuple[GroupFit, SiteCounts]], *, is_penalized: bool
+) -> None:
     """Explain the missing intercept, and count the devices that add no information."""
     study.note(
-        "Each device has its own intercept, which is not released. `df_resid` and `aic` count them."
+        "Each device has its own intercept, which is not released. "
+        + ("`effective_df` counts them." if is_penalized else "`df_resid` and `aic` count them.")
     )
     for group, sites in groups:
         if constant := sites.with_rows - sites.informative:

@@ -10,6 +10,7 @@ from roost.stats.regressions import fitting
 from roost.stats.regressions.design import Term, numeric_term, parse_column
 from roost.stats.regressions.factors import Factor
 from roost.stats.regressions.fitting import GroupFit
+from roost.stats.regressions.regularization import Regularization
 from roost.stats.study import Study
 from roost.stats.totals import Section
 
@@ -27,13 +28,16 @@ class Variance:
     kind: str
 
     @classmethod
-    def parse(cls, study: Study, weights: str | None, kind: str) -> Self:
+    def parse(
+        cls, study: Study, weights: str | None, kind: str, regularization: Regularization
+    ) -> Self:
         """Check the options before the study is opened."""
         if kind not in STANDARD_ERRORS:
             raise UsageError(
                 f"standard_errors must be one of {', '.join(STANDARD_ERRORS)}, got {kind!r}"
             )
         if kind != MODEL:
+            regularization.reject_with_penalty(f"--standard-errors {kind}")
             study.require_current_guest(f"--standard-errors {kind}")
         if weights is not None:
             study.require_current_guest("--weights")
@@ -78,6 +82,10 @@ class Variance:
 
     def _add_notes(self, fitted: Sequence[GroupFit]) -> None:
         study = self.study
+        if any(group.newton and group.newton.penalty for group in fitted):
+            if self.weights:
+                study.note(f"Rows are weighted by {self.weights.label}.")
+            return
         if self.weights:
             advice = " Sampling and propensity weights need --standard-errors robust."
             study.note(f"Rows are weighted by {self.weights.label}.{advice * (self.kind == MODEL)}")

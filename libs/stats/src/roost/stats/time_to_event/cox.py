@@ -28,6 +28,7 @@ from roost.stats.regressions.fitting import GroupFit
 from roost.stats.regressions.formulas import parse_event, parse_formula
 from roost.stats.regressions.newton import Evaluation, NewtonFit
 from roost.stats.regressions.regression import open_formula
+from roost.stats.regressions.regularization import UNREGULARIZED, Regularization
 from roost.stats.regressions.variance import MODEL, Variance
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
@@ -43,7 +44,7 @@ _MAX_STRATA: Final = 10_000
 _ROUNDING: Final = 1e-10
 
 
-def cox(
+def cox(  # noqa: PLR0913 - one argument per option of the command
     study: Study,
     text: str,
     time: str | None,
@@ -54,12 +55,14 @@ def cox(
     weights: str | None = None,
     standard_errors: str = MODEL,
     test_hazards: bool = False,
+    regularization: Regularization = UNREGULARIZED,
 ) -> Result:
     """Fit a Cox model in which each device has its own baseline hazard."""
     check_duration("step", step)
     if test_hazards:
+        regularization.reject_with_penalty("--test-hazards")
         study.require_current_guest("--test-hazards")
-    variance = Variance.parse(study, weights, standard_errors)
+    variance = Variance.parse(study, weights, standard_errors, regularization)
     times, factor = _parse_outcome(study, text, time, event_text, step)
     formula = open_formula(study, text, *times.values(), factor, variance.weights)
     _check_times(study, times)
@@ -75,7 +78,9 @@ def cox(
     others += [
         Term(f.label, ({"column": f.column, "op": "not in", "values": []},)) for f in formula.strata
     ]
-    groups = fitting.start_groups(study, [*terms, *others, *variance.terms.values()], size)
+    groups = fitting.start_groups(
+        study, [*terms, *others, *variance.terms.values()], size, regularization
+    )
     if "entry" not in times:
         _reject_negative_times(
             study, times["time"].column, [*terms, *others[1:], *variance.terms.values()]
@@ -84,10 +89,7 @@ def cox(
     for group in groups:
         if group.error is None:
             events = max(1.0, float(group.moments[size + len(times)].total))
-            names = [term.name for term in terms]
-            varying = [name for name, m in zip(names, group.moments, strict=False) if m.spread]
-            weight = events * variance.mean_weight(group)
-            group.newton = NewtonFit(names, np.zeros(size), weight, stratified=varying)
+            _start(group, scaling, events * variance.mean_weight(group), regularization)
     query: dict[str, Any] = {"op": "cox", **{key: f.column for key, f in times.items()}}
     query |= {key: term.to_query() for key, term in {"event": event, **variance.terms}.items()}
     query |= {"terms": scaling.to_query(), **({} if step is None else {"time_step": step})}
@@ -111,8 +113,11 @@ def cox(
             group, terms, estimates, covariance, confidence, ratio="hazard_ratio"
         )
         tables["tests"] += fitting.joint_tests(group, terms, estimates, covariance)
+    fitting.note_regularization(study, fitted, terms)
+    if regularization.may_drop_terms:
+        tables["aliased"] = fitting.aliased_rows(fitted, terms)
     details: dict[str, Any] = {"formula": text, **{key: f.label for key, f in times.items()}}
-    details |= {"event": factor.label, "step": step, **variance.details}
+    details |= {"event": factor.label, "step": step, **variance.details, **regularization.details}
     details |= {"confidence": confidence, "references": fitting.references(terms)}
     if test_hazards:
         tested = _test_hazards(study, fitted, terms, query, sections)
@@ -120,6 +125,20 @@ def cox(
     outcome = "" if formula.survival else f" of {event_text} over {time}"
     return study.result(
         f"Cox regression{outcome}: {text}", tables, (g.rows for g in groups), **details
+    )
+
+
+def _start(
+    group: GroupFit, scaling: Scaling, weight: float, regularization: Regularization
+) -> None:
+    names = [term.name for term in scaling.terms]
+    group.newton = NewtonFit(
+        names,
+        np.zeros(len(names)),
+        weight,
+        stratified=[name for name, m in zip(names, group.moments, strict=False) if m.spread],
+        regularization=regularization,
+        penalty_factors=fitting.penalty_factors(group, scaling, centred=True),
     )
 
 
@@ -250,9 +269,10 @@ def _score_tests(
         fitting.evaluate_at_estimates(study, fitted, {**query, "time_power": n}, sections)
         for n in (1, 2)
     ]
-    tested = [*fitting.effects(terms).items(), ("GLOBAL", [*range(len(terms))])]
     for group, linear, squared in zip(fitted, *sums, strict=True):
         assert group.newton is not None
+        estimated = group.newton.estimated
+        tested = [*fitting.effects(terms, estimated).items(), ("GLOBAL", estimated)]
         explained = linear.information @ group.newton.covariance @ linear.information
         covariance = squared.information - explained
         # Nothing is left of a term whose events all share one time.
@@ -276,15 +296,17 @@ def _fit_row(study: Study, group: GroupFit, size: int) -> Row:
     assert group.newton is not None
     (counts,), (events,) = group.block.sections
     likelihood = _evaluate(study, group, size).objective
+    row: Row = {**group.block.labels, "n": counts.rows, "events": events.rows}
+    row["log_likelihood"] = likelihood
+    if group.newton.penalty:
+        return {**row, **fitting.penalty_fields(group.newton), "iterations": group.newton.steps}
     statistic = 2 * (likelihood - group.newton.first.objective)
+    freedom = len(group.newton.estimated)
     return {
-        **group.block.labels,
-        "n": counts.rows,
-        "events": events.rows,
-        "log_likelihood": likelihood,
-        "aic": 2 * size - 2 * likelihood,
+        **row,
+        "aic": 2 * freedom - 2 * likelihood,
         "likelihood_ratio": statistic,
-        "df": size,
-        "p": inference.chi2_p(statistic, size),
+        "df": freedom,
+        "p": inference.chi2_p(statistic, freedom),
         "iterations": group.newton.steps,
     }
