@@ -31,12 +31,15 @@ from benchmarks.rounds.run import await_topics
 from benchmarks.scale.run import Stage, stage
 from benchmarks.tasks.audit import Audit, Verdict
 from benchmarks.tasks.device import ROOMS, TELEMETRY_S, name
+from benchmarks.tasks.round_cpu import measure_round_cpu
 
 METHOD: Final = (
     "Task throughput: the manager's CPU time per task, excluding telemetry, and its memory. Ten "
     "tasks per proplet are launched at once: 20% for a named proplet, 60% by label and 20% for "
     "any proplet. Guests take up to 0.5 s, and each simulated proplet runs two concurrently. "
-    "Halfway through, 10% of the proplets go offline for up to 10 s."
+    "Halfway through, 10% of the proplets go offline for up to 10 s. The last row is the CPU time "
+    "of a round in a whole `roost up` site with real proplets, without the guest processes. The "
+    "working tree and the release alternate in seven turns of 20 rounds."
 )
 COUNTS: Final = (100, 300, 1_000)
 TASKS_EACH: Final = 10
@@ -83,11 +86,12 @@ def measure() -> list[dict[str, Any]]:
     few = [found[0], *(run(count, count * TASKS_EACH) for count in counts[:1] if counts[1:])]
     least = sum(result.cost_ms("manager") for result in few) / len(few)
     limit = f"≤ {GROWTH} × {least:.3g} ms ({counts[0]:,} proplets, measured first and last)"
-    return [
+    rows = [
         row
         for result in found
         for row in (cost_row(result, GROWTH * least, limit, bare), memory_row(result))
     ]
+    return [*rows, measure_round_cpu()]
 
 
 def cost_row(found: Measured, most: float, limit: str, bare: float) -> dict[str, Any]:
