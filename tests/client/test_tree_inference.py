@@ -13,14 +13,14 @@ from roost.client import model_download, streaming_inference, trainable_models
 from roost.client.errors import UsageError
 from roost.client.results import record as records
 from roost.client.results.report import render_report
-from roost.modeling.export_options import ExportOptions
+from roost.modeling.export_options import Background, ExportOptions
 from roost.modeling.inference import predict, predict_record, with_decision_rule
 from roost.modeling.onnx_export import export_model, export_onnx
 from roost.modeling.table_metadata import read_schema
 from roost.modeling.xgboost_export import export_xgboost
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.formats.model import ModelFormat
-from roost.tables import InputColumn, OutputColumn, ReadOptions
+from roost.tables import InputColumn, OutputColumn, ReadOptions, TableError
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.model_extension import Extension, extend_model
@@ -252,3 +252,30 @@ def test_xgboost_reads_synonyms_and_headings_of_a_reconciled_model(tmp_path, mon
     expected = [p.probability for p in predict(model, tmp_path / "new.csv", ReadOptions())]
     np.testing.assert_allclose(example.predictions, expected, atol=2e-6)
     assert b"synonyms" not in export_xgboost(random_trees(OUTPUTS["binary"]))
+
+
+@EACH_OUTPUT
+def test_a_background_gives_shap_values_also_where_it_has_no_row(tmp_path, monkeypatch, output):
+    """MODEL-135. Twelve rows leave most leaves empty."""
+    xgboost, notes = pytest.importorskip("xgboost"), []
+    model, file = random_trees(output, rounds=10, depth=6), write_csv(tmp_path / "b.csv", ROWS[:12])
+    options = ExportOptions(plain_names=True, note=notes.append, background=Background(file))
+    example = run_guide(tmp_path, monkeypatch, model, options)
+    matrix = xgboost.DMatrix(example.rows, enable_categorical=True)
+    margins = example.booster.predict(matrix, output_margin=True)
+    contributions = example.booster.predict(matrix, pred_contribs=True)
+    np.testing.assert_allclose(contributions.sum(axis=-1), margins, atol=1e-4)
+    np.testing.assert_allclose(contributions[0, ..., -1], margins[:12].mean(axis=0), atol=1e-4)
+    estimator = xgboost.XGBClassifier() if output.classes else xgboost.XGBRegressor()
+    estimator.load_model("pumps.json")
+    assert list(estimator.feature_importances_ > 0) == [True] * 4 + [False]
+    assert "reveals how many of the background's 12 rows" in notes[-1]
+
+
+def test_a_background_needs_the_inputs_and_xgboost(tmp_path):
+    model = random_trees(OUTPUTS["binary"])
+    options = ExportOptions(background=Background(write_csv(tmp_path / "b.csv", [{"pump": "A"}])))
+    with pytest.raises(TableError, match="has no column heat"):
+        export_model(model, "m", "xgboost", options)
+    with pytest.raises(UsageError, match="--format xgboost"):
+        export_model(model, "m", "onnx", options)

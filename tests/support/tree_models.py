@@ -1,11 +1,13 @@
 """Random tree models, and rows that reach the edge cases of their splits."""
 
 import csv
+from dataclasses import replace
 
 import numpy as np
-from roost.boosting.model import LEAF, TreeModel, output_count
+from roost.boosting.model import COLUMN, LEAF, TreeModel, output_count
 from roost.protocol.round.formats.model import Model, ModelFormat
 from roost.tables import InputColumn, OutputColumn, Schema
+from roost.tables.schemas.schema import LogLink
 
 THRESHOLDS = (-2.5, 0.0, 0.1, 7.3, 19.0)
 INPUTS = (
@@ -92,3 +94,15 @@ def write_csv(path, rows):
         writer.writeheader()
         writer.writerows({"id": f"r{n}", **row} for n, row in enumerate(rows))
     return path
+
+
+def with_log_link(model, variance_power=1.0):
+    """Return random trees as a model of `claims`, with the exposure `years` as its first column."""
+    trees = TreeModel.from_tensors(model.tensors)
+    nodes = trees.nodes.copy()
+    nodes[nodes[:, COLUMN] != LEAF, COLUMN] += 1
+    importance = np.insert(trees.importance, 0, 0)
+    output = OutputColumn("claims", link=LogLink("years", variance_power))
+    schema = Schema((InputColumn("years", mean=0.5), *INPUTS), output)
+    tensors = replace(trees, nodes=nodes, importance=importance).to_tensors()
+    return replace(model, tensors=tensors, metadata={**model.metadata, "schema": schema.to_json()})

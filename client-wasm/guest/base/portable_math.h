@@ -36,7 +36,7 @@ static inline double portable_log1p(double x) {
     return 2 * s * (even + s2 * odd);
 }
 
-/* log(x) for x >= 1. */
+/* log(x) for x > 0. */
 static inline double portable_log(double x) {
     int twos = 0;
     double half = frexp(x, &twos);

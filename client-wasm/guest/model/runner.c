@@ -7,6 +7,7 @@
 #include "../base/portable_math.h"
 #include "../base/random.h"
 #include "../graph/graph_arena.h"
+#include "../tables/log_link.h"
 
 enum { MLP_EVALUATION_BATCH = 256, GRAPH_EVALUATION_BATCH = 32, MEGABYTE = 1 << 20 };
 
@@ -163,10 +164,27 @@ static const float *run_trees(runner *r, const uint32_t *indices, size_t rows) {
     return r->outputs;
 }
 
+/* Like a fit, this skips a row without a positive exposure (MODEL-141). */
+static void score_rate(runner *r, float score, size_t index, score_totals *total) {
+    const table_schema *schema = tree_schema(r->model->trees);
+    sample_row(r->data, index, r->inputs);
+    double exposure = row_exposure(schema, r->inputs, true), label = r->data->targets[index];
+    if (!(exposure > 0 && isfinite(exposure))) return;
+    if (label < 0) {
+        fail_sensitive("%s is negative in a row, but a Poisson or Tweedie loss needs 0 or more",
+                       schema->output.name);
+    }
+    total->loss += row_deviance(schema->link.variance_power, label, exposure, score);
+    total->error += fabs(exposure * rate_of(score) - label);
+    total->count++;
+    total->targets++;
+}
+
 static void score_trees(runner *r, const uint32_t *indices, size_t rows, score_totals *total) {
     const float *z = run_trees(r, indices, rows);
     for (size_t i = 0; i < rows; i++, z += r->output_stride) {
-        score_outputs(z, r->output_stride, r->data, indices[i], total);
+        if (tree_schema(r->model->trees)->link.is_present) score_rate(r, *z, indices[i], total);
+        else score_outputs(z, r->output_stride, r->data, indices[i], total);
     }
 }
 

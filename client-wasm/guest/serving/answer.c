@@ -7,6 +7,7 @@
 #include "../data/model_data.h"
 #include "../formats/text.h"
 #include "../predict.h"
+#include "../tables/log_link.h"
 #include "message.h"
 
 enum { LISTED_CLASSES = 5 };
@@ -32,11 +33,26 @@ static void print_positive_probability(const signature *s, double probability) {
     free(key);
 }
 
-static void print_label(const signature *s, const float *z) {
+double predict_amount(const signature *s, const float *sample, float score) {
+    return fabs(row_exposure(&s->schema, sample, s->inputs[0].is_raw)) * rate_of(score); /* not -0 */
+}
+
+/* Prints five significant digits, without an exponent. */
+static void print_amount(double amount) {
+    int places = 0;
+    for (double shifted = amount; shifted > 0 && shifted < 1e4; shifted *= 10) places++;
+    printf("%.*f", places, amount);
+}
+
+static void print_label(const signature *s, const float *sample, const float *z) {
     char key[REASON_CAPACITY];
     snprintf(key, sizeof key, "predicted %s", s->output.name);
     put_json_string(stdout, key);
     fputc(':', stdout);
+    if (s->schema.link.is_present) {
+        print_amount(predict_amount(s, sample, z[0]));
+        return;
+    }
     size_t count = s->info.classes;
     if (count == 0) {
         int places = 0; /* enough for a thousandth of the label's spread */
@@ -89,7 +105,7 @@ static void print_forecast(const signature *s, const float *z) {
 void print_prediction(const signature *s, const float *sample, const float *z) {
     const graph_info *info = &s->info;
     if (s->is_table) {
-        print_label(s, z);
+        print_label(s, sample, z);
         return;
     }
     printf("\"prediction\":{");

@@ -107,6 +107,9 @@ static const char *decode_cell(const input_column *in, const char *text, bool is
 static bool encode_number(const input_column *in, double number, float *out, findings *f) {
     const column *c = &in->column;
     if (isnan(number)) return reject_cell(c, f);
+    if (in->is_exposure && number < 0) {
+        return reject_message(f, "%s is the exposure, so it must not be negative", c->name);
+    }
     double scaled = (number - c->mean) / c->scale;
     *out = (float)(in->is_raw ? number : scaled);
     if (!isfinite(*out)) return reject_message(f, "%s is too large for the model", c->name);

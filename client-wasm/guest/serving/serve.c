@@ -57,6 +57,9 @@ static const float *run_sample(server *s) {
     const float *z = predict_batch(&s->runner, &(uint32_t){0}, 1);
     graph_catch_bad_indices(NULL);
     for (size_t i = 0; i < s->signature.info.output_size; i++) is_finite &= isfinite(z[i]) != 0;
+    if (s->signature.schema.link.is_present) {
+        is_finite &= isfinite(predict_amount(&s->signature, s->sample, z[0])) != 0;
+    }
     if (is_finite && !has_bad_index) return z;
     reject_message(&s->findings, has_bad_index ? "an index is outside the model's embedding"
                                                : "the input values are too large for the model");

@@ -116,9 +116,11 @@ static void read_table_signature(signature *s, const model *m, json metadata) {
     for (const column *c = schema.inputs; c < schema.inputs + schema.count; c++) {
         add_input(s, *c, true);
         s->inputs[s->count - 1].is_raw = m->trees != NULL;
+        s->inputs[s->count - 1].is_exposure = c == schema.link.exposure;
         width += encoded_width(c, m->trees != NULL);
     }
     s->is_table = true;
+    s->schema = schema;
     s->output = schema.output;
     s->info.classes = schema.output.words.count;
     s->series = schema.series;

@@ -9,6 +9,7 @@
 typedef struct {
     column column;
     bool is_raw; /* for trees: one unscaled value or category index, and NaN if it is missing */
+    bool is_exposure;
     double low, high; /* the expected range, after scaling */
     string_list missing, codes, levels; /* from a data dictionary; each code stands for a level */
 } input_column;
@@ -21,6 +22,7 @@ typedef struct {
     column output; /* for a graph, only its classes */
     size_t positive; /* a table classifier's class whose probability is reported */
     double threshold; /* the probability from which that class is predicted; 0: none */
+    table_schema schema; /* of a table */
     series_layout series; /* of a table */
     window_layout window, forecast;
     string_list names, targets; /* of the inputs, and of those that the model forecasts */

@@ -162,6 +162,10 @@ dataset load_table(const char *name, const char *schema, size_t inputs, size_t o
     snprintf(path, sizeof path, DATA_DIR "/%s/table.json", name);
     table_schema table = read_schema_file(path);
     table_schema expected = parse_schema(schema, strlen(schema), "the model's schema");
+    if (expected.link.is_present && !(is_raw && expected.link.variance_power > 0)) {
+        fail(EXIT_BAD_INPUT, "this model is a published regression with a log link, so it can only "
+                             "predict; fit it again with `roost stats`, or use another --model");
+    }
     reconcile_table(&table, &expected);
     size_t width = 0;
     for (size_t i = 0; i < expected.count; i++) width += encoded_width(&expected.inputs[i], is_raw);

@@ -109,10 +109,27 @@ static void read_zero_one(json *j, table_schema *d) {
     }
 }
 
+static void read_log_link(json *j, table_schema *d) {
+    char key[KEY];
+    json_expect(j, '{');
+    for (bool first = true; json_member(j, &first, key, sizeof key);) {
+        if (strcmp(key, "exposure") == 0) {
+            column *c = (column *)find_input(d, json_text(j));
+            if (c == NULL || c->is_categorical) json_fail(j, "the exposure must be a numeric input");
+            c->required = true, c->is_optional = false;
+            d->link.exposure = c;
+        } else if (strcmp(key, "variance_power") == 0) {
+            double power = d->link.variance_power = json_number(j);
+            if (!(power >= 1 && power < 2)) json_fail(j, "variance_power must be from 1 to below 2");
+        } else json_fail(j, "written by a newer Roost; use its guest");
+    }
+    if (d->output.is_categorical) json_fail(j, "a log link needs a numeric label");
+}
+
 table_schema parse_schema(const char *text, size_t size, const char *name) {
     table_schema d = {0};
     /* These keys are read after the columns, wherever they are. */
-    json optional = {0}, yes_no = {0}, zero_one = {0};
+    json optional = {0}, yes_no = {0}, zero_one = {0}, link = {0};
     size_t capacity = 0;
     bool first = true, inner = true;
     char key[KEY];
@@ -123,7 +140,8 @@ table_schema parse_schema(const char *text, size_t size, const char *name) {
         if (strcmp(key, "v") == 0) {
             uint64_t version = json_uint(&j);
             d.has_people = version == 2 && strstr(name, "table.json") != NULL;
-            if (version != 1 && !d.has_people)
+            d.link.is_present = version == 2 && !d.has_people;
+            if (version != 1 && version != 2)
                 json_fail(&j, "written by a newer Roost; use its guest");
         } else if (strcmp(key, "output") == 0) d.output = read_column(&j);
         else if (strcmp(key, "rows") == 0) d.rows = json_number(&j);
@@ -133,6 +151,7 @@ table_schema parse_schema(const char *text, size_t size, const char *name) {
         else if (strcmp(key, "optional") == 0) optional = j, json_skip(&j);
         else if (strcmp(key, "yes_no") == 0) yes_no = j, json_skip(&j);
         else if (strcmp(key, "zero_one") == 0) zero_one = j, json_skip(&j);
+        else if (strcmp(key, "log_link") == 0) link = j, json_skip(&j);
         else if (strcmp(key, "inputs") == 0) {
             json_expect(&j, '[');
             while (json_element(&j, &inner)) {
@@ -151,7 +170,11 @@ table_schema parse_schema(const char *text, size_t size, const char *name) {
     if (optional.at != NULL) read_optional(&optional, &d);
     if (yes_no.at != NULL) read_yes_no(&yes_no, &d);
     if (zero_one.at != NULL) read_zero_one(&zero_one, &d);
-    if (!d.output.is_categorical) d.series = parse_series_label(d.output.name);
+    if (d.link.is_present && link.at == NULL) {
+        fail(EXIT_BAD_INPUT, "%s was written by a newer Roost; use its guest", name);
+    }
+    if (d.link.is_present) read_log_link(&link, &d);
+    else if (!d.output.is_categorical) d.series = parse_series_label(d.output.name);
     for (size_t at = 0; at < d.count; at++) widen_series(&d.series, d.inputs[at].name);
     return d;
 }

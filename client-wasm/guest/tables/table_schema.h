@@ -30,8 +30,16 @@ typedef struct {
     bool rounded; /* in a request for moments: round this column's statistics */
 } column;
 
+/* The output of a model that predicts exposure * exp(score) (MODEL-140). */
+typedef struct {
+    bool is_present;
+    const column *exposure; /* one of the inputs, or NULL */
+    double variance_power; /* of the deviance: 1 for Poisson, below 2 for Tweedie; 0 if it has none */
+} log_link;
+
 typedef struct {
     column *inputs, output;
+    log_link link;
     size_t count;
     string_list empty; /* columns in which no row has a value */
     double rows; /* in table.json */

@@ -159,7 +159,7 @@ static metrics evaluate_samples(model *m, const dataset *data, const sample_set 
     if (m->is_gaussian) return score_gaussian(m, data, s);
     runner r = open_runner(m, data, evaluation_batch_size(m, h, s->count), GRAPH_EVALUATION);
     score_totals total = run_epoch(&r, s, NULL, 0, 0);
-    metrics result = mean(total, data);
+    metrics result = total.count > 0 ? mean(total, data) : (metrics){0};
     add_forecast_errors(&result, &r, s);
     close_runner(&r);
     count_labels(&result, data, s, MAX_CLASS_SHARES);

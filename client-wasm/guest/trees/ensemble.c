@@ -4,8 +4,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../tables/table_schema.h"
-
 enum { COLUMN, VALUE, LEFT, MISSING_LEFT, START, COUNT, NODE_FIELDS };
 enum { LEAF = -1, TENSORS = 5 };
 /* The log-odds of a second class, in a model that has only one. */
@@ -118,6 +116,8 @@ tree_ensemble *read_tree_ensemble(const tensor_file *f) {
     e->margins = allocate(e->base.rows, sizeof *e->margins, "the trees");
     return e;
 }
+
+const table_schema *tree_schema(const tree_ensemble *e) { return &e->schema; }
 
 size_t tree_input_count(const tree_ensemble *e) { return e->schema.count; }
 

@@ -3,6 +3,7 @@
 #define ROOST_ENSEMBLE_H
 
 #include "../formats/safetensors.h"
+#include "../tables/table_schema.h"
 
 typedef struct tree_ensemble tree_ensemble;
 
@@ -12,6 +13,7 @@ bool is_tree_file(const tensor_file *f);
 tree_ensemble *read_tree_ensemble(const tensor_file *f);
 
 /* Return the number of input columns, and the number of classes (1 for regression). */
+const table_schema *tree_schema(const tree_ensemble *e);
 size_t tree_input_count(const tree_ensemble *e);
 size_t tree_output_count(const tree_ensemble *e);
 

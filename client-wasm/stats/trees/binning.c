@@ -6,6 +6,17 @@
 #include "../../guest/data/dataset.h"
 #include "../../guest/tables/column_matching.h"
 
+/* Fills `exposures`, and marks each row without a positive exposure to be skipped. */
+static void read_block_exposures(row_binner *b) {
+    const table_schema *schema = &b->setup->schema;
+    table_column *source = b->inputs[schema->link.exposure - schema->inputs].source;
+    const double *values = source == NULL ? NULL : column_values(b->table, source);
+    for (size_t row = 0; row < b->table->rows; row++) {
+        float exposure = b->exposures[row] = values == NULL ? NAN : (float)values[row];
+        if (!(exposure > 0 && isfinite(exposure))) b->labels[row] = NAN;
+    }
+}
+
 /* Fills `labels`, with a value that is not finite for a row to skip. */
 static void read_block_labels(row_binner *b) {
     const table *data = b->table;
@@ -18,6 +29,7 @@ static void read_block_labels(row_binner *b) {
         int32_t index = b->classes[class_of_row(y, row, &data->schema.output)];
         b->labels[row] = index < 0 ? NAN : (float)index;
     }
+    if (b->setup->schema.link.exposure != NULL) read_block_exposures(b);
 }
 
 static void assign_roles(row_binner *b) {
@@ -34,7 +46,9 @@ static void assign_roles(row_binner *b) {
         for (size_t row = 0; row < data->rows; row++, at++) {
             if (is_held_out(&selector, data->people[row])) b->roles[at] = HELD_OUT_ROW;
             if (is_holdout_gap(&selector.walk, at)) b->roles[at] = GAP_ROW;
-            if (!isfinite(b->labels[row])) b->roles[at] = SKIPPED_ROW;
+            bool is_negative = b->setup->schema.link.is_present && b->labels[row] < 0;
+            if (is_negative || !isfinite(b->labels[row])) b->roles[at] = SKIPPED_ROW;
+            b->negative_labels += is_negative;
             count_row(&b->summary.by_role[b->roles[at]], data->people[row]);
         }
     }

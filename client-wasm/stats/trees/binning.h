@@ -25,17 +25,19 @@ typedef struct {
     binned_input *inputs;
     int32_t *classes; /* like `categories`; NULL for a numeric label */
     row_summary summary;
+    uint32_t negative_labels; /* the rows that a log link cannot fit */
     uint8_t *roles; /* of all the table's rows */
     /* In the current block: */
     const uint8_t *block_roles;
     float labels[BLOCK_ROWS]; /* a number or the index of a class */
+    float exposures[BLOCK_ROWS]; /* only with an exposure column */
     uint16_t cells[BLOCK_ROWS]; /* of the latest input passed to bin_input() */
 } row_binner;
 
 /* Matches the table to the model as training does, and determines each row's role. */
 row_binner *open_binner(const tree_setup *setup, table *data);
 
-/* Reads the next block's labels. Returns false at the end of the table. */
+/* Reads the next block's labels and exposures. Returns false at the end of the table. */
 bool next_binned_block(row_binner *b);
 
 void bin_input(row_binner *b, size_t input);

@@ -13,6 +13,7 @@ enum header {
     LOCATOR,
     ROW_COUNTS, /* by role, without the gap */
     LOSSES = ROW_COUNTS + GAP_ROW, /* of the training rows, then of the held-out rows */
+    NEGATIVE_LABELS = LOSSES + 2 * LOSS_DIGITS, /* only in counts */
     HEADER_SIZE = 20,
 };
 
@@ -63,6 +64,7 @@ static histograms count_rows(const tree_query *q, const policy *p, const char *p
     table *data = open_training_table(q->data);
     row_binner *b = open_binner(&setup, data);
     put_summary(&out, &b->summary, p, proplet_id);
+    out.values[NEGATIVE_LABELS] = b->negative_labels;
     while (next_binned_block(b)) {
         uint32_t *counts = out.values + HEADER_SIZE;
         for (size_t i = 0; i < setup.schema.count; counts += count_input_cells(&setup, i++)) {

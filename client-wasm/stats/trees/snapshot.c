@@ -4,8 +4,13 @@
 
 static size_t cell_size(const snapshot *s, size_t input) { return 1u + s->columns[input].is_wide; }
 
+/* Returns the bytes of a row's label and exposure. */
+static size_t label_size(const snapshot *s) {
+    return (1u + (s->setup->schema.link.exposure != NULL)) * sizeof *s->labels;
+}
+
 static uint64_t column_offset(const snapshot *s, size_t input) {
-    uint64_t row_size = sizeof *s->labels;
+    uint64_t row_size = label_size(s);
     for (size_t i = 0; i < input; i++) row_size += cell_size(s, i);
     return row_size * s->rows;
 }
@@ -17,7 +22,8 @@ static snapshot *new_snapshot(const tree_setup *setup, row_summary summary) {
     s->setup = setup, s->summary = summary;
     s->training_rows = summary.by_role[TRAINING_ROW].rows;
     s->rows = s->training_rows + summary.by_role[HELD_OUT_ROW].rows;
-    s->labels = allocate(s->rows, sizeof *s->labels, "the binned rows");
+    s->labels = allocate(s->rows, label_size(s), "the binned rows");
+    if (setup->schema.link.exposure != NULL) s->exposures = s->labels + s->rows;
     s->columns = allocate(setup->schema.count, sizeof *s->columns, "the binned rows");
     for (size_t i = 0; i < setup->schema.count; i++) {
         s->columns[i].is_wide = count_input_cells(setup, i) > UINT8_MAX + 1;
@@ -40,6 +46,9 @@ snapshot *take_snapshot(const tree_setup *setup, table *data) {
             from[count] = row, to[count++] = next[b->block_roles[row]]++;
         }
         for (size_t n = 0; n < count; n++) s->labels[to[n]] = b->labels[from[n]];
+        for (size_t n = 0; s->exposures != NULL && n < count; n++) {
+            s->exposures[to[n]] = b->exposures[from[n]];
+        }
         for (size_t i = 0; i < setup->schema.count; i++) {
             binned_column c = s->columns[i];
             bin_input(b, i);
@@ -62,12 +71,12 @@ static void read_part(const snapshot *s, uint64_t offset, void *bytes, size_t si
 snapshot *open_snapshot(const tree_setup *setup, row_summary summary, FILE *file) {
     snapshot *s = new_snapshot(setup, summary);
     s->file = file, s->start = ftell(file);
-    read_part(s, 0, s->labels, s->rows * sizeof *s->labels);
+    read_part(s, 0, s->labels, s->rows * label_size(s));
     return s;
 }
 
 bool write_snapshot(const snapshot *s, FILE *file) {
-    bool is_written = write_bytes(file, s->labels, s->rows * sizeof *s->labels);
+    bool is_written = write_bytes(file, s->labels, s->rows * label_size(s));
     for (size_t i = 0; is_written && i < s->setup->schema.count; i++) {
         is_written = write_bytes(file, s->columns[i].cells, s->rows * cell_size(s, i));
     }

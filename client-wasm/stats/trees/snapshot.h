@@ -14,6 +14,7 @@ typedef struct {
     row_summary summary;
     size_t rows, training_rows;
     float *labels;
+    float *exposures; /* they follow the labels in the same array; NULL without an exposure column */
     binned_column *columns;
     FILE *file; /* holds the columns that are not in memory */
     long start; /* the position of the labels in `file`; the columns follow */

@@ -72,6 +72,8 @@ static void validate(tree_setup *s, size_t edge_lists) {
     require(!label->is_categorical || s->label_edges.count == 0, "classes cannot have label_edges");
     require(label->words.count >= label->is_categorical && label->words.count <= MAX_TREE_CLASSES,
             "the label must have 1 to 100 classes");
+    require(!s->schema.link.is_present || s->schema.link.variance_power > 0,
+            "a log link needs a variance_power");
     s->outputs = label->words.count > 2 ? label->words.count : 1;
 }
 

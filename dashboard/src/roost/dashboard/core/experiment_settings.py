@@ -65,7 +65,7 @@ _VALUE_TEXTS: Final[Mapping[tuple[str, str | bool], str]] = {
 _PROGRAM: Final = _LABELS["task_wasm_image"]
 _BUILT_IN, _UPLOADED = "the built-in trainer", "uploaded program"
 _DIGEST_DIGITS: Final = 8
-_CURRENT_GUEST: Final = "b915fa451e17"
+_CURRENT_GUEST: Final = "f70c2c60f085"
 """The first digits of the built-in guest's digest. A test keeps them up to date."""
 _DEFAULT_DATASET: Final = ("hyperparams.dataset", "train")
 _MAX_NAMES_SHOWN, _MAX_TEXT_CHARS, _CACHE_SIZE = 3, 120, 4096

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "b915fa451e179323c713b8dfb68d40130de0112ade57bc92a1ed40159415c01f";
+    return "f70c2c60f085bdcf0e1956f9058032d0a65a9e45d3748d15a8c0067c8393fe12";
 }

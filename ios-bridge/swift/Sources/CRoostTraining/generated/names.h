@@ -202,6 +202,7 @@
 #define put_position_classes roost_training_put_position_classes
 #define put_values roost_training_put_values
 #define random_below roost_training_random_below
+#define rate_of roost_training_rate_of
 #define read_column roost_training_read_column
 #define read_features roost_training_read_features
 #define read_file roost_training_read_file
@@ -226,6 +227,8 @@
 #define require_table roost_training_require_table
 #define resolve_class_weights roost_training_resolve_class_weights
 #define resume_checkpoint roost_training_resume_checkpoint
+#define row_deviance roost_training_row_deviance
+#define row_exposure roost_training_row_exposure
 #define row_start roost_training_row_start
 #define run_batch roost_training_run_batch
 #define run_local_step roost_training_run_local_step
@@ -262,6 +265,7 @@
 #define training_bytes roost_training_training_bytes
 #define tree_input_count roost_training_tree_input_count
 #define tree_output_count roost_training_tree_output_count
+#define tree_schema roost_training_tree_schema
 #define unlabeled_dataset roost_training_unlabeled_dataset
 #define verify_base roost_training_verify_base
 #define weight_index roost_training_weight_index

@@ -17,6 +17,7 @@ from roost.chassis.csv_output import write_rows
 from roost.chassis.user_errors import UsageError
 from roost.modeling.architectures import compute_scores  # noqa: F401 - released
 from roost.modeling.dense_layers import dense_layers  # noqa: F401 - released
+from roost.modeling.log_link import count_decimals, predict_amounts
 from roost.modeling.runtimes.registry import runtime_of
 from roost.modeling.table_metadata import read_decision_rule, read_schema
 from roost.protocol.round.formats.model import Model
@@ -192,7 +193,7 @@ def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, obje
     record = {**record, "model notes": notes} if notes else record
     rule = read_decision_rule(model)
     with np.errstate(all="ignore"):
-        (prediction,) = _predict_block(model, inputs, schema.output, rule)
+        (prediction,) = _predict_block(model, inputs, schema, rule)
     if not (isinstance(prediction.value, str) or math.isfinite(prediction.value)):
         raise UsageError(_TOO_LARGE)
     name = _prediction_name(schema)
@@ -203,7 +204,7 @@ def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, obje
             "certainty": round(prediction.certainty or 0.0, 4),
             rule.column(schema.output.name): float(f"{prediction.probability:.4g}"),
         }
-    return {**record, name: round(float(prediction.value), _decimal_places(schema.output))}
+    return {**record, name: _round_number(float(prediction.value), schema.output)}
 
 
 def default_class_names(outputs: int) -> tuple[str, ...]:
@@ -229,6 +230,11 @@ def predict_one(
         schema = require_schema(model)
         inputs = _encode_record(model, about, schema, unknown, [] if notes is None else notes)
         output = schema.output
+        if output.link is not None:
+            (amount,) = _predict_block(model, [[value] for value in inputs], schema, None)
+            if math.isnan(value := float(amount.value)):
+                raise UsageError(_TOO_LARGE)
+            return DetailedPrediction(_round_number(value, output), {}, output.unit, unknown)
     elif not sizes or "schema" in model.metadata:
         names = ", ".join(column.name for column in require_schema(model).inputs)
         raise UsageError(f"the model expects a row with the columns {names}, not a vector")
@@ -242,7 +248,7 @@ def predict_one(
         raise UsageError(_TOO_LARGE)
     if not output.classes:
         value = float(scores[0, 0]) * output.scale + output.mean
-        return DetailedPrediction(round(value, _decimal_places(output)), {}, output.unit, unknown)
+        return DetailedPrediction(_round_number(value, output), {}, output.unit, unknown)
     if scores.shape[1] < len(output.classes):
         scores = np.hstack([np.zeros_like(scores), scores])
     probabilities = dict(zip(output.classes, map(float, _softmax(scores)[0]), strict=True))
@@ -306,7 +312,7 @@ def _predict_table(
     with open_prediction_input(
         file, schema, model.metadata, answers, mapping or TableMapping(), unknown
     ) as table:
-        blocks = (_predict_block(model, inputs, schema.output, rule) for inputs in table.blocks)
+        blocks = (_predict_block(model, inputs, schema, rule) for inputs in table.blocks)
         yield table.form, chain.from_iterable(map(count_classes, blocks))
         if notes is not None:
             notes += [*table.notes, *_single_class_notes(rule, counts)]
@@ -371,10 +377,13 @@ def _write_predictions(
 
 
 def _predict_block(
-    model: Model, inputs: list[list[float]], output: OutputColumn, rule: DecisionRule | None
+    model: Model, inputs: list[list[float]], schema: Schema, rule: DecisionRule | None
 ) -> list[Prediction]:
     """Predict a class and probability, or a regression value, per row of column-major `inputs`."""
-    scores = runtime_of(model).score_rows(model, np.array(inputs).T)
+    x, output = np.array(inputs).T, schema.output
+    scores = runtime_of(model).score_rows(model, x)
+    if output.link is not None:
+        return [*map(Prediction, predict_amounts(schema, x, scores[:, 0]).tolist())]
     if rule is None:
         return [
             Prediction(float(value))
@@ -395,13 +404,18 @@ def _cells(
         return [prediction.value, *(_localize_decimal(f"{p:.4g}", decimal) for p in shares)]
     if math.isnan(prediction.value):
         return [""] * (2 + len(classes) if classes else 1)
-    return [
-        _localize_decimal(f"{prediction.value:.{_decimal_places(output)}f}", decimal)
-    ]  # never as 2.453e+05
+    places = _decimal_places(prediction.value, output)
+    return [_localize_decimal(f"{prediction.value:.{places}f}", decimal)]  # never as 2.453e+05
 
 
-def _decimal_places(output: OutputColumn) -> int:
-    """Return how many decimals a regression output needs to show 1/1000 of the label's spread."""
+def _round_number(value: float, output: OutputColumn) -> float:
+    return round(value, _decimal_places(value, output))
+
+
+def _decimal_places(value: float, output: OutputColumn) -> int:
+    """Return a prediction's decimals. Without a link, they show 1/1000 of the label's spread."""
+    if output.link is not None:
+        return count_decimals(value)
     return max(0, _PLACES - math.floor(math.log10(output.scale)))
 
 

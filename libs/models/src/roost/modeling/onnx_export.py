@@ -8,6 +8,7 @@ from roost.chassis.user_errors import UsageError
 from roost.modeling.dense_layers import dense_layers  # noqa: F401 - released
 from roost.modeling.export_options import ExportOptions
 from roost.modeling.inference import require_schema
+from roost.modeling.log_link import add_onnx_amounts
 from roost.modeling.onnx_writer import ElementType, Graph
 from roost.modeling.runtimes.registry import RUNTIMES, runtime_of
 from roost.modeling.table_metadata import read_decision_rule
@@ -31,6 +32,11 @@ def export_model(
         raise UsageError(
             "an ONNX file gives every class's probability and accepts all column names; omit "
             "--positive and --plain-names"
+        )
+    if file_format == "onnx" and options.background is not None:
+        raise UsageError(
+            "an ONNX file has no covers or gains; omit --background, or export boosted trees with "
+            "--format xgboost"
         )
     if exporter := runtime_of(model).exporters.get(file_format):
         return exporter(model, name, options)
@@ -75,7 +81,9 @@ def export_onnx(model: Model, name: str) -> bytes:
     rule = read_decision_rule(model)
     inputs = graph.add_operator("Concat", *encoded, axis=1)
     scores = runtime.add_onnx_scores(graph, inputs, model)
-    _add_outputs(graph, scores, replace(schema, output=runtime.onnx_output(schema.output)), rule)
+    exposures = schema.exposure and columns[schema.inputs.index(schema.exposure)]
+    output = runtime.onnx_output(schema.output)
+    _add_outputs(graph, scores, replace(schema, output=output), rule, exposures)
     metadata = {"schema": schema.to_json()}
     return graph.serialize(name, rule.store_in(metadata) if rule else metadata)
 
@@ -128,7 +136,9 @@ def _apply_threshold(graph: Graph, scores: str, probabilities: str, rule: Decisi
     return graph.add_operator("Add", scores, graph.add_operator("Where", is_below, *shifts))
 
 
-def _add_outputs(graph: Graph, scores: str, schema: Schema, rule: DecisionRule | None) -> None:
+def _add_outputs(
+    graph: Graph, scores: str, schema: Schema, rule: DecisionRule | None, exposures: str | None
+) -> None:
     output = schema.output
     name = f"predicted {output.name}"
     if rule is not None:
@@ -147,6 +157,9 @@ def _add_outputs(graph: Graph, scores: str, schema: Schema, rule: DecisionRule |
         return
     flat = graph.add_operator("Squeeze", scores, graph.constant([1], ElementType.INT64))
     wide = graph.add_operator("Cast", flat, to=ElementType.DOUBLE)
+    if output.link is not None:
+        graph.output(name, add_onnx_amounts(graph, wide, exposures), ElementType.DOUBLE)
+        return
     scaled = graph.add_operator("Mul", wide, graph.constant(output.scale, ElementType.DOUBLE))
     graph.output(
         name,

@@ -1,6 +1,6 @@
 """The tensors of a tree model, and its predictions."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, fields
 from typing import Any, Final, Self, TypeAlias
 
@@ -87,19 +87,24 @@ class TreeModel:
         Args:
             x: One column per input, with numbers or category indexes, and NaN for missing values.
         """
-        x = np.asarray(x, np.float32)
         margins = np.tile(self.base.astype(np.float64), (len(x), 1))
+        for tree, leaf, rows in self.route(x):
+            margins[rows, tree % len(self.base)] += self.nodes[leaf, VALUE]
+        return margins
+
+    def route(self, x: NDArray[Any]) -> Iterator[tuple[int, int, NDArray[np.intp]]]:
+        """Yield a tree, a leaf and the rows of `x` in that leaf. Empty leaves may be omitted."""
+        x = np.asarray(x, np.float32)
         for tree, root in enumerate(self.roots):
             pending = [(int(root), np.arange(len(x)))]
             while pending:
                 index, rows = pending.pop()
                 node = self.nodes[index]
                 if node[COLUMN] == LEAF:
-                    margins[rows, tree % len(self.base)] += node[VALUE]
+                    yield tree, index, rows
                 elif len(rows):
                     left = self._goes_left(node, x[rows, int(node[COLUMN])])
                     pending += [(int(node[LEFT]), rows[left]), (int(node[LEFT]) + 1, rows[~left])]
-        return margins
 
     def left_categories(self, node: Floats) -> Floats:
         """Return the categories that a split sends left; none if it compares numbers."""

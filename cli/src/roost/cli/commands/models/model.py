@@ -3,6 +3,7 @@
 import os
 import sys
 from contextlib import closing, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -83,7 +84,7 @@ from roost.client.trees.initial_model import publish_model_from_devices
 from roost.datasets import ModelInput
 from roost.modeling.architectures import MAX_WIDTH
 from roost.modeling.dense_layers import ScriptModelError
-from roost.modeling.export_options import ExportOptions
+from roost.modeling.export_options import Background, ExportOptions
 from roost.modeling.inference import predict_rows, require_schema, with_decision_rule
 from roost.modeling.onnx_export import export_model
 from roost.modeling.runtimes.registry import RUNTIMES, runtime_of
@@ -418,7 +419,7 @@ def _describe_signature(
     metadata = fetch_header(connection, version, call.timeout_s).metadata
     if "schema" in metadata:
         schema = schema_from_json(metadata["schema"])
-        inputs = [column.name for column in schema.inputs]
+        inputs = [column.name + " (exposure)" * column.is_exposure for column in schema.inputs]
         return {"inputs": inputs, "output": schema.output.name, "classes": schema.output.classes}
     if model_type.takes_samples:
         sample = ModelInput.from_metadata(metadata)
@@ -432,7 +433,9 @@ def _format_serving_device(device: ServingDevice) -> str:
     return f"{device.device} ({(device.fault or running) if device.is_online else 'offline'})"
 
 
-@group.command("export")
+@group.command(
+    "export", cls=SectionedCommand, sections={**site_mapping.SECTION, **TABLE_FORMAT_SECTIONS}
+)
 @model_argument
 @output_option("a file named after the version")
 @click.option(
@@ -453,14 +456,22 @@ def _format_serving_device(device: ServingDevice) -> str:
     is_flag=True,
     help="For XGBoost, replace `[`, `]` and `<` in column names, which its DMatrix rejects.",
 )
-@dir_option
+@click.option(
+    "--background",
+    metavar="FILE",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="For XGBoost, a local table whose rows give the nodes covers and gains, for SHAP values "
+    "and feature importance. The export then reveals its row counts.",
+)
+@site_mapping.options
+@table_format_options
 @with_broker_options
 def export(
     call: CommandContext,
     model: ModelSelection,
     output: Path | None,
     file_format: str | None,
-    folder: Path | None,
+    background: Path | None,
     **options: Any,
 ) -> None:
     """Export a model version for ONNX or XGBoost.
@@ -469,19 +480,30 @@ def export(
     takes one named input per column and does its own scaling. A converted model takes prepared
     samples. Only its script knows the architecture of a script's model, so that model can only be
     saved as parameters, with `-o FILE.safetensors` or `roost model pull`.
+
+    A background is read like a table for `roost model predict`, with the same options.
     """
-    with connect_to_read(call, folder) as connection:
+    chosen = ExportOptions(options.pop("positive"), options.pop("plain_names"), call.out.note)
+    options["no_mapping"] |= background is None
+    site = site_mapping.SiteSelection.pop(call, options)
+    with call.connect_to_read(site.device) as connection:
         version = select_to_read(call, connection, model_index(connection), model)
         try:
             loaded = open_for_inference(connection, version, call.timeout_s)
-            _export(
-                call,
-                version,
-                loaded,
-                output,
-                file_format,
-                ExportOptions(**options, note=call.out.note),
-            )
+            if background is None:
+                _export(call, version, loaded, output, file_format, chosen)
+                return
+            with convert_table_errors(background):
+                table, notes = Background(background, build_parse_options(options)), list[str]()
+                schema, name = require_schema(loaded), model_name(version.topic)
+                if dataset := site.find(background, schema, table.options, name, notes):
+                    mapping = load_site_mapping(connection, dataset, call.timeout_s)
+                    table = replace(table, mapping=mapping)
+                for note in notes:
+                    call.out.note(note)
+                _export(
+                    call, version, loaded, output, file_format, replace(chosen, background=table)
+                )
         except ScriptModelError:
             if file_format or output is None or output.suffix != ".safetensors":
                 raise ScriptModelError.for_model(version.topic + call.target_flags) from None

@@ -35,6 +35,7 @@ class InputGaps:
         self._filled: set[str] = set()
         self._problems = defaultdict[str, list[int]](list)
         self._unreadable = defaultdict[InputColumn, dict[int, str]](dict)
+        self._negative = defaultdict[str, list[int]](list)
         self._warnings: list[str] = []
 
     def ignore(self, column: InputColumn, difference: str) -> None:
@@ -57,6 +58,12 @@ class InputGaps:
         for index, cell in cells.items():
             row = self._rows[column] + index
             self._unreadable[column][row + 1] = cell.strip()[:80]
+            self.failed.add(row)
+
+    def observe_negative(self, column: InputColumn, indexes: Collection[int]) -> None:
+        """Fail the rows with a negative exposure, by their index as in `observe_unreadable`."""
+        for row in (self._rows[column] + index for index in indexes):
+            self._negative[column.name].append(row + 1)
             self.failed.add(row)
 
     def observe(self, column: InputColumn, cells: Sequence[str], is_gap: Sequence[bool]) -> None:
@@ -88,6 +95,8 @@ class InputGaps:
                 "such a cell as missing with "
                 f"--missing {next(iter(cells.values()))!r}"
             )
+        for name, rows in self._negative.items():
+            yield f"{_describe_rows(rows)}, because the exposure {name!r} is negative"
         for problem, rows in list(self._problems.items())[: 2 * _SHOWN]:
             fix = "" if "needs a value" in problem else "; train a new model that has this category"
             yield f"{_describe_rows(rows)}, because {problem}{fix}"

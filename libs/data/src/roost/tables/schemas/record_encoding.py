@@ -60,6 +60,8 @@ def encode_record(
             parsed = _number(feature, value)
             if feature.required and math.isnan(parsed):
                 raise TableError(f"{feature.name} is missing, but the model needs a value")
+            if feature.is_exposure and parsed < 0:
+                raise TableError(f"{feature.name} is the exposure, so it must not be negative")
             scaled = 0.0 if math.isnan(parsed) else (parsed - feature.mean) / feature.scale
             inputs.append(parsed if feature.is_raw else scaled)
     return inputs

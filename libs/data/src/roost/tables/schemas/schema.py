@@ -1,7 +1,7 @@
 """The schema of a tabular model: its input columns and its output column."""
 
 import json
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from typing import Any, Final
 
@@ -9,6 +9,8 @@ from roost.tables.diagnostics import TableError
 
 MIN_CATEGORY_ROWS: Final = 5
 """The name of a category in fewer rows than this stays on its device (``table_schema.h``)."""
+_LINK_VERSION: Final = 2
+_EXPOSURE_FLAGS: Final = {"is_exposure": True, "required": True, "is_optional": False}
 
 
 class SchemaSource(StrEnum):
@@ -40,6 +42,8 @@ class InputColumn:
         yes_no: The two categories that any other words for no and yes stand for, or none.
         takes_zero_one: Whether 0 and 1 in a device's column of numbers stand for `yes_no` too. Any
             other number is then missing.
+        is_exposure: Whether it multiplies the prediction, and so must not be negative. This follows
+            from the output's link, so it is not serialized.
     """
 
     name: str
@@ -53,6 +57,7 @@ class InputColumn:
     is_optional: bool = False
     yes_no: tuple[str, ...] = ()
     takes_zero_one: bool = False
+    is_exposure: bool = False
 
     @property
     def is_unscaled(self) -> bool:
@@ -66,6 +71,20 @@ class InputColumn:
 
 
 @dataclass(frozen=True, slots=True)
+class LogLink:
+    """The output of a model that predicts `exposure * exp(score)` (MODEL-140).
+
+    Attributes:
+        exposure: The name of a numeric column among the schema's inputs; None for an exposure of 1.
+        variance_power: The deviance that scores the model: 1 for Poisson, or between 1 and 2 for
+            Tweedie. None if the prediction is not the label's mean, as for a relative risk.
+    """
+
+    exposure: str | None = None
+    variance_power: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class OutputColumn:
     """The column that a model predicts.
 
@@ -76,6 +95,7 @@ class OutputColumn:
         mean: The offset added to the network's scaled output.
         scale: The factor applied to the network's output before adding the mean.
         yes_no: The two classes that any other words for no and yes stand for, or none.
+        link: The log link that replaces `mean` and `scale`; None for any other model.
     """
 
     name: str
@@ -84,6 +104,7 @@ class OutputColumn:
     mean: float = 0.0
     scale: float = 1.0
     yes_no: tuple[str, ...] = ()
+    link: LogLink | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +124,12 @@ class Schema:
         """The number of network inputs and outputs."""
         return sum(column.width for column in self.inputs), len(self.output.classes) or 1
 
+    @property
+    def exposure(self) -> InputColumn | None:
+        """The column that multiplies the prediction; None if the model has no exposure."""
+        name = self.output.link and self.output.link.exposure
+        return next((column for column in self.inputs if column.name == name), None)
+
     def for_trees(self) -> "Schema":
         """Return the schema with the raw encoding that boosted trees take."""
         return replace(self, inputs=tuple(replace(c, is_raw=True) for c in self.inputs))
@@ -118,6 +145,10 @@ class Schema:
         out = self.output
         output = {"name": out.name, **({"classes": out.classes} if out.classes else _scaled(out))}
         fields = {"v": 1, "inputs": inputs, "output": output}
+        if out.link is not None:  # Releases before the link refuse version 2.
+            link = {key: value for key, value in asdict(out.link).items() if value is not None}
+            unscaled = {key: value for key, value in output.items() if key in ("name", "unit")}
+            fields |= {"v": _LINK_VERSION, "output": unscaled, "log_link": link}
         if self.source is not None:
             fields["source"] = self.source
         if self.is_extended:
@@ -146,8 +177,10 @@ def schema_from_json(text: str) -> Schema:
     """
     try:
         fields = json.loads(text)
-        if fields["v"] != 1:
-            raise TableError(f"the schema has version {fields['v']}; this Roost reads version 1")
+        if fields["v"] not in (1, _LINK_VERSION):
+            raise TableError(f"the schema has version {fields['v']}; upgrade Roost to read it")
+        link = LogLink(**fields["log_link"]) if fields["v"] == _LINK_VERSION else None
+        exposure = link and link.exposure
         yes_no = {name: (no, yes) for name, no, yes in fields.get("yes_no", ())}
         inputs = [
             {
@@ -157,12 +190,16 @@ def schema_from_json(text: str) -> Schema:
                 "yes_no": yes_no.get(column["name"], ()),
                 "takes_zero_one": column["name"] in fields.get("zero_one", ()),
             }
+            | (_EXPOSURE_FLAGS if column["name"] == exposure else {})
             for column in fields["inputs"]
         ]
         output = {**fields["output"], "classes": tuple(fields["output"].get("classes", ()))}
         output["yes_no"] = yes_no.get(output["name"], ())
         source = SchemaSource(fields["source"]) if "source" in fields else None
         columns = tuple(InputColumn(**column) for column in inputs)
-        return Schema(columns, OutputColumn(**output), source, fields.get("extended") is True)
+        if exposure is not None and not any(c.is_exposure and c.kind == "number" for c in columns):
+            raise TableError(f"the exposure {exposure!r} is not one of its numeric columns")
+        label = OutputColumn(**output, link=link)
+        return Schema(columns, label, source, fields.get("extended") is True)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise TableError(f"invalid table schema: {error}") from error

@@ -59,8 +59,10 @@ def encode_table(
     lacking = [c.name for c in schema.inputs if c.name not in names and not c.is_optional]
     if lacking or not any(feature.name in names for feature in schema.inputs):
         wanted = ", ".join(lacking or (feature.name for feature in schema.inputs))
+        lacks_exposure = schema.exposure is not None and schema.exposure.name in lacking
         raise TableError(
             f"{path.name} has no column {wanted}; it has {', '.join(filter(None, names))}"
+            + ". To predict rates, add the exposure column with 1 in every row" * lacks_exposure
         )
     has_stray_cells = gaps is not None and any(q.is_about_cells for q in form.questions)
     if has_stray_cells:
@@ -187,6 +189,8 @@ def _scale_numbers(
     values = make_cell_parser(column, form.decimal, form.dates)(cells)
     if values is None:
         raise TableError(f"{form.source.path.name} changed while it was being read")
+    if wanted.is_exposure:
+        gaps.observe_negative(wanted, [row for row, value in enumerate(values) if value < 0])
     gaps.observe(wanted, cells, [*map(math.isnan, values)])
     if wanted.is_raw:
         return list(values)

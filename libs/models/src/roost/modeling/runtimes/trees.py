@@ -81,4 +81,5 @@ class TreeRuntime(ModelRuntime):
         """Return each column's share of the total gain of the splits, largest first."""
         schema = read_schema(model)
         shares = zip(schema.inputs, read_trees(model, schema).importance.tolist(), strict=True)
-        return {column.name: share for column, share in sorted(shares, key=lambda pair: -pair[1])}
+        ranked = sorted(shares, key=lambda pair: -pair[1])
+        return {column.name: share for column, share in ranked if not column.is_exposure}
