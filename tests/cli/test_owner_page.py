@@ -18,19 +18,20 @@ from zipfile import ZipFile
 
 import httpx
 import pytest
+from roost.chassis.transfer.blobs import file_sha256
 from roost.cli.owner_page import model_files
 from roost.cli.owner_page.access import MAX_BODY_BYTES, Session
 from roost.cli.owner_page.views import create_app
 from roost.client.errors import NoBroker, RoostError
 from roost.client.models import create_model
-from roost.client_wasm import guest_digest
+from roost.client_wasm import guest_digest, released_guests
 from roost.modeling.onnx_export import export_model
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.site.device import device_models, project_decisions, start_advice
 from roost.site.device.local_proplets import find_local_proplets, require_enrolled_device
-from roost.site.device.mount_rules import read_rules
+from roost.site.device.mount_rules import add_grant, read_rules
 from roost.site.state_dir import StateDir
 
 from tests.projects.conftest import device, index  # noqa: F401 - fixtures
@@ -325,6 +326,25 @@ def test_advice_without_training_terms_keeps_the_other_limits(clinic, roost):
     follow_advice(roost, roost("status", "--on", "clinic").out)
     (entry,) = [entry for entry in terms_of(clinic, digest) if entry.topics]
     assert (entry.sum_of, entry.requesters, "fl/#" in entry.topics) == (3, ("ada",), True)
+
+
+def test_an_old_guests_looser_terms_do_not_replace_the_stricter_ones(clinic, roost):
+    """OWNER-016."""
+    loose, strict = map(file_sha256, list(released_guests())[:2])
+    (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
+    add_grant(proplet.rules, "scans", [f"sha256:{loose}"], ["fl/#"], reports=True)
+    add_grant(proplet.rules, "scans", [f"sha256:{strict}"], ["fl/#"], reports=False, sum_of=5)
+    digest = clinic.send(READS_SCANS)
+    roost("program", "approve", digest, "--training-terms")
+    assert 5 in {entry.sum_of for entry in terms_of(clinic, digest)}
+
+
+def test_advice_admits_nobody_by_default_if_the_terms_admit_nobody(clinic, roost):
+    """OWNER-017."""
+    (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
+    add_grant(proplet.rules, "scans", [f"sha256:{'a' * 64}"], [], reports=True, requesters=())
+    clinic.send(READS_SCANS)
+    assert "--requester '<USER>'" in roost("program", "review").err
 
 
 def test_record_names_the_senders_and_describes_the_terms(owner, clinic, roost):

@@ -103,6 +103,18 @@ def test_trust_covers_one_signer_and_the_granted_access(roost: Roost, device: De
     assert (device.state(signed), device.state(withdrawn)) == ("pending", "rejected")
 
 
+def test_terms_for_a_signed_version_do_not_outlast_the_trust(roost: Roost, device: Device) -> None:
+    """OWNER-016."""
+    roost("data", "allow", "--dataset", "scans", "--on", "clinic", "--training")
+    key = trusted_key(roost, device, "--dataset", "scans")
+    signed = device.send({"pyproject.toml": "tool.roost.datasets = ['scans']"}, key)
+    assert "blocked by the terms" in roost("program", "list").out
+    assert roost("program", "approve", signed, "--training-terms").code == 0
+    assert "blocked by the terms" not in roost("program", "list").out
+    roost("program", "distrust", "ada.pub")
+    assert device.state(signed) == "pending"
+
+
 def test_unreviewed_code_needs_a_sandbox_near_guarded_data(
     roost: Roost, device: Device, monkeypatch: pytest.MonkeyPatch
 ) -> None:

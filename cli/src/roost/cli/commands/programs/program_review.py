@@ -268,6 +268,8 @@ def approve(
     devices, same_policy = select_devices(call, proplet, folder), options.pop("same_data_policy")
     versions, ranks = project_approvals.find_reviewed(devices, project), options.pop("ranks")
     takes_training_terms = options.pop("training_terms")
+    wants_only_terms = takes_training_terms and ranks is None and not any(options.values())
+    versions = _grant_terms_to_covered(call, versions) if wants_only_terms else versions
     _require_consent(call, options)
     approvals, prefix = [], _require_wrapper_support(options.pop("wrapper"))
     for version in versions:
@@ -309,6 +311,26 @@ def approve(
     )
     if failures:
         raise RoostError("\n".join(failures))
+
+
+def _grant_terms_to_covered(call: CommandContext, versions: Iterable[Version]) -> list[Version]:
+    """Give the offered terms to the versions that need no approval, and return the others.
+
+    An approval of its own would let a version outlast the owner's trust in its signer.
+    """
+    others = []
+    for version in versions:
+        if not project_terms.is_covered_by_another_decision(version):
+            others.append(version)
+            continue
+        project_terms.accept_offers(version, project_terms.find_offers(version))
+        name = version.device.proplet.name
+        call.out.result(
+            {"digest": f"sha256:{version.digest}", "proplet": name, "state": version.state.value},
+            f"{version} needs no further approval on {name}, so only its terms were updated",
+        )
+        note_data_policy(call, version)
+    return others
 
 
 @click.command(

@@ -23,7 +23,6 @@ from roost.site.device.allowed_programs import (
     require_consent_if_unsandboxed,
 )
 from roost.site.device.decision_history import noting
-from roost.site.device.mount_rules import read_rules
 from roost.site.device.project_approvals import DeviceProjects, Version
 from roost.site.device.project_ranks import choose_runner
 from roost.site.device.project_review import (
@@ -39,6 +38,7 @@ from roost.site.device.project_terms import (
     find_blockers,
     find_budgeted_datasets,
     find_offers,
+    find_restricted_datasets,
 )
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 from roost.site.device.proplet_requests import is_running
@@ -323,10 +323,8 @@ def describe_data_policy(version: Version, option: str, *, in_form: bool = False
         option: The option that selects its device in a command.
         in_form: Whether the notes precede a checkbox for the review's offers.
     """
-    grants = read_rules(version.device.proplet.rules)
-    for dataset in version.record.datasets:
-        own = [grant for grant in grants if grant.mount == dataset]
-        if own and version.record.network:
+    if version.record.network:
+        for dataset in find_restricted_datasets(version):
             yield (
                 f"warning: with network access, this version can send '{dataset}' anywhere, "
                 "whatever limits the data policy sets"

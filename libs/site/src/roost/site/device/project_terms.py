@@ -131,6 +131,11 @@ def find_budgeted_datasets(version: Version) -> list[str]:
     return [dataset for dataset, entries in terms.items() if privacy_budgets_by_mount(entries)]
 
 
+def find_restricted_datasets(version: Version) -> list[str]:
+    """Return the datasets whose terms apply to a version, also under another name."""
+    return list(_read_binding_terms(version))
+
+
 def _copy(version: Version, grants: Sequence[DataAccessGrant]) -> None:
     copy_grants(version.device.proplet.rules, grants, [f"sha256:{version.digest}"])
 
@@ -161,15 +166,22 @@ def _is_blocked(version: Version, entries: Sequence[DataAccessGrant]) -> bool:
 
 
 def _select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
-    """Return all entries of one training guest, preferably the current one, if a project can obey.
+    """Return the current training guest's entries, or else those of all released guests.
 
-    A program enforces its `settings` itself, so a project would have looser terms than the guest.
+    The strictest of the copied entries binds, so an old guest's looser terms open nothing. The
+    result is empty if an entry has `settings`, which a project need not enforce.
     """
-    for guest in (guest_digest(), *map(file_sha256, released_guests())):
-        if own := [entry for entry in entries if guest in entry.images]:
-            is_usable = any(e.topics for e in own) and not any(e.settings_json for e in own)
-            return own if is_usable else []
-    return []
+    own = [entry for entry in entries if guest_digest() in entry.images]
+    if not own:
+        released = set(map(file_sha256, released_guests()))
+        own = [entry for entry in entries if entry.images & released]
+    is_usable = any(e.topics for e in own) and not any(e.settings_json for e in own)
+    return own if is_usable else []
+
+
+def is_covered_by_another_decision(version: Version) -> bool:
+    """Return whether a version runs without its own approval, for example for a trusted signer."""
+    return version.is_approved and version.digest not in version.device.decisions().approved
 
 
 def _choose_fix(
@@ -179,10 +191,15 @@ def _choose_fix(
     image = f"sha256:{version.digest}"
     allow = ("roost", "data", "allow", "--dataset", entries[0].mount, "--image", image)
     if offer is None:
-        return "To let it train on the data", (*allow, "--training", *_list_limit_flags(entries))
+        purpose = "To let it train on the data"
+        if any(entry.settings_json or entry.numbers for entry in entries):
+            purpose += ", without the other programs' limits on columns and results"
+        return purpose, (*allow, "--training", *_list_limit_flags(entries))
     terms = f"the terms of {offer.source}" if offer.source else "the dataset's training terms"
-    flag = "--same-data-policy" if offer.source else "--training-terms"
-    words = ["roost", "program", "approve", version.digest[:SHORT_DIGITS], flag]
+    words = ["roost", "program", "approve", version.digest[:SHORT_DIGITS]]
+    if is_covered_by_another_decision(version):
+        return f"To give it {terms}", (*words, "--training-terms")
+    words.append("--same-data-policy" if offer.source else "--training-terms")
     if approval := version.device.decisions().approval_of(version.digest, version.record):
         words += ["--proxy-password"] if approval.proxy_password else []
         words += ["--public-seeds"] if approval.public_seeds else []
@@ -195,6 +212,7 @@ def _list_limit_flags(entries: Sequence[DataAccessGrant]) -> Iterator[str]:
         yield from ("--sum-of", str(sum_of))
     for partner in sorted({partner for entry in entries for partner in entry.partners}):
         yield from ("--partner", partner)
-    if lists := [set(entry.requesters) for entry in entries if entry.requesters]:
-        for user in sorted(set.intersection(*lists) or set.union(*lists)):
+    if lists := [set(entry.requesters) for entry in entries if entry.requesters is not None]:
+        # Without a user whom all entries admit, the owner must name one.
+        for user in sorted(set.intersection(*lists)) or ["<USER>"]:
             yield from ("--requester", user)
