@@ -71,8 +71,12 @@ def test_leave_succeeds_with_a_revoke_hint_if_the_site_is_unreachable(
     assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 2
 
 
-def test_leave_saves_the_history_of_decisions(board: DeviceFolder) -> None:
+@pytest.mark.parametrize("is_log_unreadable", [False, True])
+def test_leave_saves_the_history_of_decisions(board, monkeypatch, is_log_unreadable) -> None:
     at = ["--dir", str(board.root)]
+    if is_log_unreadable:
+        reader = "roost.site.device.owner_record._read_sent"
+        monkeypatch.setattr(reader, lambda *_: board.root.read_text())
     assert app.main(["stats", "allow", "--dataset", "cohort", "--note", "vote 17", *at]) == 0
     assert app.main(["device", "leave", "--yes", *at]) == 0
     (record,) = board.root.parent.glob("*-history-*.csv")

@@ -70,11 +70,17 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
 
 
 def _export_history(call: CommandContext, folder: Path) -> bytes:
-    """Return a device's record as CSV. It is empty if there is no record, or it is unreadable."""
+    """Return a device's record as CSV. It is empty without a record or a readable history."""
+    from roost.cli.device.record_descriptions import read_described_record  # noqa: PLC0415 - slow
     from roost.site.device import local_proplets, owner_record  # noqa: PLC0415 - slow
 
     try:
-        entries = owner_record.read_record(local_proplets.require_enrolled_device(folder))
+        device = local_proplets.require_enrolled_device(folder)
+        entries = owner_record.read_decisions(device)
+        try:
+            entries = read_described_record(device)
+        except (RoostError, OSError) as error:
+            call.out.note(f"warning: the saved history omits what was sent: {error}")
     except (RoostError, OSError) as error:
         call.out.note(f"warning: the history of your decisions is not saved: {error}")
         return b""

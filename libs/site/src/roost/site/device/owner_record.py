@@ -84,11 +84,11 @@ class RecordEntry:
         return {column: getattr(self, column) for column in COLUMNS}
 
 
-def read_record(proplet: LocalProplet, since: float = 0.0) -> list[RecordEntry]:
-    """Return a proplet's decisions and egress log from a Unix time on, oldest first.
+def read_decisions(proplet: LocalProplet, since: float = 0.0) -> list[RecordEntry]:
+    """Return a proplet's decisions from a Unix time on, oldest first.
 
     Raises:
-        UsageError: If a history or the log is unreadable.
+        UsageError: If a history is unreadable.
     """
     store_returned_datasets(proplet)
     fields = {"at", "kind", "action", "subject", "digest", "note", "details"}
@@ -98,9 +98,19 @@ def read_record(proplet: LocalProplet, since: float = 0.0) -> list[RecordEntry]:
             user=decision.user or (FOUND if decision.file else None),
             **decision.model_dump(include=fields),
         )
-        for decision in (*_read_decisions(proplet), *find_returned_datasets(proplet))
+        for decision in (*_read_histories(proplet), *find_returned_datasets(proplet))
         if decision.at >= since
     ]
+    return sorted(entries, key=lambda entry: entry.at or 0.0)
+
+
+def read_record(proplet: LocalProplet, since: float = 0.0) -> list[RecordEntry]:
+    """Return a proplet's decisions and egress log from a Unix time on, oldest first.
+
+    Raises:
+        UsageError: If a history or the log is unreadable.
+    """
+    entries = read_decisions(proplet, since)
     try:
         entries += _read_sent(proplet, since)
     except OSError as error:
@@ -125,7 +135,7 @@ def _as_text_cell(value: str) -> str:
     return f"'{text}" if text.lstrip().startswith(_FORMULA_STARTS) else text
 
 
-def _read_decisions(proplet: LocalProplet) -> Iterator[Decision]:
+def _read_histories(proplet: LocalProplet) -> Iterator[Decision]:
     projects = DeviceProjects(proplet)
     readers: dict[Path, Callable[[Path], Settings]] = {
         projects.store.decisions_file: lambda _: projects.describe(projects.decisions()),
