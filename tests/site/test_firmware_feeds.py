@@ -525,3 +525,16 @@ def test_topics_that_report_only_with_the_label_are_no_inputs(device):
 
     device.collect("'#' --label sensor/state")
     assert device.receive(publish(feed, range(70))).inputs == {"power"}
+
+
+def test_slow_sensors_beside_the_label_are_inputs(device):
+    """They have reported as often as the label, but at another time."""
+
+    def feed(now):
+        yield "room/co2", now.co2
+        yield from [("room/temperature", 21.5), ("room/humidity", 40.5)] * (now.step == 3)
+        if now.step == 20 or now.step > 45:
+            yield "room/state", "busy" if now.busy else "free"
+
+    device.collect("'#' --label room/state")
+    assert device.receive(publish(feed, range(99))).inputs == {"co2", "temperature", "humidity"}

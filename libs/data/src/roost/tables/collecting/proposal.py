@@ -62,6 +62,7 @@ from roost.wire.topic_syntax import matches
 __all__ = ["Proposal", "ProposalRequest", "propose"]
 
 _MAX_ARRAY: Final = 32
+_ECHO_DELAY_S: Final = 2.0
 _WITH_LABEL: Final = "sent only when the label changes"
 
 
@@ -159,7 +160,7 @@ def _choose_inputs(
     }
     if label:
         del reasons[label]
-        echoes = _find_echoes(topics, reasons, label)
+        echoes = _find_echoes(topics, live, reasons, label)
         if any(
             not why and f.topic != label.topic and f not in echoes for f, why in reasons.items()
         ):
@@ -191,15 +192,24 @@ def _choose_inputs(
 
 
 def _find_echoes(
-    topics: dict[str, Columns], reasons: dict[Field, str], label: Field
+    topics: dict[str, Columns],
+    live: Sequence[ParsedMessage],
+    reasons: dict[Field, str],
+    label: Field,
 ) -> list[Field]:
     """Return the topics that report together with a change-only label, if there are several."""
     parent, count = label.topic.rpartition("/")[0], len(topics[label.topic][label.path])
+    labeled_at = [message.at for message, _ in live if message.topic == label.topic]
+    independent = {
+        message.topic
+        for message, _ in live
+        if all(abs(message.at - at) > _ECHO_DELAY_S for at in labeled_at)
+    }
     siblings = [
         field
         for field, reason in reasons.items()
         if not (reason or field.path) and field.topic.rpartition("/")[0] == parent
-        if len(topics[field.topic][field.path]) == count
+        if len(topics[field.topic][field.path]) == count and field.topic not in independent
     ]
     is_burst = len(siblings) > 1 and (count == 1 or _reports_only_changes(topics, label))
     return siblings if is_burst else []
