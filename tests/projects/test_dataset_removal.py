@@ -194,7 +194,8 @@ def test_roles_of_other_kinds_of_import_stay(roost, device, kind):
     """OWNER-020."""
     rows = "".join(f"{n * 5 % 13},{n * 7 % 11},{n % 7},{n % 2}\n" for n in range(60))
     fields = [{"name": name, "type": "number"} for name in ("salary", "age", "weight", "ill")]
-    files = {"t.csv": f"salary,age,kg,ill\n{rows}", "d.json": json.dumps({"fields": fields})}
+    salary = "salary" if kind == "series" else "Salary"
+    files = {"t.csv": f"{salary},age,kg,ill\n{rows}", "d.json": json.dumps({"fields": fields})}
     folder, data = write_files(device.root / "in", files), device.root / "device/data"
     load = ("data", "import", folder / "t.csv", "--dataset", "cohort", "--on", "clinic")
     options, roles = ("--window", 4, "--time-column", "none"), ("--leave-out", "salary")
@@ -208,11 +209,11 @@ def test_roles_of_other_kinds_of_import_stay(roost, device, kind):
     second = roost(*load, *(() if "none" in kind else options))
     assert second.code == 0, second.err
     stored = b"".join(file.read_bytes() for file in (data / "cohort").iterdir())
-    assert (b'"age"' in stored, b"salary" in stored) == (True, False)
+    assert (b'"age"' in stored, b"salary" in stored.lower()) == (True, False)
     analyzed = json.loads((data / "cohort.mapping.json").read_text())["options"].get(
         "analysis_only"
     )
-    assert analyzed == {"series": None, "dictionary": ["weight"]}.get(kind, ["kg"])
+    assert analyzed == {"series": None, "dictionary": ["weight"]}.get(kind, ["kg", "weight"])
 
 
 def test_removal_ends_the_collectors_session(roost, device, broker):

@@ -153,7 +153,9 @@ class TableMapper:
         if name in self.mapping.left_out or {name, source} & self._options.leave_out:
             if is_needed:
                 raise TableError(f"cannot leave out {name!r}: the study requires it")
-            self.mapping.left_out = sorted({name, *self.mapping.left_out})
+            # The heading keeps the column out of an import without the dictionary too.
+            heading = name if source is None or source in self._sources else source
+            self.mapping.left_out = sorted({name, heading, *self.mapping.left_out})
         elif source is None and not is_needed and self._is_not_exported(name, unused):
             self._absent.append(name)
         elif source is None:

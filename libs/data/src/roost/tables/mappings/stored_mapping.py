@@ -125,7 +125,9 @@ class TableMapping:
         if not self.reference:
             return self
         sources = {name: rules.source for name, rules in self.columns.items()}
-        analyzed = [sources.get(name, name) for name in self.options.get("analysis_only") or ()]
+        names = self.options.get("analysis_only") or ()
+        # A later file may use either the dictionary's name or the earlier file's heading.
+        analyzed = sorted({*names, *(sources.get(name, name) for name in names)})
         roles = {"analysis_only": analyzed, "leave_out": self.left_out}
         return TableMapping(id=sources.get(self.id, ""), options=roles)
 
