@@ -52,17 +52,19 @@ class CommandContext(SiteContext):
             yield connection
 
     def connect_to_read(
-        self, device: LocalProplet | None = None
+        self, device: LocalProplet | None = None, *, is_quiet: bool = False
     ) -> AbstractContextManager[BrokerConnection]:
         """Connect to read models, as an enrolled device if nothing else is configured.
 
         Args:
             device: The device that the command line selects; None for the one enrolled by default.
+            is_quiet: Whether to omit the note that a local site replaces the device's login.
         """
         from roost.site.device.device_login import find_device_login  # noqa: PLC0415 - slow to import
 
         if (login := find_device_login(self.state, self.broker, device)) is None:
-            if device and device.settings and not (self.broker or "ROOST_BROKER" in os.environ):
+            has_broker = self.broker or "ROOST_BROKER" in os.environ
+            if device and device.settings and not (has_broker or is_quiet):
                 self.out.note(f"using the site in {self.state.root}, not {device.name}'s login")
             return self.connect()
         from roost.site.device.device_connection import connect_as_device  # noqa: PLC0415 - as above

@@ -116,7 +116,7 @@ def load_dictionary(
     with convert_table_errors(Path(reference)):
         if not REFERENCE.fullmatch(reference):
             return read_dictionary(Path(reference), call.out.note)
-        with call.connect_to_read(device) as connection:
+        with call.connect_to_read(device, is_quiet=True) as connection:
             return fetch_dictionary(connection, reference, call.timeout_s)
 
 
