@@ -159,8 +159,10 @@ def test_adapter_added_by_transformers_loads_in_peft_after_training(
         {"load_in_8bit": True},
     ],
 )
-def test_qlora_exchanges_only_the_adapter(bench: Workbench, quantization: dict[str, Any]) -> None:
+def test_qlora_exchanges_only_the_adapter(bench: Workbench, quantization, monkeypatch) -> None:
     """The scales of quantized weights stay on the device."""
+    # With AVX-512 BF16, bitsandbytes repacks the frozen weights for inference, which rounds them.
+    monkeypatch.setattr("bitsandbytes.nn.modules.has_avx512bf16", lambda: False)
     config = bench.transformers.BitsAndBytesConfig(**quantization)
     bench.loading = {"quantization_config": config, "device_map": "cpu"}
     module = bench.adapted("LORA", QUERY)

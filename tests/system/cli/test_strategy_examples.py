@@ -1,6 +1,7 @@
 """The examples of custom strategies equal independent loops, on real proplets and simulated."""
 
 import json
+import os
 import re
 import runpy
 import shutil
@@ -21,6 +22,8 @@ from tests.support.waiting import DEADLINE_S
 pytestmark = pytest.mark.system
 EXAMPLE = Path(__file__).parents[3] / "examples/strategies"
 COMMANDS = re.findall(r"^roost (try .*)$", (EXAMPLE / "README.md").read_text("utf-8"), re.MULTILINE)
+#: A simulation inherits this machine's choice of BLAS kernel, so the sandbox needs it too.
+BLAS = [f"--env={name}={value}" for name, value in os.environ.items() if "OPENBLAS" in name]
 PROBLEM = runpy.run_path(str(EXAMPLE / "problem.py"))
 DATA = [
     person_partition((PROBLEM["X"], PROBLEM["Y"]), PROBLEM["OWNER"], number, 4, {})
@@ -89,7 +92,7 @@ def train(roost, site, tmp_path):
 
     def run(name, script, *options):
         command = [sys.executable, "-m", "roost.train", script]
-        assert roost("program", "allow", name, "--stay", *site, "--", *command).code == 0
+        assert roost("program", "allow", name, "--stay", *BLAS, *site, "--", *command).code == 0
         request = ["--program", name, "--hyperparams", '{"seed": 1}', *options]
         result = roost("experiment", "start", *request, "--json", *site)
         assert result.code == 0, result
