@@ -50,7 +50,7 @@ def decide_night(site, new, old, metric="loss"):
 
 
 @pytest.mark.parametrize(
-    ("metric", "scores"), [("loss", (0.5, 0.53, 0.56)), ("accuracy", (0.8, 0.74, 0.68))]
+    ("metric", "scores"), [("loss", (0.5, 0.53, 0.56)), ("accuracy", (0.8, 0.77, 0.74))]
 )
 def test_a_schedule_tolerates_small_shortfalls_until_they_add_up(metric, scores):
     """EXP-100. Regression: a stale version outlasted a week of candidates by tiny margins."""
@@ -63,6 +63,16 @@ def test_a_schedule_tolerates_small_shortfalls_until_they_add_up(metric, scores)
     assert decide_night(site, good, fair, metric) == "promoted"
     assert decide_night(site, fair, good, metric) == "promoted"
     assert site.served == [0, 1, 2, 5, 6]
+
+
+def test_a_schedule_tolerates_no_fall_to_the_majority_class():
+    """EXP-100."""
+    site = start_schedule()
+    site.pass_check()
+    site.step()
+    for accuracy in (0.95, 0.97):
+        site.step(**{name: {"accuracy": accuracy, "baseline_accuracy": 0.95} for name in "ab"})
+    assert site.decision.outcome == "rejected"
 
 
 @pytest.mark.parametrize(

@@ -54,6 +54,8 @@ from roost.wire.requester import attributed_topic, sender_properties
 MAX_ROUNDS: Final = 6
 """The most evaluation rounds in one comparison, while the data keeps changing between them."""
 RESPONSE_TIMEOUT_S: Final = 600.0
+_ACCURACY_TOLERANCE: Final = 0.05
+"""The largest tolerated shortfall in accuracy, because few rows have a wide noise margin."""
 _LOSS_TOLERANCE: Final = 0.1
 """The largest shortfall in a schedule's loss, as a share of the incumbent's loss."""
 _SINGLE_CLASS: Final = (
@@ -262,8 +264,11 @@ def _is_tolerated(experiment: Experiment, evidence: PromotionEvidence) -> bool:
     shortfall, old = _sum_shortfall(experiment, evidence), evidence.incumbent
     if shortfall is None or old is None:
         return False
-    is_loss = metric_of(evidence.objective) == "loss"
-    return shortfall <= (_LOSS_TOLERANCE * old.value if is_loss else evidence.noise_margin)
+    if metric_of(evidence.objective) == "loss":
+        return shortfall <= _LOSS_TOLERANCE * old.value
+    new = evidence.candidate
+    beats_majority_class = new.value > (new.baseline_accuracy or 0.0)
+    return beats_majority_class and shortfall <= min(evidence.noise_margin, _ACCURACY_TOLERANCE)
 
 
 def _build_evidence(experiment: Experiment, comparison: Comparison) -> PromotionEvidence:

@@ -929,7 +929,8 @@ class ExperimentStart(Message, RoundPolicy):
     promote: bool | None = Field(
         default=None,
         description="put the final version in production, or with cron each new one, if it scores "
-        "no worse than the version in production on the same devices and data",
+        "no worse than the version in production on the same devices and data (see EXP-100 for "
+        "the tolerance of a schedule)",
     )
     refit: tuple[Annotated[RefitPart, Field(strict=False)], ...] | None = Field(
         default=None,
