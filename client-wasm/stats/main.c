@@ -23,6 +23,7 @@ static const struct {
     [FOLLOW_UP] = {follow_up_size, run_follow_up},
     [LOGRANK] = {logrank_size, run_logrank},
     [SUMMARY] = {discover_size, run_summary},
+    [CONCORDANCE] = {concordance_size, run_concordance},
 };
 
 int main(void) {

@@ -9,6 +9,7 @@
 #include "design.h"
 #include "hash.h"
 #include "operations.h"
+#include "survival_rows.h"
 
 enum { MAX_TIMES = 50000, BUCKETS = 1 << 16 };
 
@@ -56,28 +57,9 @@ typedef struct {
     size_t point_count;
 } cox_model;
 
-/* Entry and exit times are compared, although they may be stored with different precisions. */
-static double written_time(const term *t, size_t row) {
-    return as_written(t->factors[0].condition.field->column, t->products[row]) + 0.0;
-}
-
-static bool is_valid_row(const query *q, size_t row) {
-    return has_valid_event(q, row) && prior_weight(q, row) > 0 &&
-           (q->entry == NULL || written_time(q->entry, row) < written_time(q->time, row));
-}
-
 static double time_weight(const query *q, const time_point *t) {
     double time = t->time * (q->time_step > 0 ? q->time_step : 1) / q->time_scale;
     return q->time_power == 0 ? 1 : q->time_power == 1 ? time : time * time;
-}
-
-static double row_time(const query *q, size_t row) {
-    if (q->entry != NULL) return written_time(q->time, row);
-    double time = q->time->products[row];
-    if (q->time_step == 0) return time + 0.0; /* -0 must hash like 0 */
-    double steps = ceil(time / q->time_step);
-    const table_column *source = q->time->factors[0].condition.field->column;
-    return (as_stored(source, (steps - 1) * q->time_step) >= time ? steps - 1 : steps) + 0.0;
 }
 
 static time_point *find_point(cox_model *c, size_t row, double time) {
@@ -228,12 +210,7 @@ static void run_pass(cox_model *c, void (*visit)(cox_model *c, size_t row)) {
     scan *s = c->design->scan;
     rewind_scan(s);
     while (next_block(s)) {
-        evaluate_axes(s->query->strata.items, s->query->strata.count, s->table, c->row_strata);
-        FOR_EACH_ROW(row, s) {
-            if (c->row_strata[row] == NO_CELL) s->groups[row] = NO_CELL;
-            else c->row_strata[row] += s->groups[row] * c->strata_per_group;
-        }
-        evaluate_terms(s, c->design->terms, c->design->term_count, true, is_valid_row);
+        evaluate_survival_rows(s, c->design->terms, c->design->term_count, c->row_strata);
         FOR_EACH_ROW(row, s) visit(c, row);
     }
 }

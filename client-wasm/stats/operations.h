@@ -33,6 +33,9 @@ void run_glm(scan *s, result *out);
 double cox_size(const query *q);
 void run_cox(scan *s, result *out);
 
+double concordance_size(const query *q);
+void run_concordance(scan *s, result *out);
+
 double scores_size(const query *q);
 void run_scores(scan *s, result *out);
 

@@ -232,9 +232,11 @@ void check_query(const policy *p, const query *q) {
     case LOGRANK:
     case SURVIVAL: require_any(p, MAY_KM, "a survival table"); break;
     case GLM: require_any(p, MAY_GLM, "a regression"); break;
+    case CONCORDANCE:
     case COX: require_any(p, MAY_COX, "a Cox model"); break;
     case SCORES: require_any(p, MAY_ROC, "a model's scores"); break;
     }
+    if (splits_people(q)) require_any(p, MAY_COX, "the sums of a holdout");
     check_axes(p, &q->by);
     require_any(p, ANY_ANALYSIS, "a count");
 }

@@ -33,14 +33,15 @@ static const char *const keys[] = {
 
 static const char *const operations[] = {"discover", "moments", "counts", "products", "survival",
                                          "glm",      "cox",     "scores", "follow_up", "logrank",
-                                         "summary",  NULL};
+                                         "summary",  "concordance", NULL};
 
 static const struct {
     uint64_t required, optional;
 } operation_keys[] = {
     [DISCOVER] = {BIT(CELLS), BIT(COLUMNS) | BIT(LEVELS)},
     [MOMENTS] = {BIT(TERMS),
-                 BIT(BY) | BIT(PRIVACY) | BIT(COMPLETE) | BIT(COMPARE) | BIT(DOMINANCE)},
+                 BIT(BY) | BIT(PRIVACY) | BIT(COMPLETE) | BIT(COMPARE) | BIT(DOMINANCE) |
+                     BIT(HOLDOUT)},
     [COUNTS] = {BIT(GRIDS), BIT(BY) | BIT(PRIVACY) | BIT(COMPARE)},
     [PRODUCTS] = {BIT(TERMS), BIT(BY)},
     [SURVIVAL] = {BIT(TIME) | BIT(EVENT), BIT(BY) | BIT(CURVES)},
@@ -49,11 +50,13 @@ static const struct {
                  BIT(SANDWICH) | BIT(OWN_INTERCEPT)},
     [COX] = {BIT(TIME) | BIT(EVENT) | BIT(TERMS),
              BIT(BY) | BIT(COEFFICIENTS) | BIT(TIME_STEP) | BIT(WEIGHTS) | BIT(SANDWICH) |
-                 BIT(ENTRY) | BIT(STRATA) | BIT(TIME_POWER) | BIT(TIME_SCALE)},
+                 BIT(ENTRY) | BIT(STRATA) | BIT(TIME_POWER) | BIT(TIME_SCALE) | BIT(HOLDOUT)},
     [SCORES] = {BIT(BINS), BIT(BY) | BIT(POSITIVE) | BIT(ROWS) | BIT(HOLDOUT)},
     [FOLLOW_UP] = {BIT(TIME) | BIT(EVENT), BIT(BY) | BIT(COMBINE)},
     [LOGRANK] = {BIT(TIME) | BIT(EVENT) | BIT(CURVES), BIT(UNTIL)},
     [SUMMARY] = {BIT(CELLS), 0},
+    [CONCORDANCE] = {BIT(TIME) | BIT(EVENT) | BIT(TERMS) | BIT(COEFFICIENTS) | BIT(HOLDOUT),
+                     BIT(BY) | BIT(TIME_STEP) | BIT(ENTRY) | BIT(STRATA)},
 };
 
 /* Parsing */
@@ -269,6 +272,10 @@ static void validate_derived(const query *q, uint64_t seen) {
     }
 }
 
+static bool has_coefficients(const query *q) {
+    return q->op == GLM || q->op == COX || q->op == CONCORDANCE;
+}
+
 static void validate(const query *q, uint64_t seen) {
     require(q->name_cells % 4 == 0, "cells must be a multiple of 4");
     require(q->term_count > 0 || !(seen & BIT(TERMS)), "terms cannot be empty");
@@ -278,7 +285,7 @@ static void validate(const query *q, uint64_t seen) {
     require((q->op != SURVIVAL && q->op != FOLLOW_UP) || q->time_bins.bins > 0,
             "time must be an axis with bins");
     require(q->curves.items[0].bins == 0, "curves must be an axis with levels");
-    require((q->op != COX && q->op != LOGRANK) || q->time != NULL,
+    require((q->op != COX && q->op != CONCORDANCE && q->op != LOGRANK) || q->time != NULL,
             "time must be the name of a column");
     for (size_t i = 0; i < q->grid_count; i++) {
         require(!(q->is_private && q->grids[i]->is_fine), "a fine grid cannot have \"privacy\"");
@@ -289,7 +296,9 @@ static void validate(const query *q, uint64_t seen) {
     if (seen & BIT(COMPARE)) validate_comparison(q, seen);
     require(!(seen & BIT(DOMINANCE)) || !(seen & (BIT(PRIVACY) | BIT(COMPARE))),
             "dominance cannot be combined with privacy or compare");
-    if ((q->op == GLM || q->op == COX) && q->term_count > MAX_MODEL_TERMS) {
+    require(!(seen & BIT(HOLDOUT)) || !(seen & (BIT(PRIVACY) | BIT(COMPARE) | BIT(DOMINANCE))),
+            "holdout cannot be combined with privacy, compare or dominance");
+    if (has_coefficients(q) && q->term_count > MAX_MODEL_TERMS) {
         fail(EXIT_BAD_INPUT, "query: a model can have %d terms, got %zu", MAX_MODEL_TERMS,
              q->term_count);
     }
@@ -332,7 +341,7 @@ query *read_query(const char *path, const char *proplet_id) {
         require(q->device < q->devices.count, "devices must include PROPLET_ID");
     }
     q->group_count = (size_t)count_cells(&q->by);
-    if (q->op == GLM || q->op == COX) {
+    if (has_coefficients(q)) {
         q->coefficients = allocate(q->group_count * q->term_count, sizeof(double), "coefficients");
     }
     if (o.seen & BIT(COEFFICIENTS)) read_coefficients(&deferred, q);

@@ -8,6 +8,7 @@ enum { MAX_TERMS = 256, MAX_GRIDS = 256 };
 
 enum operation {
     DISCOVER, MOMENTS, COUNTS, PRODUCTS, SURVIVAL, GLM, COX, SCORES, FOLLOW_UP, LOGRANK, SUMMARY,
+    CONCORDANCE,
 };
 
 enum family { GAUSSIAN, BINOMIAL, POISSON };
@@ -75,6 +76,9 @@ const char *read_mount(json *j);
 
 /* Reads and validates the query in a file, without touching the table. */
 query *read_query(const char *path, const char *proplet_id);
+
+/* Returns whether the scan applies a Cox model's holdout. `scores` selects its own rows. */
+static inline bool splits_people(const query *q) { return q->has_holdout && q->op != SCORES; }
 
 /* Returns how often the result repeats the vector: once for each of `devices`. */
 size_t count_copies(const query *q);

@@ -3,16 +3,26 @@
 #include <math.h>
 #include <string.h>
 
+/* The number of people is not known in advance, so the choice continues as if it were unlimited. */
+static void start_split(scan *s) {
+    const query *q = s->query;
+    if (!splits_people(q)) return;
+    s->holdout = start_holdout((tally){.people = UINT32_MAX}, true, q->holdout, 0);
+    s->holdout_sides[0] = s->holdout_sides[1] = (tally){0};
+}
+
 scan *open_scan(const query *q, const policy *p, table *data) {
     scan *s = allocate(1, sizeof *s, "the scan");
     s->query = q, s->policy = p, s->table = data;
     s->group_sizes = allocate(q->group_count, sizeof *s->group_sizes, "the groups");
     s->derived = allocate(q->group_count * q->derived->count, sizeof *s->derived, "the groups");
+    start_split(s);
     return s;
 }
 
 void rewind_scan(scan *s) {
     rewind_table(s->table);
+    start_split(s);
     s->subset = s->outside = s->undefined = (tally){0};
     memset(s->group_sizes, 0, s->query->group_count * sizeof *s->group_sizes);
     memset(s->derived, 0, s->query->group_count * s->query->derived->count * sizeof *s->derived);
@@ -40,6 +50,8 @@ static void check_thresholds(const scan *s) {
     }
     check_subset(p, s->subset, "the filter's subset", "");
     check_subset(p, s->outside, "the rows that the filter excludes", "");
+    check_subset(p, s->holdout_sides[0], "the rows that are not held out", "");
+    check_subset(p, s->holdout_sides[1], "the holdout", "");
     for (size_t g = 0; g < s->query->group_count; g++) {
         check_subset(p, s->group_sizes[g], "a group", "");
     }
@@ -75,6 +87,7 @@ bool next_block(scan *s) {
     evaluate_axes(q->by.items, q->by.count, s->table, s->groups);
     for (size_t row = 0; row < s->table->rows; row++) {
         uint32_t person = s->table->people[row];
+        bool is_in_holdout = splits_people(q) && is_held_out(&s->holdout, person);
         if (!is_selected[row]) {
             count_row(&s->outside, person);
             s->groups[row] = NO_CELL;
@@ -82,6 +95,10 @@ bool next_block(scan *s) {
         }
         s->rows_of_person = s->subset.last_person == person ? s->rows_of_person + 1 : 1;
         count_row(&s->subset, person);
+        if (splits_people(q)) {
+            count_row(&s->holdout_sides[is_in_holdout], person);
+            if (is_in_holdout != (q->op == CONCORDANCE)) s->groups[row] = NO_CELL;
+        }
         if (q->is_private && s->rows_of_person > q->max_rows) s->groups[row] = NO_CELL;
         if (s->groups[row] != NO_CELL) count_row(&s->group_sizes[s->groups[row]], person);
     }

@@ -2,7 +2,7 @@
 #ifndef ROOST_STATS_SCAN_H
 #define ROOST_STATS_SCAN_H
 
-#include "disclosure.h"
+#include "held_out.h"
 
 typedef struct {
     const query *query;
@@ -10,6 +10,8 @@ typedef struct {
     table *table;
     int32_t groups[BLOCK_ROWS]; /* each row's group in the current block, or NO_CELL to skip it */
     tally subset, outside, undefined;
+    holdout_selector holdout;
+    tally holdout_sides[2]; /* the subset's fitted and held-out people */
     tally *group_sizes;
     derived_cells *derived; /* (groups, derived columns) */
     uint32_t rows_of_person; /* the current person's rows in the subset so far */

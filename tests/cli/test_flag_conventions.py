@@ -133,7 +133,7 @@ OTHER_MEANINGS = {
     "--node": {"broker cluster"},  # a broker node's address
     "--off": {"broker cluster"},  # leave the cluster
     "--once": {"data dictionary publish"},  # columns that are recorded once
-    "--publish": {"stats glm"},  # the name of a new model
+    "--publish": {"stats glm", "stats cox"},  # the name of a new model
     "--read": {"program allow"},  # a path
     "--resume": {"data budget"},  # accept a restored ledger
     "--tasks": {"data budget"},  # list the charged tasks

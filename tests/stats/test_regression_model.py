@@ -97,6 +97,52 @@ def test_a_weighted_linear_fit_with_an_offset(fleet, table, tmp_path):
     np.testing.assert_allclose([p.value for p in predictions], expected, atol=1e-3)
 
 
+@pytest.mark.parametrize(
+    ("terms", "offset", "values"),
+    [
+        ("age + ward", "", "0 * years"),
+        ("age + ward", " + offset(log(years))", "log(years)"),
+        ("smoker + years", " + offset(log(years))", "log(years)"),
+        ("age", " + offset(years)", "years"),
+    ],
+)
+def test_a_poisson_model_predicts_the_fitted_counts(fleet, table, tmp_path, terms, offset, values):
+    """STAT-086."""
+    model = publish(fleet, f"visits ~ {terms}{offset}", "poisson")
+    fit = reference(table, f"visits ~ {terms}", "poisson", offset=table.eval(values))
+    table.to_csv(tmp_path / "new.csv", index=False)
+    predictions = predict(model, tmp_path / "new.csv", ReadOptions())
+    np.testing.assert_allclose([p.value for p in predictions], fit.fittedvalues, rtol=1e-4)
+    (served,) = serve(model, [table.loc[0, ["age", "ward", "smoker", "years"]].to_dict()])
+    assert served["predicted visits"] == pytest.approx(fit.fittedvalues[0], rel=1e-4)
+
+
+def test_a_cox_model_predicts_hazard_ratios_without_the_outcome(fleet, table, tmp_path):
+    """STAT-086: the reference has the rounded mean age and the first ward."""
+    formula = "Surv(days, died) ~ age + I(age / 12) + ward + strata(sex)"
+    result = fleet.cox(DATA, formula, drop_aliased=True, publish="risk")
+    age, north, west = (row["coef"] for row in result.rows())
+    table[["age", "ward"]].to_csv(tmp_path / "new.csv", index=False)
+    predictions = predict(fleet.model, tmp_path / "new.csv", ReadOptions())
+    wards = table.ward.map({"east": 0, "north": north, "west": west})
+    expected = np.exp(age * (table.age - 60) + wards)
+    np.testing.assert_allclose([p.value for p in predictions], expected, rtol=1e-4)
+    (served,) = serve(fleet.model, [{"age": 60, "ward": "east"}])
+    assert served["predicted relative risk of died"] == pytest.approx(1)
+    assert "not a probability" in " ".join(result.notes)
+    with pytest.raises(UsageError, match="several fits"):
+        fleet.cox(DATA, "Surv(days, died) ~ age", by="sex", publish="risk")
+
+
+def test_a_penalized_model_predicts_with_the_printed_coefficients(fleet):
+    result = fleet.glm(
+        DATA, "visits ~ age + I(2 * age)", family="poisson", ridge=50, publish="risk"
+    )
+    intercept, single, double = (row["coef"] for row in result.rows())
+    expected = np.exp(intercept + 50 * single + 100 * double)
+    assert predict_one(fleet.model, {"age": 50}).value == pytest.approx(expected, rel=1e-4)
+
+
 def test_incomplete_rows_get_no_prediction(fleet, table, tmp_path):
     model, out, notes = publish(fleet, RISK), io.BytesIO(), []
     (risk,) = reference(table, RISK).predict(pd.DataFrame([ROW]))
@@ -190,7 +236,9 @@ def test_the_model_reads_the_codes_of_the_dictionary(fleet, table, tmp_path, mon
         ("log(days) ~ age", {"family": "gaussian"}, "the response"),
         ("I(days / 7) ~ age", {"family": "gaussian"}, "the response"),
         ("cbind(visits, days) ~ age", {}, "one row per trial"),
-        ("visits ~ age", {"family": "poisson"}, "no log link"),
+        ("visits ~ age + offset(log2(years))", {"family": "poisson"}, "is computed"),
+        ("visits ~ age + offset(log(years + 1))", {"family": "poisson"}, "is computed"),
+        ("visits ~ age + offset(2 * log(years))", {"family": "poisson"}, "is computed"),
         ("died ~ age", {"by": "sex"}, "several fits"),
         ("died ~ age", {"adjust_for_site": True}, "never leaves its device"),
     ],

@@ -31,6 +31,7 @@ AGE_IF_DEFINED = {"factors": [{"column": "age", "shift": 96, "transform": "sqrt"
 DIED = {"column": "died"}
 GLM = {"op": "glm", "family": "binomial", "response": DIED, "terms": [INTERCEPT, AGE]}
 COX = {"op": "cox", "time": "days", "event": DIED, "terms": [AGE]}
+CONCORDANCE = {**COX, "op": "concordance", "coefficients": [[1]], "holdout": 0.2}
 SURVIVAL = {"op": "survival", "time": AGES, "event": DIED}
 WARD = {"column": "ward", "levels": ["large", "small"]}
 FOLLOW_UP = {**SURVIVAL, "op": "follow_up", "combine": []}
@@ -71,6 +72,8 @@ def refusal(folder, query, *settings):
         ({"op": "discover", "cells": 4}, " ".join(ANALYSES)),
         (moments("age"), "describe quantiles histogram corr glm km cox"),
         (moments("age", "days"), "describe quantiles corr glm cox"),
+        (moments("age", holdout=0.2), "cox"),
+        (CONCORDANCE, "cox"),
         ({"op": "moments", "terms": [indicator("age", ">", 50)]}, "glm cox"),
         (counts(SEX), "describe histogram crosstab glm cox"),
         (counts(AGES), "histogram"),
@@ -325,3 +328,22 @@ def test_noisy_query_bypasses_thresholds_only_under_a_privacy_budget(clinic):
     assert run_query(clinic, query, {**env, "ROOST_COST": "tell"}).code == 0
     env = {**policy_env({"columns": ["age"]}), "ROOST_COST": "ask"}
     assert run_query(clinic, query, env).code == REFUSED
+
+
+@pytest.mark.parametrize(
+    ("changes", "settings", "reason"),
+    [
+        ({}, {"min_cell": 5}, None),
+        ({"holdout": 0.04}, {"min_subset": 5}, "are in the holdout"),
+        ({"op": "cox", "holdout": 0.04}, {"min_subset": 5}, "are in the holdout"),
+        ({"terms": [{"column": "sparse"}], "holdout": 0.5}, {"min_subset": 5}, "complete rows"),
+        ({"terms": [indicator("age", "<", 10)]}, {"min_subset": 5}, "whose risk is not tied"),
+        ({"event": indicator("age", "<", 10)}, {"min_cell": 5}, "the held-out events"),
+        ({"event": indicator("age", ">=", 10)}, {"min_cell": 5}, "the held-out censored rows"),
+        ({"strata": [WARD], "holdout": 0.5}, {"min_subset": 5}, "rows of a stratum"),
+    ],
+)
+def test_the_thresholds_apply_to_a_holdout_and_its_pairs(clinic, changes, settings, reason):
+    """STAT-084, STAT-085."""
+    message = refusal(clinic, CONCORDANCE | changes, settings)
+    assert message is None if reason is None else reason in message

@@ -103,6 +103,15 @@ SEEDS = [
     {**GLM, "family": "poisson", "by": [SEX]},
     {"op": "cox", "time": "days", "event": DIED, "terms": [TERM], "coefficients": [[1]]},
     {"op": "cox", "time": "days", "event": DIED, "terms": [AGE], "time_step": 7, "by": [SEX]},
+    {
+        "op": "concordance",
+        "time": "days",
+        "event": DIED,
+        "terms": [TERM],
+        "coefficients": [[1]],
+        "holdout": 0.5,
+        "strata": [SEX],
+    },
     {"op": "scores", "bins": 10, "holdout": 0.5, "by": [SEX]},
     {"op": "scores", "bins": 10, "rows": "held_out_private", "positive": "0"},
 ]

@@ -19,13 +19,17 @@ GUIDE, _ = read_page("docs/guides/statistics/regression.md")
 def test_the_commands_match_statsmodels_under_named_partners(tmp_path):
     with running_study(tmp_path, SHELL) as study:
         study.wait_for_presences(b'"sums"')
-        study.run(SHELL["allow"].replace("glm,km", "glm,roc"))
+        study.run(SHELL["allow"].replace("glm,km", "glm,cox,roc"))
         study.wait_for_presences(b'"partners"')
         adjusted = json.loads(study.run(f"{GUIDE['adjust'].strip()} --json"))["tables"]
+        penalized = json.loads(study.run(f"{GUIDE['ridge'].strip()} --json"))
+        validated = json.loads(study.run(f"{GUIDE['validate'].strip()} --json"))["tables"]
         printed = study.run(f"{GUIDE['publish'].strip()} --json")
         with pytest.raises(UsageError, match="'mortality' already exists"):
             study.roost.stats.glm(DATA, "days ~ age", publish="mortality")
     print(printed)
+    assert penalized["details"]["ridge"] == "auto"
+    assert 0.6 < validated["validation"][0]["concordance"] < 0.8
     tables = (pd.read_csv(tmp_path / f"{name}.csv").assign(site=name) for name in CLINICS)
     pooled = pd.concat(tables, ignore_index=True)
     pooled["died"] = (pooled.died == "yes") * 1

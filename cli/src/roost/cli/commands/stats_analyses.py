@@ -334,6 +334,17 @@ def km(stats: Stats, **options: Any) -> Result:
 @_REGULARIZATION
 @_VARIANCE
 @click.option("--test-hazards", is_flag=True, help="Test the proportional hazards assumption.")
+@click.option(
+    "--holdout",
+    type=float,
+    metavar="FRACTION",
+    help="Fraction of each device's people to leave out of the fit, for measuring its concordance.",
+)
+@click.option(
+    "--publish",
+    metavar="NAME",
+    help="Publish the fit as a new model of relative risks, for `roost model predict`.",
+)
 @_CONFIDENCE
 def cox(stats: Stats, **options: Any) -> Result:
     """Fit a Cox model, stratified by device.

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Unpack
+from typing import Final, Unpack
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
@@ -24,6 +24,12 @@ from roost.stats.study import Study
 from roost.stats.time_to_event.cox import cox
 from roost.stats.time_to_event.survival import km
 from roost.stats.transport import open_study
+
+_RELATIVE_RISK: Final = (
+    "The model predicts a relative risk, not a probability: the ratio of two rows' predictions is "
+    "their hazard ratio within one stratum. It has no baseline hazard, which would reveal event "
+    "times."
+)
 
 
 class Stats:
@@ -155,9 +161,7 @@ class Stats:
         subject = f"{formula!r} --family {family}{_variance_flags(weights, standard_errors)}"
         regularization = Regularization(drop_aliased, ridge)
         subject += " --adjust-for-site" * adjust_for_site + regularization.flags
-        if publish is not None:
-            check_model_name(publish)
-            self._require_unused_name(publish)
+        self._check_new_name(publish)
         models: list[Model] = []
         with self._study("glm", subject, data, options) as study:
             result = regression.glm(
@@ -171,15 +175,7 @@ class Stats:
                 regularization=regularization,
                 on_model=None if publish is None else models.append,
             )
-        if publish is None:
-            return result
-        topic = self._publish(publish, models[0])
-        note = (
-            f"Published as {topic}; apply it with `roost model predict FILE --model {publish}`. "
-            "Rows with a missing value or an unknown category get no prediction."
-        )
-        details = {**result.details, "model": topic}
-        return replace(result, notes=(*result.notes, note), details=details)
+        return self._publish_fit(result, publish, models)
 
     def km(
         self,
@@ -221,6 +217,8 @@ class Stats:
         test_hazards: bool = False,
         drop_aliased: bool = False,
         ridge: Ridge = None,
+        holdout: float | None = None,
+        publish: str | None = None,
         step: float | None = None,
         confidence: float = 0.95,
         **options: Unpack[OptionArguments],
@@ -237,6 +235,9 @@ class Stats:
             test_hazards: Whether to add the table `proportional_hazards`, which tests them.
             drop_aliased: See `glm`.
             ridge: See `glm`.
+            holdout: The share of each device's people, from 0.05 to 0.5, to leave out of the fit.
+                The table `validation` then has their concordance. None fits all rows.
+            publish: See `glm`. The model predicts a relative risk, and has no baseline hazard.
             step: Round times up to its multiples; None uses exact times.
             confidence: The confidence level of the intervals.
             options: The shared options.
@@ -245,9 +246,11 @@ class Stats:
         subject = repr(formula) + ("" if time is None else f" --time {time} --event {event!r}")
         subject += _variance_flags(weights, standard_errors) + " --test-hazards" * test_hazards
         regularization = Regularization(drop_aliased, ridge)
-        subject += regularization.flags
+        subject += regularization.flags + ("" if holdout is None else f" --holdout {holdout}")
+        self._check_new_name(publish)
+        models: list[Model] = []
         with self._study("cox", subject, data, options) as study:
-            return cox(
+            result = cox(
                 study,
                 formula,
                 time,
@@ -258,7 +261,10 @@ class Stats:
                 standard_errors=standard_errors,
                 test_hazards=test_hazards,
                 regularization=regularization,
+                holdout=holdout,
+                on_model=None if publish is None else models.append,
             )
+        return self._publish_fit(result, publish, models, _RELATIVE_RISK)
 
     def roc(
         self,
@@ -307,6 +313,25 @@ class Stats:
         options = Options.build(data, **arguments)
         with self._connect() as wire:
             yield open_study(wire, analysis, subject, options)
+
+    def _check_new_name(self, name: str | None) -> None:
+        if name is not None:
+            check_model_name(name)
+            self._require_unused_name(name)
+
+    def _publish_fit(
+        self, result: Result, name: str | None, models: Sequence[Model], *notes: str
+    ) -> Result:
+        """Publish a fit's model unless `name` is None, and add its topic to the result."""
+        if name is None:
+            return result
+        topic = self._publish(name, models[0])
+        published = (
+            f"Published as {topic}; apply it with `roost model predict FILE --model {name}`. "
+            "Rows with a missing value or an unknown category get no prediction."
+        )
+        details = {**result.details, "model": topic}
+        return replace(result, notes=(*result.notes, published, *notes), details=details)
 
     def _require_unused_name(self, name: str) -> None:
         with self._connect() as wire:

@@ -52,6 +52,10 @@ _MODEL_RULES: Final = {
     "entry": "most events have too few rows at risk",
 }
 """The further reasons for a refusal, by the key of the query that they apply to."""
+_HOLDOUT_RULE: Final = (
+    "its holdout has too few people, events or distinct risks, so raise --holdout, or leave the "
+    "device out with --on"
+)
 
 
 @dataclass(frozen=True)
@@ -64,7 +68,7 @@ class Policies:
         presences: The presence of each selected device, sorted by name.
         offline: The devices that may have the mount, but were left out because they are offline.
         requiring_earlier_guest: The devices for whose sake `image` is a guest before 0.5.0.
-        requiring_0_5: Likewise for the guest of 0.5.0, which cannot read reconciled columns.
+        requiring_0_5: Likewise for the guest of 0.5.0, which lacks holdouts and reconciled columns.
         outdated: Those among them that require the guest of 0.2.0, which lacks many operations.
     """
 
@@ -238,6 +242,8 @@ class Policies:
             )
             if query["op"] in ("glm", "cox"):
                 rules.append("it has too few people for so many terms, so simplify the model")
+            if "holdout" in query and query["op"] != "scores":
+                rules.append(_HOLDOUT_RULE)
             rules += [rule for key, rule in _MODEL_RULES.items() if key in query]
         reason = (message or "its owner's policy forbids it").rstrip(".")
         if not rules:

@@ -234,8 +234,12 @@ class Study:
 
     def require_reconciling_guest(self) -> None:
         """Raise `AnalysisRefusedError` if a guest would take yes and no for unknown categories."""
+        self.require_guest_after_0_5("a model with reconciled yes/no columns")
+
+    def require_guest_after_0_5(self, feature: str) -> None:
+        """Raise `AnalysisRefusedError` if an owner allows only a guest of 0.5.0 or earlier."""
         devices = {*self.policies.requiring_earlier_guest, *self.policies.requiring_0_5}
-        self._refuse_earlier_guest("a model with reconciled yes/no columns", sorted(devices))
+        self._refuse_earlier_guest(feature, sorted(devices))
 
     def _refuse_earlier_guest(self, feature: str, devices: Sequence[str]) -> None:
         reason = (

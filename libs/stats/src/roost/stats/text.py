@@ -208,6 +208,11 @@ def _coefficients(result: Fields) -> list[str]:
 def _model(result: Fields) -> Iterator[list[str]]:
     yield _coefficients(result)
     yield _table(result["tables"]["fit"], _headings(result))
+    if validation := result["tables"].get("validation"):
+        yield [
+            "Concordance within devices, on held-out rows:",
+            *_table(validation, _headings(result)),
+        ]
     for name, title in _MODEL_TESTS.items():
         if tests := result["tables"].get(name):
             trend = result["details"].get("hazards_trend")

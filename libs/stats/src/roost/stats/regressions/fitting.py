@@ -298,6 +298,13 @@ def references(terms: Sequence[Term]) -> dict[str, str]:
     return {term.name: term.reference for term in terms if term.reference}
 
 
+def estimates_by_block(study: Study, fitted: Sequence[GroupFit]) -> list[list[float]]:
+    """Return a query's `coefficients`: each fitted group's estimates, and zeros for the others."""
+    estimates = {g.block.index: g.newton.coefficients.tolist() for g in fitted if g.newton}
+    zeros = [0.0] * len(estimates[fitted[0].block.index])
+    return [estimates.get(index, zeros) for index in range(study.block_count)]
+
+
 def evaluate_at_estimates(
     study: Study, fitted: Sequence[GroupFit], query: Mapping[str, Any], sections: Sequence[Section]
 ) -> list[Evaluation]:
@@ -308,16 +315,15 @@ def evaluate_at_estimates(
         RoostError: If the sum overflows.
     """
     size = len(query["terms"])
-    estimates = {g.block.index: g.newton.coefficients.tolist() for g in fitted if g.newton}
-    coefficients = [estimates.get(index, [0.0] * size) for index in range(study.block_count)]
-    total = study.sum({**query, "coefficients": coefficients}, sections)
+    total = study.sum({**query, "coefficients": estimates_by_block(study, fitted)}, sections)
     if total.has_undefined:
         raise FitError("the model is undefined for some rows", reason="undefined", terms=[])
     if total.has_overflow:
         raise RoostError("the model's sums are too large; rescale the weights or the response")
     cells = {block.index: block.sections[-1][0].values or () for block in total.blocks}
     count = size + size * (size + 1) // 2
-    return [Evaluation.unpack(0, decode_reals(cells[i][2:])[-count:], size) for i in estimates]
+    reals = (decode_reals(cells[group.block.index][2:]) for group in fitted)
+    return [Evaluation.unpack(0, values[-count:], size) for values in reals]
 
 
 def note_repeated_rows(study: Study, people: int, rows: int) -> None:

@@ -27,7 +27,13 @@ from roost.stats.regressions.factors import Factor
 from roost.stats.regressions.fitting import GroupFit
 from roost.stats.regressions.formulas import Formula, parse_formula, uses_all_columns
 from roost.stats.regressions.newton import Evaluation, NewtonFit
-from roost.stats.regressions.regression_model import TableModel, refuse_publishing
+from roost.stats.regressions.regression_model import (
+    TableModel,
+    check_single_fit,
+    expected_count,
+    output_column,
+    refuse_publishing,
+)
 from roost.stats.regressions.regularization import UNREGULARIZED, Regularization
 from roost.stats.regressions.variance import MODEL, Variance
 from roost.stats.results import Result, Row
@@ -151,7 +157,7 @@ def glm(
     """
     variance = Variance.parse(study, weights, standard_errors, regularization)
     if on_model:
-        _check_publishable(study, text, family, adjust_for_site=adjust_for_site)
+        _check_publishable(study, text, adjust_for_site=adjust_for_site)
     if adjust_for_site:
         site_adjustment.check(study, parse_formula(text), text)
     formula, response, failures = _open_outcome(study, text, family, variance)
@@ -160,9 +166,7 @@ def glm(
     terms += build_terms(study, formula, has_intercept=formula.has_intercept)
     if not terms:
         raise UsageError(f"the formula {text!r} has no terms")
-    inputs = [*terms, *filter(None, [offset])]
-    is_binary = family == BINOMIAL
-    plan = TableModel.plan(study, inputs, response, is_binary=is_binary) if on_model else None
+    plan = _plan_model(study, family, terms, response, offset) if on_model else None
 
     size = len(terms)
     others = [response, *filter(None, [failures, offset]), *variance.terms.values()]
@@ -187,27 +191,40 @@ def glm(
     title = f"{_TITLES[family]} regression{', adjusted for site' * adjust_for_site}: {text}"
     result = study.result(title, tables, used, **details)
     if plan and on_model:
-        estimates = _estimates(model, fitted[0]).tolist() + [1.0] * (offset is not None)
-        scalings = [*moments[:size], *moments[size + 1 :]][: len(inputs)]
+        count, offsets = len(plan.terms), moments[size + 1 :][: offset is not None]
+        estimates = [*_estimates(model, fitted[0]).tolist(), 1.0][:count]
         description = {"formula": text, "family": family, "where": study.options.filters}
-        on_model(plan.build(estimates, scalings, moments[size], description))
+        on_model(
+            plan.build(
+                estimates,
+                [*moments[:size], *offsets][:count],
+                description | regularization.details,
+                response=moments[size],
+                offset=next(iter(offsets), None),
+            )
+        )
     return result
 
 
-def _check_publishable(study: Study, text: str, family: str, *, adjust_for_site: bool) -> None:
+def _plan_model(
+    study: Study, family: str, terms: Sequence[Term], response: Term, offset: Term | None
+) -> TableModel:
+    if family == POISSON:
+        output = expected_count(study, response, offset)
+    else:
+        output = output_column(study, response, is_binary=family == BINOMIAL)
+    is_exposure = output.link is not None and output.link.exposure is not None
+    return TableModel.plan(study, terms if is_exposure or not offset else [*terms, offset], output)
+
+
+def _check_publishable(study: Study, text: str, *, adjust_for_site: bool) -> None:
     """Reject the options that a table model cannot represent, before any sum."""
     if adjust_for_site:
         refuse_publishing(
             "a prediction needs the site's intercept, which never leaves its device",
             "publish a fit without --adjust-for-site",
         )
-    if study.options.by or study.options.per_device:
-        refuse_publishing("--by and --per-device give several fits", "select one with --where")
-    if family == POISSON:
-        refuse_publishing(
-            "a table model has no log link for Poisson regression",
-            "compute exp(linear predictor) from the coefficients in --json",
-        )
+    check_single_fit(study)
     if parse_formula(text).failures is not None:
         refuse_publishing(
             "a table model predicts one column, not cbind()", "import one row per trial"

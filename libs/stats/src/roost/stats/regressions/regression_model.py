@@ -17,9 +17,10 @@ from roost.tables import InputColumn, OutputColumn, Schema
 from roost.tables.decision_rule import POSITIVE_CLASS_KEY
 from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.parsing.categories import CategoryLookup
+from roost.tables.schemas.schema import LogLink
 
 METADATA_KEY: Final = "regression"
-"""The metadata that records a model's formula, family and filters, as JSON."""
+"""The metadata that records a model's formula, family, filters and remedies, as JSON."""
 _MEMBERSHIP: Final = {"==": True, "in": True, "!=": False, "not in": False}
 _ADD_COLUMN: Final = "or have the owners import its values as a column"
 
@@ -29,13 +30,36 @@ def refuse_publishing(cause: str, fix: str) -> NoReturn:
     raise UsageError(f"cannot publish the fit as a model: {cause}; {fix}")
 
 
+def check_single_fit(study: Study) -> None:
+    """Raise `UsageError` if the options give several fits, of which a model could hold only one."""
+    if study.options.by or study.options.per_device:
+        refuse_publishing("--by and --per-device give several fits", "select one with --where")
+
+
+def relative_risk(event: str) -> OutputColumn:
+    """Return the output of a Cox model, which is a hazard ratio and not a column of any table."""
+    return OutputColumn(f"relative risk of {event}", link=LogLink())
+
+
+def expected_count(study: Study, response: Term, offset: Term | None) -> OutputColumn:
+    """Return the output of a Poisson model. The column of `offset(log(x))` is its exposure."""
+    exposure = None
+    if offset is not None and offset.multiplier == 1:
+        (factor,) = offset.factors
+        name = factor["column"]
+        if factor == {"column": name, "transform": "log"} and name not in study.derived:
+            exposure = name
+    link = LogLink(exposure, variance_power=1.0)
+    return replace(output_column(study, response, is_binary=False), link=link)
+
+
 @dataclass(frozen=True)
 class TableModel:
     """The columns of a model whose linear predictor has one additive part per column.
 
     Attributes:
         study: The study.
-        terms: The terms, followed by the offset if there is one.
+        terms: The terms, followed by the offset if there is one and it is not an exposure.
         inputs: The input columns by name, without their means and scales.
         output: The output column, likewise. A classifier's positive class is its last.
     """
@@ -46,14 +70,16 @@ class TableModel:
     output: OutputColumn
 
     @classmethod
-    def plan(cls, study: Study, terms: Sequence[Term], response: Term, *, is_binary: bool) -> Self:
+    def plan(cls, study: Study, terms: Sequence[Term], output: OutputColumn) -> Self:
         """Find the model's columns, before it is fitted.
 
         Raises:
-            UsageError: If a table model cannot represent a term or the response.
+            UsageError: If a table model cannot represent a term.
         """
         inputs: dict[str, InputColumn] = {}
-        for term in filter(lambda term: term.factors, terms):
+        exposure = output.link and output.link.exposure
+        exposures = [Term(exposure, ({"column": exposure},))] if exposure else []
+        for term in filter(lambda term: term.factors, [*terms, *exposures]):
             column = _input_column(study, term)
             earlier = inputs.get(column.name, column)
             if earlier.kind != column.kind:
@@ -63,22 +89,36 @@ class TableModel:
             inputs[column.name] = replace(column, words=_merge(earlier.words, column.words))
         if not inputs:
             refuse_publishing("the formula has no column to predict from", "add one")
-        return cls(study, terms, inputs, _output_column(study, response, is_binary=is_binary))
+        return cls(study, terms, inputs, output)
 
     def build(
         self,
         coefficients: Sequence[float],
         moments: Sequence[Moments],
-        response: Moments,
         description: Mapping[str, Any],
+        *,
+        response: Moments | None = None,
+        offset: Moments | None = None,
     ) -> Model:
-        """Return the model, given each term's coefficient and moments."""
+        """Return the model.
+
+        Args:
+            coefficients: Each term's coefficient.
+            moments: Each term's moments.
+            description: The fit's formula and options, for the metadata.
+            response: The response's moments. None is for a Cox model, whose linear predictor is
+                relative to a row with each number at its rounded mean and no indicator set.
+            offset: The offset's moments; None without an offset.
+        """
         inputs, bias = dict(self.inputs), 0.0
         for term, own in zip(self.terms, moments, strict=True):
             if term.factors and not term.is_indicator:
                 (factor,) = term.factors
                 mean, scale = _round_scaling(own.mean + factor.get("shift", 0), own.spread)
                 inputs[factor["column"]] = replace(inputs[factor["column"]], mean=mean, scale=scale)
+        if offset is not None and self.output.link and (name := self.output.link.exposure):
+            typical = float(f"{math.exp(offset.mean):.1g}")
+            inputs[name] = replace(inputs[name], mean=0.0, scale=typical)
         weights = {name: np.zeros(column.width) for name, column in inputs.items()}
         for term, coefficient in zip(self.terms, coefficients, strict=True):
             if not term.factors:
@@ -91,6 +131,10 @@ class TableModel:
         row, output = np.concatenate([*weights.values()]), self.output
         if output.classes:
             matrix, biases = np.array([np.zeros_like(row), row]), [0.0, bias]
+        elif response is None:
+            matrix, biases = np.array([row]), [0.0]
+        elif output.link:
+            matrix, biases = np.array([row]), [bias]
         else:
             mean, scale = _round_scaling(response.mean, response.spread)
             output = replace(output, mean=mean, scale=scale)
@@ -144,7 +188,8 @@ def _stored_column(study: Study, factor: Mapping[str, Any]) -> Column | None:
     return study.columns[factor["column"]]
 
 
-def _output_column(study: Study, response: Term, *, is_binary: bool) -> OutputColumn:
+def output_column(study: Study, response: Term, *, is_binary: bool) -> OutputColumn:
+    """Return the output of a linear or logistic model, without its mean and scale."""
     (factor,) = response.factors
     column = _stored_column(study, factor)
     is_plain = factor.keys() == {"column"} and response.multiplier == 1

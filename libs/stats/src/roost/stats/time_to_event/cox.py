@@ -1,7 +1,7 @@
 """The `cox` analysis: proportional hazards regression, stratified by device."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -9,9 +9,11 @@ from typing import Any, Final
 import numpy as np
 from roost.client.errors import RoostError, UsageError
 from roost.client_wasm.stats_vectors import REAL_DIGITS
+from roost.protocol.round.formats.model import Model
 from roost.stats import inference
 from roost.stats.derived import Derived
 from roost.stats.errors import AnalysisRefusedError, FitError
+from roost.stats.inference import Array
 from roost.stats.moments import block_moments, sum_moments
 from roost.stats.regressions import fitting
 from roost.stats.regressions.design import (
@@ -25,13 +27,15 @@ from roost.stats.regressions.design import (
 )
 from roost.stats.regressions.factors import Factor
 from roost.stats.regressions.fitting import GroupFit
-from roost.stats.regressions.formulas import parse_event, parse_formula
+from roost.stats.regressions.formulas import Formula, parse_event, parse_formula
 from roost.stats.regressions.newton import Evaluation, NewtonFit
 from roost.stats.regressions.regression import open_formula
+from roost.stats.regressions.regression_model import TableModel, check_single_fit, relative_risk
 from roost.stats.regressions.regularization import UNREGULARIZED, Regularization
 from roost.stats.regressions.variance import MODEL, Variance
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
+from roost.stats.time_to_event.concordance import holdout_keys, measure_concordance
 from roost.stats.time_to_event.survival import check_duration, check_time_column
 from roost.stats.time_to_event.survival_intervals import (
     negative_time_error,
@@ -56,9 +60,17 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
     standard_errors: str = MODEL,
     test_hazards: bool = False,
     regularization: Regularization = UNREGULARIZED,
+    holdout: float | None = None,
+    on_model: Callable[[Model], None] | None = None,
 ) -> Result:
-    """Fit a Cox model in which each device has its own baseline hazard."""
+    """Fit a Cox model in which each device has its own baseline hazard.
+
+    `on_model`, unless it is None, receives the fit as a table model of relative risks.
+    """
     check_duration("step", step)
+    split = holdout_keys(study, holdout)
+    if on_model:
+        check_single_fit(study)
     if test_hazards:
         regularization.reject_with_penalty("--test-hazards")
         study.require_current_guest("--test-hazards")
@@ -71,15 +83,79 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
     if not terms or formula.offset is not None:
         raise UsageError(f"a Cox formula needs at least one term and no offset, got {text!r}")
     strata = _strata_axes(study, formula.strata)
+    plan = TableModel.plan(study, terms, relative_risk(factor.label)) if on_model else None
 
     size = len(terms)
+    groups, scaling = _start_fits(formula, terms, times, event, variance, regularization, split)
+    query: dict[str, Any] = {"op": "cox", **{key: f.column for key, f in times.items()}}
+    query |= {key: term.to_query() for key, term in {"event": event, **variance.terms}.items()}
+    query |= {"terms": scaling.to_query(), **({} if step is None else {"time_step": step})}
+    query |= {**split, **({"strata": strata} if strata else {})}
+    sections = [single_cell(2), single_cell(2 + REAL_DIGITS * (1 + size + size * (size + 1) // 2))]
+    undefined = variance.explain_undefined(_explain_undefined(times, event))
+    fitted = fitting.iterate(
+        study, groups, query, sections, lambda group: _evaluate(study, group, size), undefined
+    )
+
+    divided = "".join(f", divided by {f.label}" for f in formula.strata)
+    study.note(
+        f"Each device is a stratum with its own baseline hazard{divided}. Ties use Efron's method."
+    )
+    covariances = variance.covariances(fitted, query, sections)
+    tables = _tabulate(study, scaling, fitted, covariances, confidence)
+    if regularization.may_drop_terms:
+        tables["aliased"] = fitting.aliased_rows(fitted, terms)
+    used = [group.rows for group in groups]
+    if split:
+        tables["validation"] = measure_concordance(study, fitted, query, undefined)
+        used += [row["n"] for row in tables["validation"]] + [None] * (len(fitted) < len(groups))
+    details: dict[str, Any] = {"formula": text, **{key: f.label for key, f in times.items()}}
+    details |= {
+        "event": factor.label,
+        "step": step,
+        **variance.details,
+        **regularization.details,
+        **split,
+    }
+    details |= {"confidence": confidence, "references": fitting.references(terms)}
+    if test_hazards:
+        tested = _test_hazards(study, fitted, terms, query, sections)
+        details["hazards_trend"], tables["proportional_hazards"] = tested
+    outcome = "" if formula.survival else f" of {event_text} over {time}"
+    result = study.result(f"Cox regression{outcome}: {text}", tables, used, **details)
+    if plan and on_model:
+        description = {"formula": text, "family": "cox", "where": study.options.filters}
+        description |= {**regularization.details, **split}
+        on_model(_build_model(plan, scaling, fitted[0], description))
+    return result
+
+
+def _build_model(
+    plan: TableModel, scaling: Scaling, group: GroupFit, description: Mapping[str, Any]
+) -> Model:
+    assert group.newton is not None
+    estimates = scaling.to_original_units() @ group.newton.coefficients
+    return plan.build(estimates.tolist(), group.moments[: len(estimates)], description)
+
+
+def _start_fits(
+    formula: Formula,
+    terms: Sequence[Term],
+    times: Mapping[str, Factor],
+    event: Term,
+    variance: Variance,
+    regularization: Regularization,
+    split: Mapping[str, float],
+) -> tuple[list[GroupFit], Scaling]:
+    """Check the rows, standardize the terms by the fitted ones, and start each group's fit."""
+    study, size = variance.study, len(terms)
     others = [*(Term(f.label, ({"column": f.column},)) for f in times.values()), event]
     # These terms are always 1, but missing where a stratum is.
     others += [
         Term(f.label, ({"column": f.column, "op": "not in", "values": []},)) for f in formula.strata
     ]
     groups = fitting.start_groups(
-        study, [*terms, *others, *variance.terms.values()], size, regularization
+        study, [*terms, *others, *variance.terms.values()], size, regularization, **split
     )
     if "entry" not in times:
         _reject_negative_times(
@@ -90,23 +166,20 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
         if group.error is None:
             events = max(1.0, float(group.moments[size + len(times)].total))
             _start(group, scaling, events * variance.mean_weight(group), regularization)
-    query: dict[str, Any] = {"op": "cox", **{key: f.column for key, f in times.items()}}
-    query |= {key: term.to_query() for key, term in {"event": event, **variance.terms}.items()}
-    query |= {"terms": scaling.to_query(), **({} if step is None else {"time_step": step})}
-    query |= {"strata": strata} if strata else {}
-    sections = [single_cell(2), single_cell(2 + REAL_DIGITS * (1 + size + size * (size + 1) // 2))]
-    undefined = variance.explain_undefined(_explain_undefined(times, event))
-    fitted = fitting.iterate(
-        study, groups, query, sections, lambda group: _evaluate(study, group, size), undefined
-    )
+    return groups, scaling
 
-    mapping, fits = scaling.to_original_units(), [_fit_row(study, g, size) for g in fitted]
+
+def _tabulate(
+    study: Study,
+    scaling: Scaling,
+    fitted: Sequence[GroupFit],
+    covariances: Sequence[Array],
+    confidence: float,
+) -> dict[str, list[Row]]:
+    mapping, terms = scaling.to_original_units(), scaling.terms
+    fits = [_fit_row(study, group, len(terms)) for group in fitted]
     tables: dict[str, list[Row]] = {"coefficients": [], "fit": fits, "tests": []}
-    divided = "".join(f", divided by {f.label}" for f in formula.strata)
-    study.note(
-        f"Each device is a stratum with its own baseline hazard{divided}. Ties use Efron's method."
-    )
-    for group, matrix in zip(fitted, variance.covariances(fitted, query, sections), strict=True):
+    for group, matrix in zip(fitted, covariances, strict=True):
         assert group.newton is not None
         estimates, covariance = mapping @ group.newton.coefficients, mapping @ matrix @ mapping.T
         tables["coefficients"] += fitting.coefficient_rows(
@@ -114,18 +187,7 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
         )
         tables["tests"] += fitting.joint_tests(group, terms, estimates, covariance)
     fitting.note_regularization(study, fitted, terms)
-    if regularization.may_drop_terms:
-        tables["aliased"] = fitting.aliased_rows(fitted, terms)
-    details: dict[str, Any] = {"formula": text, **{key: f.label for key, f in times.items()}}
-    details |= {"event": factor.label, "step": step, **variance.details, **regularization.details}
-    details |= {"confidence": confidence, "references": fitting.references(terms)}
-    if test_hazards:
-        tested = _test_hazards(study, fitted, terms, query, sections)
-        details["hazards_trend"], tables["proportional_hazards"] = tested
-    outcome = "" if formula.survival else f" of {event_text} over {time}"
-    return study.result(
-        f"Cox regression{outcome}: {text}", tables, (g.rows for g in groups), **details
-    )
+    return tables
 
 
 def _start(
