@@ -64,6 +64,7 @@ TOPICS = (
     "learning",
     "privacy",
     "heart",
+    "brca",
     "usecases",
     "strategies",
     "training",
@@ -85,22 +86,27 @@ README = Path(__file__).parents[1] / "README.md"
 PAGE_TOPICS = tuple(topic for topic in TOPICS if topic != "usecases")
 
 
-def parse_arguments(argv: list[str]) -> tuple[list[str], Options]:
-    """Return the requested topics, and the options of the large-model sections."""
+def parse_arguments(argv: list[str]) -> tuple[list[str], Options, Path | None]:
+    """Return the requested topics, the options of the large-model sections, and `--flamby`."""
     parser = argparse.ArgumentParser(prog="benchmarks", description=__doc__)
     parser.add_argument("topics", nargs="*", help=f"default: all of {', '.join(TOPICS)}")
+    parser.add_argument(
+        "--flamby", type=Path, metavar="FOLDER", help="a checkout of FLamby; brca needs it"
+    )
     large = parser.add_argument_group("large-model sections")
     large.add_argument("--millions", type=int, help="parameters of the synthetic model")
     large.add_argument("--rounds", type=int, help="number of rounds")
     large.add_argument("--outage-s", type=float, help="length of a network outage")
     large.add_argument("--only", nargs="+", metavar="CASE", help="run only these cases")
     arguments = vars(parser.parse_args(argv))
-    names = arguments.pop("topics")
+    names, flamby = arguments.pop("topics"), arguments.pop("flamby")
+    if "brca" in names and flamby is None:
+        parser.error("brca needs --flamby FOLDER, a checkout of https://github.com/owkin/FLamby")
     topics = [topic for name in names for topic in (LARGE if name == "large" else [name])]
     options = Options(**arguments)
     if options != Options() and not set(topics or TOPICS) <= set(LARGE):
         parser.error(f"options apply only to {', '.join(LARGE)}")
-    return topics, options
+    return topics, options, flamby
 
 
 def main(argv: list[str]) -> int:
@@ -109,13 +115,16 @@ def main(argv: list[str]) -> int:
     Returns:
         The exit code: 1 if a row misses its target, 2 for an unknown topic.
     """
-    wanted, options = parse_arguments(argv)
+    wanted, options, flamby = parse_arguments(argv)
     unknown = set(wanted) - set(TOPICS)
     if unknown:
         print(f"unknown topic: {', '.join(sorted(unknown))}; choose from {', '.join(TOPICS)}")
         return 2
     missed = 0
     for topic in wanted or TOPICS:
+        if topic == "brca" and flamby is None:
+            print("skipping brca, which needs --flamby FOLDER")
+            continue
         print(f"measuring {topic} …", flush=True)
         if topic == "usecases":
             missed += not importlib.import_module("benchmarks.usecases.run").write_page(machine())
@@ -126,7 +135,7 @@ def main(argv: list[str]) -> int:
             rows = module.measure(options)
         else:
             module = importlib.import_module(f"benchmarks.{topic}.run")
-            rows = module.measure()
+            rows = module.measure(flamby) if topic == "brca" else module.measure()
         missed += sum(not row["met"] for row in rows)
         text = section(topic, module.METHOD, rows, before)
         print(text)
