@@ -1,6 +1,8 @@
 """Lines of the log stay whole."""
 
 import io
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -44,3 +46,15 @@ def test_log_file_is_bounded_and_keeps_the_latest_lines(
     kept = file.read_text().splitlines()
     assert kept[-1].endswith("2999")
     assert file.stat().st_size < 70_000
+
+
+@pytest.mark.system
+def test_quiet_process_imports_structlog_only_for_its_first_error() -> None:
+    script = (
+        "import sys; from roost.chassis import logs; logs.log_only_errors(); "
+        "log = logs.get_logger(device='pump'); log.warning('early.warned'); "
+        "print('structlog' in sys.modules); log.error('disk.failed'); log.warning('late.warned')"
+    )
+    run = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
+    (line,) = run.stderr.splitlines()
+    assert (run.stdout, "disk.failed" in line, "pump" in line) == ("False\n", True, True)

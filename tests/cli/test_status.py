@@ -33,7 +33,9 @@ def problem(code: str, subject: str) -> Problem:
 )
 def test_exit_code(roost, monkeypatch, changes, code) -> None:
     monkeypatch.setattr(SiteContext, "connect", lambda _: nullcontext())
-    monkeypatch.setattr("roost.site.status.read_status", lambda *_: replace(HEALTHY, **changes))
+    monkeypatch.setattr(
+        "roost.cli.commands.status.read_status", lambda *_: replace(HEALTHY, **changes)
+    )
     assert roost("status").code == code
     assert roost("status", "--json").json[0]["devices"] == {"online": 1000}
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 from roost.proplet.__main__ import create_mounts, create_program_runtime
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.proplet.errors import ImageRefusedError
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.runtimes.program.wrapper_commands import complete_wrapper
 from roost.proplet.settings import PropletSettings
 from roost.site.device import project_approvals

@@ -12,7 +12,7 @@ import pytest
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
 from roost.client_wasm import guest_digest, guest_path
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.site.device.mount_rules import add_grant
 
 from tests.support.processes import start_service

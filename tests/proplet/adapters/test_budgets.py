@@ -13,7 +13,6 @@ from roost.agent.task import DataAccess
 from roost.proplet.adapters.data import budget_enforcement
 from roost.proplet.adapters.data.privacy_budget_watcher import PrivacyBudgetWatcher
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.proplet.core.data_grants import (
     DataAccessGrant,
     InvalidRulesError,
@@ -23,6 +22,7 @@ from roost.proplet.core.data_grants import (
 from roost.proplet.core.data_guard import MountRules
 from roost.proplet.core.events import PrivacyBudgetsReported
 from roost.proplet.core.states import ConnectionState
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.guest import ModuleCache, Stopper
 from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap

@@ -11,13 +11,14 @@ from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
 from roost.proplet.__main__ import build_presence
 from roost.proplet.adapters.data.mounts import Mounts, find_mounts
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
+from roost.proplet.adapters.data.rules_file import MountRulesFile
 from roost.proplet.adapters.device_info import detect_resources, runtimes, sample_telemetry
 from roost.proplet.adapters.last_will import LastWill, offline_presence
 from roost.proplet.adapters.message_decoding import decode, own_presence_topic, subscriptions
 from roost.proplet.adapters.telemetry import TelemetrySampler
 from roost.proplet.core.effects import Execute, StopGuest
 from roost.proplet.core.events import AllowedProgramsReported, DataMountsReported, MarkedOffline
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask

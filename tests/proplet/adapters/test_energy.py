@@ -7,9 +7,9 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.proplet.adapters.device_info import detect_resources
 from roost.proplet.adapters.energy import TaskEnergyMeter
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.guest import GuestOutcome, ModuleCache
 from roost.protocol.task.report import Usage
 

@@ -19,7 +19,7 @@ from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
 from roost.proplet.adapters import run_outcome
 from roost.proplet.adapters.data.mounts import Mounts
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
+from roost.proplet.adapters.data.rules_file import MountRulesFile
 from roost.proplet.adapters.executor import Executor, _Throttle
 from roost.proplet.adapters.images.store import ImageStore
 from roost.proplet.adapters.logs.log_streaming import LogStreamer
@@ -31,6 +31,7 @@ from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
 from roost.proplet.adapters.task_folders import TaskFolders
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
 from roost.proplet.core.events import GuestCompiling, TaskPreparationDeferred
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.guest import ModuleCache
 from roost.proplet.guest.persistent_storage import PersistentStorage
 from roost.proplet.runtimes.interface import RuntimeRegistry

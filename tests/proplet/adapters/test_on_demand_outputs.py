@@ -15,13 +15,14 @@ from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.chassis.transfer.server import BlobServer
 from roost.proplet.adapters import stored_outputs
 from roost.proplet.adapters.data.mounts import Mounts
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
+from roost.proplet.adapters.data.rules_file import MountRulesFile
 from roost.proplet.adapters.logs.egress_log import EgressRecord
 from roost.proplet.adapters.output_publisher import OutputPublisher
 from roost.proplet.adapters.stored_outputs import READ_GRACE_S, StoredOutputs
 from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.core.effects import Sweep
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import INLINE_LIMIT, Manifest
 

@@ -18,10 +18,11 @@ from roost.chassis.errors import (
 )
 from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.proplet.adapters.data.mounts import Mounts
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
+from roost.proplet.adapters.data.rules_file import MountRulesFile
 from roost.proplet.adapters.output_publisher import OutputPublisher
 from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.effects import Sweep
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, MANIFEST_CONTENT_TYPE, Manifest

@@ -13,14 +13,10 @@ from roost.chassis.errors import BrokerRejectedError, PacketTooLargeError, Publi
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.proplet.adapters import run_outcome
 from roost.proplet.adapters.data.mounts import Mounts
-from roost.proplet.adapters.data.rules_file import (
-    MAX_BYTES,
-    RULES_FILE_NAME,
-    MountRulesFile,
-    RulesLoadError,
-)
+from roost.proplet.adapters.data.rules_file import MAX_BYTES, MountRulesFile, RulesLoadError
 from roost.proplet.adapters.output_publisher import OutputPublisher
 from roost.proplet.adapters.task_folders import TaskFolders
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.guest import ModuleCache
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.report import FailureReason

@@ -16,11 +16,11 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import PacketTooLargeError
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.proplet.adapters.data.mounts import Mounts
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
 from roost.proplet.adapters.executor import Executor
 from roost.proplet.adapters.logs.egress_log import EgressRecord
 from roost.proplet.adapters.logs.log_requests import read_page
 from roost.proplet.adapters.output_publisher import OutputPublisher
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.proplet.guest import ModuleCache, Stopper
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.task.logs import ReadLog

@@ -1,13 +1,15 @@
-"""The services of `roost up` are forks that behave like separate programs."""
+"""`roost up` forks its services, and a site and its commands import only what they need."""
 
 import os
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 
 import psutil
 import pytest
 import roost.chassis
+from roost.site.service_registry import always_started_services
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import GREETER, kill_and_wait, up, wasm
@@ -17,6 +19,17 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.new_interpreters]
 _FORKED_WITHOUT_EXEC = 0x40
+_UNNEEDED_BY_QUERIES = {
+    "cryptography",
+    "numpy",
+    "packaging",
+    "prometheus_client",
+    "roost.chassis.service",
+    "roost.manager",
+    "roost.modeling",
+    "roost.tables",
+    "structlog",
+}
 
 
 def is_fork(pid):
@@ -44,6 +57,30 @@ def test_services_are_forks_that_ps_names(site):
         assert process.name() == name
         assert process.cmdline() == [sys.executable, "-m", f"roost.{module}"]
     assert process.environ()["ROOST_PROPLET_ID"] == "proplet-2"
+    assert is_fork(site["pids"]["broker"])
+
+
+def imported_modules(*arguments):
+    """Run Python with some arguments, and return the names of the modules that it imports."""
+    command = [sys.executable, "-X", "importtime", *map(str, arguments)]
+    log = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    return {line.rpartition("|")[2].strip() for line in log.splitlines()}
+
+
+@pytest.mark.parametrize("command", ["status", "experiment list", "device list"])
+def test_a_command_that_reads_the_site_imports_no_training_or_server_code(site, command):
+    modules = imported_modules("-m", "roost.cli", *command.split(), "--state", site["state"].root)
+    assert "roost.client.mqtt.connection" in modules
+    assert not modules & _UNNEEDED_BY_QUERIES
+
+
+def test_a_site_starts_without_the_web_routes_and_the_table_readers():
+    mains = ", ".join(f"{service.module}.__main__" for service in always_started_services())
+    modules = imported_modules(
+        "-c", f"import roost.cli.commands.up, roost.proplet.__main__, {mains}"
+    )
+    assert "uvicorn" in modules
+    assert not modules & {"fastapi", "roost.tables", "roost.client.training_requests"}
 
 
 def test_proplets_share_one_compiled_guest(site, roost, tmp_path):

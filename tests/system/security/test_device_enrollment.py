@@ -17,7 +17,7 @@ import segno
 from roost.cli import app
 from roost.client.errors import NoBroker
 from roost.client.ids import SITE_PROGRAM
-from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
 from roost.site.accounts.users import Role
 from roost.site.broker_config.mosquitto import find_mosquitto
 from roost.site.broker_folder import BrokerFolder

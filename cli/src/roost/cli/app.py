@@ -23,6 +23,7 @@ from roost.cli.command_suggestions import drop_hidden_flags, suggest_command
 from roost.cli.help_pages import HelpContext, record_help_flag
 from roost.cli.lazy_group import LazyGroup, load_command
 from roost.cli.output import CommandOutput
+from roost.cli.stack_reserve import call_with_stack_reserve
 from roost.client.errors import RoostError, UsageError
 
 # The commands under each heading of `roost --help`, as name: (module, attribute, summary).
@@ -188,7 +189,7 @@ def main(argv: Sequence[str] | None = None, **extra: Any) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
         # Windows encodes pipes and files in its code page, which lacks most characters.
         sys.stdout.reconfigure(errors="backslashreplace")
-    code = _run(args, extra)
+    code = call_with_stack_reserve(lambda: _run(args, extra))
     if code not in (_OK, _INTERRUPTED) or args[:2] == ["data", "allow"]:  # A rule names a guest.
         _note_outdated_command(args)
     return code

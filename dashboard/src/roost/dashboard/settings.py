@@ -1,13 +1,18 @@
 """Settings of the dashboard, read from the environment with the prefix ``ROOST_``."""
 
+import json
 import re
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Any, Final
 
-from pydantic import Field, field_validator
+from pydantic import BeforeValidator, Field, field_validator
 from roost.chassis.settings import ServiceSettings
 
 _ORIGIN: Final = re.compile(r"https?://([a-z0-9_.-]+|\[[0-9a-f:]+\])(:\d{1,5})?")
+
+
+def _parse_json(value: Any) -> Any:
+    return json.loads(value) if isinstance(value, str) else value
 
 
 class DashboardSettings(ServiceSettings):
@@ -32,7 +37,7 @@ class DashboardSettings(ServiceSettings):
         description="directory of a network-facing broker, needed to invite devices; default: "
         "no invitations",
     )
-    dashboard_devices: dict[str, Path] = Field(
+    dashboard_devices: Annotated[dict[str, Path], BeforeValidator(_parse_json)] = Field(
         default={},
         description="data directories of the devices simulated on this machine, as a JSON "
         "object by name; the dashboard can import data only into these",

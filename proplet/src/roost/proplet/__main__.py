@@ -33,7 +33,7 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.data.privacy_budget_watcher import PrivacyBudgetWatcher
     from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
     from roost.proplet.adapters.data.readers import DatasetReaders
-    from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME, MountRulesFile
+    from roost.proplet.adapters.data.rules_file import MountRulesFile
     from roost.proplet.adapters.device_identity import detect_model, detect_os
     from roost.proplet.adapters.device_info import (
         detect_resources,
@@ -93,6 +93,7 @@ with gc_paused_for_imports():
     from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import SecureSumKeysChanged, SharedStreamsChanged
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
+    from roost.proplet.file_names import PROGRAMS_FILE_NAME, RULES_FILE_NAME
     from roost.proplet.guest import ModuleCache
     from roost.proplet.guest.derived_cache import DERIVED_DIR, SWEEP_INTERVAL_S, DerivedCache
     from roost.proplet.guest.persistent_storage import KEPT_DIR, PersistentStorage
@@ -102,7 +103,6 @@ with gc_paused_for_imports():
     from roost.proplet.runtimes.http_grants import HTTP_GRANTS_FILE_NAME
     from roost.proplet.runtimes.interface import RuntimeRegistry
     from roost.proplet.runtimes.program.allowlist import ProgramFiles
-    from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
     from roost.proplet.runtimes.program.device_secret import SECRET_FILE_NAME
     from roost.proplet.runtimes.program.failed_tasks import FAILED_DIR, FailedTasks
     from roost.proplet.runtimes.program.layers import LAYERS_DIR, LayerStore

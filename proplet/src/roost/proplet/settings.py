@@ -5,7 +5,6 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 from pydantic import BeforeValidator, Field, SecretStr
-from pydantic_settings import NoDecode
 from roost.chassis.settings import PathList, ServiceSettings, split_paths
 from roost.images.settings import RegistrySettings
 from roost.proplet.cgroup import cpu_count
@@ -36,7 +35,7 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     """The settings of a proplet."""
 
     proplet_id: Id = Field(description="this proplet's id, also used as its MQTT client id")
-    labels: Annotated[dict[Id, str], NoDecode, BeforeValidator(_pairs)] = Field(
+    labels: Annotated[dict[Id, str], BeforeValidator(_pairs)] = Field(
         default_factory=dict, description="labels for selectors: name=value,name=value"
     )
     slots: int = Field(
@@ -117,7 +116,7 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         "be "
         "signed by one of them",
     )
-    site_keys: Annotated[tuple[Path, ...] | None, NoDecode, BeforeValidator(_keys)] = Field(
+    site_keys: Annotated[tuple[Path, ...] | None, BeforeValidator(_keys)] = Field(
         default=None,
         description="public keys (PEM, as cosign.pub), separated by ':', trusted to sign Roost "
         "releases and, where programs.toml allows them, scripts; 'none' trusts no signer; "

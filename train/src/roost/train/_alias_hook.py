@@ -1,7 +1,7 @@
 """An import hook that keeps a package's renamed modules and names working.
 
-This is a copy of `roost.chassis.import_aliases`, because `roost.train` imports nothing else from
-Roost.
+An alias is the same object as its target, so `except`, `isinstance` and old pickles still work.
+Modules are still imported on demand.
 """
 
 import sys
@@ -29,7 +29,16 @@ class Aliases:
     ) -> None:
         self._package = package
         self._modules = {self._qualify(old): self._qualify(new) for old, new in modules.items()}
+        self._old_modules: dict[str, list[str]] = {}
+        for old, new in self._modules.items():
+            self._old_modules.setdefault(new, []).append(old)
         self._names = {self._qualify(name): table for name, table in names.items()}
+        self._old_names: dict[str, list[tuple[str, str]]] = {}
+        """The defining module and the old name of each renamed definition, by its current name."""
+        for origin, table in self._names.items():
+            for old, new in table.items():
+                if "." not in old:
+                    self._old_names.setdefault(new, []).append((origin, old))
 
     def _qualify(self, name: str) -> str:
         return name if name.startswith("roost.") else f"{self._package}.{name}".rstrip(".")
@@ -42,7 +51,7 @@ class Aliases:
                 self.add_to(module)
 
     def _covers(self, name: str) -> bool:
-        return f"{name}.".startswith(f"{self._package}.") or name in self._modules.values()
+        return f"{name}.".startswith(f"{self._package}.") or name in self._old_modules
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -64,20 +73,19 @@ class Aliases:
 
     def add_to(self, module: ModuleType) -> None:
         """Register a module under its old name, and alias the names that it defines or imports."""
-        for old, new in self._modules.items():
-            if new == module.__name__:
-                sys.modules[old] = module
-                parent, _, attribute = old.rpartition(".")
-                if parent in sys.modules:  # A moved package is registered after its own imports.
-                    vars(sys.modules[parent]).setdefault(attribute, module)
+        for old in self._old_modules.get(module.__name__, ()):
+            sys.modules[old] = module
+            parent, _, attribute = old.rpartition(".")
+            if parent in sys.modules:  # A moved package is registered after its own imports.
+                vars(sys.modules[parent]).setdefault(attribute, module)
         members = vars(module)
-        for origin, table in self._names.items():
-            for old, new in table.items():
-                class_name, _, method = old.rpartition(".")
-                if class_name:
-                    if origin == module.__name__:
-                        setattr(members[class_name], method, vars(members[class_name])[new])
-                elif new in members and members[new] is getattr(sys.modules.get(origin), new, None):
+        for old, new in self._names.get(module.__name__, {}).items():
+            class_name, _, method = old.rpartition(".")
+            if class_name:
+                setattr(members[class_name], method, vars(members[class_name])[new])
+        for new in [name for name in members if name in self._old_names]:
+            for origin, old in self._old_names[new]:
+                if members[new] is getattr(sys.modules.get(origin), new, None):
                     members.setdefault(old, members[new])
                     if new in members.get("__all__", ()):
                         members["__all__"].append(old)

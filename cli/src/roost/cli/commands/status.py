@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 from roost.cli.options import CommandContext, with_broker_options
@@ -22,11 +22,9 @@ from roost.site.device.local_proplets import (
     require_enrolled_device,
 )
 from roost.site.lockout import find_lockout
+from roost.site.status import SiteStatus, read_status
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.problems import Problem
-
-if TYPE_CHECKING:
-    from roost.site.status import SiteStatus
 
 _MAX_NAMES: Final = 3
 _LABEL_WIDTH: Final = 12
@@ -51,8 +49,6 @@ def status(call: CommandContext, proplet: str | None, directory: Path | None) ->
     """
     if (device := _select_device(call, proplet, directory)) is not None:
         return _show_device(call, device)
-    from roost.site.status import read_status  # noqa: PLC0415 - a device lacks NumPy
-
     state = None if call.broker or os.environ.get("ROOST_BROKER") else call.state
     try:
         with call.connect() as connection:
@@ -97,7 +93,7 @@ def _show_device(call: CommandContext, device: LocalProplet) -> int:
     return 0 if found.is_healthy else 1
 
 
-def format_status(site: "SiteStatus", height: int = 22, width: int = 80) -> str:
+def format_status(site: SiteStatus, height: int = 22, width: int = 80) -> str:
     """Format a status for a screen, with the problems that fit, and at least one."""
     problems = _interleave_codes(site.problems.problems)
     total = len(problems) + len(site.local_problems) + sum(site.problems.omitted.values())
@@ -119,7 +115,7 @@ def _format_rows(rows: Iterable[tuple[str, str]]) -> str:
     return "\n".join(f"{name:<{_LABEL_WIDTH}}{text}" for name, text in rows)
 
 
-def _summary_rows(site: "SiteStatus") -> Iterator[tuple[str, str]]:
+def _summary_rows(site: SiteStatus) -> Iterator[tuple[str, str]]:
     yield "services", ", ".join(f"{name} {state}" for name, state in site.services.items())
     yield "devices", _format_counts(site.devices)
     yield "experiments", abbreviate_names(site.experiments, _MAX_NAMES) or "none"

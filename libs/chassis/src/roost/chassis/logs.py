@@ -1,6 +1,7 @@
 """Structured logging: structlog events named ``noun.verb_past``, as console text or JSON lines.
 
-``set_level`` changes the level at runtime, including for existing loggers.
+``set_level`` changes the level at runtime, including for existing loggers. structlog is imported
+on first use, because it brings in asyncio, and most commands log nothing.
 """
 
 import contextlib
@@ -9,9 +10,6 @@ import os
 import sys
 from pathlib import Path
 from typing import Any, Final
-
-import structlog
-from roost.chassis.log_text import SUMMARY, simplify_fields
 
 LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -26,6 +24,8 @@ LAST_LOG_FILE: Final = "last.log"
 _MAX_FILE_BYTES: Final = 65_536
 _shown: int = logging.INFO
 _kept: Path | None = None
+_is_quiet = False
+"""Whether `log_only_errors` has postponed the configuration of structlog."""
 
 
 def copy_logs_to(file: Path) -> None:
@@ -49,21 +49,6 @@ def set_level(level: str) -> None:
     _shown = LEVELS[level]
 
 
-def _leveled() -> Any:
-    """Return a logger class that checks the process's current log level on every call."""
-    base: Any = structlog.make_filtering_bound_logger(logging.DEBUG)
-
-    def guarded(name: str, value: int) -> Any:
-        method = getattr(base, name)
-
-        def log(self: Any, event: str, *args: Any, **fields: Any) -> Any:
-            return method(self, event, *args, **fields) if value >= _shown else None
-
-        return log
-
-    return type("Leveled", (base,), {name: guarded(name, LEVELS[name]) for name in LEVELS})
-
-
 def log_format_from_env() -> str:
     """Return ROOST_LOG_FORMAT for a process without service settings; `console` by default."""
     return "json" if os.environ.get("ROOST_LOG_FORMAT") == "json" else "console"
@@ -71,40 +56,27 @@ def log_format_from_env() -> str:
 
 def configure(service: str, level: str, log_format: str) -> None:
     """Configure logging to standard error. Only JSON lines name the service."""
+    from roost.chassis.structlog_setup import configure_structlog  # noqa: PLC0415 - on first use
+
+    global _is_quiet  # noqa: PLW0603 - process-wide, like the level
     set_level(level)
-    output = _text_processors() if log_format == "console" else _json_processors(service)
-    structlog.configure(
-        processors=[
-            structlog.processors.add_log_level,
-            structlog.processors.TimeStamper(fmt="iso", utc=True),
-            *output,
-        ],
-        wrapper_class=_leveled(),
-        logger_factory=lambda *_: _StandardError(),
-        cache_logger_on_first_use=True,
-    )
+    configure_structlog(service, log_format, LEVELS, lambda: _shown, _StandardError())
+    _is_quiet = False
 
 
-def _text_processors() -> list[Any]:
-    has_colours = sys.stderr.isatty() and sys.platform != "win32"  # Windows needs colorama.
-    renderer = structlog.dev.ConsoleRenderer(
-        colors=has_colours,
-        pad_event_to=0,
-        pad_level=False,
-        sort_keys=False,
-        # Plain: a traceback with local variables would show private data.
-        exception_formatter=structlog.dev.plain_traceback,
-    )
-    return [simplify_fields, renderer]
+def log_only_errors() -> None:
+    """Log only errors, as console text. Unless structlog is in use, the first error imports it."""
+    global _is_quiet  # noqa: PLW0603 - process-wide, like the level
+    if "structlog" in sys.modules:
+        configure("roost", "error", "console")
+    else:
+        _is_quiet = True
 
 
-def _json_processors(service: str) -> list[Any]:
-    def name_service(_logger: Any, _method: str, event: dict[str, Any]) -> dict[str, Any]:
-        event.pop(SUMMARY, None)
-        event.setdefault("service", service)
-        return event
-
-    return [name_service, structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
+def is_configured() -> bool:
+    """Return whether Roost or the program that uses Roost has configured logging."""
+    structlog = sys.modules.get("structlog")
+    return _is_quiet or (structlog is not None and structlog.is_configured())
 
 
 class _StandardError:
@@ -122,6 +94,26 @@ class _StandardError:
     debug = info = warning = error = critical = exception = msg
 
 
+class _QuietLogger:
+    """A logger that ignores events below `error` for as long as structlog is not imported."""
+
+    def __init__(self, bound: dict[str, Any]) -> None:
+        self._bound = bound
+
+    def __getattr__(self, name: str) -> Any:
+        if name in ("debug", "info", "warning") and "structlog" not in sys.modules:
+            return lambda *_args, **_fields: None
+        return getattr(_get_structlog_logger(self._bound), name)
+
+
+def _get_structlog_logger(bound: dict[str, Any]) -> Any:
+    import structlog  # noqa: PLC0415 - on first use
+
+    if _is_quiet and not structlog.is_configured():
+        log_only_errors()
+    return structlog.get_logger(**bound)
+
+
 def get_logger(**bound: Any) -> Any:
     """Return a structured logger that adds the given fields to every log line."""
-    return structlog.get_logger(**bound)
+    return _QuietLogger(bound) if _is_quiet else _get_structlog_logger(bound)

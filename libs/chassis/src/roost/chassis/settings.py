@@ -6,8 +6,7 @@ from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal
 from urllib.parse import urlsplit
 
-from pydantic import AfterValidator, BeforeValidator, Field, SecretStr
-from pydantic_settings import BaseSettings, NoDecode, SettingsConfigDict
+from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, SecretStr
 from roost.chassis.network.route import TunnelRoute, normalize_public_url
 from roost.wire.blob import MIN_PACKET_BYTES
 from roost.wire.message import DEFER_BUILD
@@ -28,7 +27,7 @@ def split_paths(value: Any) -> Any:
     return [part for part in value.split(os.pathsep) if part] if isinstance(value, str) else value
 
 
-PathList = Annotated[tuple[Path, ...], NoDecode, BeforeValidator(split_paths)]
+PathList = Annotated[tuple[Path, ...], BeforeValidator(split_paths)]
 """A setting that lists paths, separated as in ``PATH``."""
 
 
@@ -72,12 +71,35 @@ def _check_prefix(prefix: str) -> str:
     return prefix if not prefix or prefix.endswith("/") else prefix + "/"
 
 
-class BrokerSettings(BaseSettings):
-    """The broker's address and connection settings."""
+class EnvironmentSettings(BaseModel):
+    """Settings whose fields default to environment variables: `log_level` to ``ROOST_LOG_LEVEL``.
 
-    model_config = SettingsConfigDict(
-        env_prefix="ROOST_", frozen=True, extra="ignore", defer_build=DEFER_BUILD
+    A variable's name may have any case. Its value is validated as text, so a field that holds a
+    collection needs a `BeforeValidator` that parses the text.
+    """
+
+    model_config = ConfigDict(
+        frozen=True,
+        extra="ignore",
+        validate_default=True,
+        protected_namespaces=(),
+        defer_build=DEFER_BUILD,
     )
+
+    def __init__(self, /, **values: Any) -> None:
+        """Validate the given values, and read the other fields from the environment."""
+        super().__init__(**(self.read_environment() | values))
+
+    @classmethod
+    def read_environment(cls) -> dict[str, str]:
+        """Return the text of each field that the environment sets, by field name."""
+        variables = {name.upper(): value for name, value in os.environ.items()}
+        names = {field: f"ROOST_{field.upper()}" for field in cls.model_fields}
+        return {field: variables[name] for field, name in names.items() if name in variables}
+
+
+class BrokerSettings(EnvironmentSettings):
+    """The broker's address and connection settings."""
 
     broker: Annotated[str, AfterValidator(_check_broker)] = Field(
         default="mqtt://127.0.0.1:1883",

@@ -20,7 +20,7 @@ from roost.doctor import (
     standby,
 )
 from roost.doctor.finding import Finding, run_checks
-from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
 from roost.site.context import SiteContext
 
 

@@ -32,7 +32,7 @@ from roost.doctor.finding import (
 )
 from roost.doctor.log_parser import LogEntry
 from roost.doctor.suspended_processes import check_process_suspended
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.site.context import SiteContext
 from roost.site.device.dataset_returns import find_removals

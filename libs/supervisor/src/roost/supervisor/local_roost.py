@@ -366,7 +366,9 @@ class LocalRoost:
         shared: SharedSite | None,
     ) -> int:
         shutil.rmtree(self.state.blobs, ignore_errors=True)  # Left over from killed services.
-        broker = ProcessSpec("broker", plan.argv, MOSQUITTO_ENV) if plan.argv else None
+        may_fork = plan.kind == "embedded"
+        broker_spec = ProcessSpec("broker", plan.argv, MOSQUITTO_ENV, may_fork=may_fork)
+        broker = broker_spec if plan.argv else None
         credentials = hosted.credentials if hosted is not None else {}
         services = build_process_specs(
             self.state, plan, self.proplets, self.workloads, credentials, bridge, listener

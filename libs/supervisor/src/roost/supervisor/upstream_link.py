@@ -21,7 +21,7 @@ from roost.client.ids import SITE_PROGRAM, require_id
 from roost.client.mqtt.connection import BrokerConnection, broker_settings
 from roost.client.state.queries import list_proplets
 from roost.hierarchy.update_acceptance import encode_login_file
-from roost.proplet.runtimes.program.config import PROGRAMS_FILE_NAME
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
 from roost.site.device.allowed_programs import allow_program, build_program_entry, read_programs
 from roost.site.device_enrollment import DeviceFolder, enroll
 from roost.site.invitations import InvitationUrl

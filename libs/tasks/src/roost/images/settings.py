@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field
-from pydantic_settings import BaseSettings, NoDecode, SettingsConfigDict
+from roost.chassis.settings import EnvironmentSettings
 from roost.images.registry_options import RegistryOptions
 
 
@@ -13,12 +13,10 @@ def _names(value: Any) -> Any:
     return [part.strip() for part in parts if part.strip()]
 
 
-class RegistrySettings(BaseSettings):
+class RegistrySettings(EnvironmentSettings):
     """The connection settings and size limits for registries."""
 
-    model_config = SettingsConfigDict(env_prefix="ROOST_", frozen=True, extra="ignore")
-
-    http_registries: Annotated[tuple[str, ...], NoDecode, BeforeValidator(_names)] = Field(
+    http_registries: Annotated[tuple[str, ...], BeforeValidator(_names)] = Field(
         default=(),
         description="comma-separated registries to contact over plain HTTP, in addition to "
         "loopback hosts",

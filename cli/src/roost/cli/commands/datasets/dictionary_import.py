@@ -25,7 +25,7 @@ from roost.cli.device.policy_descriptions import is_statistics_grant
 from roost.cli.options import CommandContext, combine_options, parse_key_values
 from roost.cli.tabular.parsing_options import convert_table_errors
 from roost.client.errors import UsageError
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
+from roost.proplet.file_names import RULES_FILE_NAME
 from roost.site.device import local_proplets, mount_rules
 from roost.site.device.local_proplets import LocalProplet
 from roost.tables import ReadOptions, StoredTable

@@ -20,7 +20,8 @@ from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.mqtt.broker_discovery import resolve_broker_url
 from roost.client.mqtt.connection import broker_settings
-from roost.proplet.runtimes.program.config import GPU, PROGRAMS_FILE_NAME
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
+from roost.proplet.runtimes.program.config import GPU
 from roost.proplet.settings import PropletSettings
 from roost.site.device import allowed_programs
 from roost.site.device.machine_report import report_limitations

@@ -25,7 +25,8 @@ from roost.cli.output import DATASET_HEADINGS
 from roost.cli.spellings import device_dir_option, dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.proplet.runtimes.program.config import GPU, POLL_S, PROGRAMS_FILE_NAME, ProgramEntry
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
+from roost.proplet.runtimes.program.config import GPU, POLL_S, ProgramEntry
 from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.site.device import allowed_programs, local_proplets, unit_access

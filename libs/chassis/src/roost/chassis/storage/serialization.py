@@ -58,13 +58,12 @@ class Serializer:
     def __init__(self, kinds: Mapping[str, type[Any]], effects: Iterable[type[Any]]) -> None:
         """Register the state type of each kind, and the service's own effect types."""
         self._types = kinds
-        self._states = {kind: _adapter(type_) for kind, type_ in kinds.items()}
-        self._effects = {type_.__name__: _adapter(type_) for type_ in effects}
+        self._effects = {type_.__name__: type_ for type_ in effects}
 
     @property
     def kinds(self) -> list[str]:
         """The registered state kinds."""
-        return list(self._states)
+        return list(self._types)
 
     def dump_state(self, key: Key, state: Any) -> SerializedState:
         """Serialize a state.
@@ -75,7 +74,7 @@ class Serializer:
         kind, id_ = key
         try:
             id_.encode()
-            body = SerializedState(self._states[kind].dump_json(state))
+            body = SerializedState(_adapter(self._types[kind]).dump_json(state))
             self.load_state(kind, body)
         except Exception as error:  # A decision may hold any untrusted input.
             raise _unserializable(state, error) from error
@@ -95,7 +94,7 @@ class Serializer:
         kind = key[0]
         try:
             if before is not None and check_changed_fields(self._types[kind], state, before):
-                return CheckedState(self._states[kind], state)
+                return CheckedState(_adapter(self._types[kind]), state)
         except Exception as error:
             raise _unserializable(state, error) from error
         return self.dump_state(key, state)
@@ -126,7 +125,7 @@ class Serializer:
                 return None
             case _:
                 name = type(effect).__name__
-                row = OutboxRow(name, self._effects[name].dump_json(effect))
+                row = OutboxRow(name, _adapter(self._effects[name]).dump_json(effect))
                 self.load_effect(row)
                 return row
 
@@ -136,7 +135,7 @@ class Serializer:
         Raises:
             ValueError: If the body is invalid.
         """
-        return self._states[kind].validate_json(body)
+        return _adapter(self._types[kind]).validate_json(body)
 
     def load_effect(self, row: OutboxRow) -> Any:
         """Deserialize an effect.
@@ -147,7 +146,7 @@ class Serializer:
         """
         if row.kind == PUBLISH:
             return load_publish(row)
-        return self._effects[row.kind].validate_json(row.body)
+        return _adapter(self._effects[row.kind]).validate_json(row.body)
 
 
 def _unserializable(value: object, error: Exception) -> SerializationError:
@@ -200,7 +199,10 @@ def load_publish(row: OutboxRow, expiry_s: float | None = None) -> Publish:
 
 
 def _adapter(type_: type[Any]) -> TypeAdapter[Any]:
-    """Return the cached pydantic adapter for a type. Building one takes milliseconds."""
+    """Return the cached pydantic adapter for a type. Building one takes milliseconds.
+
+    It is built on first use, because a service uses few of its types in most runs.
+    """
     if type_ not in _ADAPTERS:
         _ADAPTERS[type_] = TypeAdapter(type_)
     return _ADAPTERS[type_]

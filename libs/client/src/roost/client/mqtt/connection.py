@@ -20,7 +20,6 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TypeVar
 
-import structlog
 from pydantic import ValidationError
 from roost.chassis import logs
 from roost.chassis.effects import Publish
@@ -197,7 +196,7 @@ class BrokerConnection:
             UsageError: If a certificate or key file in the settings is unusable.
             NoBroker: If the broker is unreachable or refuses the connection.
         """
-        if not structlog.is_configured():  # A notebook may have configured logging itself.
+        if not logs.is_configured():  # A notebook may have configured logging itself.
             silence_logs()
         if settings.tunnel is not None:
             try:
@@ -626,7 +625,7 @@ class BrokerConnection:
 
 def silence_logs() -> None:
     """Log only errors, so that connection logs do not mix with a command's output."""
-    logs.configure("roost", "error", "console")
+    logs.log_only_errors()
 
 
 def broker_settings(**said: str) -> BrokerSettings:

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
-import structlog
+from roost.chassis import logs
 from roost.chassis.effects import Publish
 from roost.chassis.storage.store import STORE_NAME, SqliteReader
 from roost.client.mqtt.connection import silence_logs
@@ -28,7 +28,7 @@ def local_site(
     site: StateDir, simulation: SimulationConfig, workers: Workers, first: str | None = None
 ) -> Iterator[MessageBus]:
     """Run a simulation's site in this process, continuing from any state in its folder."""
-    if not structlog.is_configured():
+    if not logs.is_configured():
         silence_logs()
     remove_tree(site.root / "tasks")
     bus, clock = MessageBus(), RunClock(site.root / "clock")

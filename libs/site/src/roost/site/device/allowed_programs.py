@@ -20,8 +20,8 @@ from typing import Any
 from pydantic import ValidationError
 from roost.chassis.files import write_atomic
 from roost.client.errors import UsageError
+from roost.proplet.file_names import PROGRAMS_FILE_NAME
 from roost.proplet.runtimes.program.config import (
-    PROGRAMS_FILE_NAME,
     InvalidProgramsFileError,
     ProgramEntry,
     parse_programs_file,

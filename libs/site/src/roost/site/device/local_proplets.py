@@ -8,11 +8,9 @@ from pathlib import Path
 
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.proplet.adapters.data.rules_file import RULES_FILE_NAME
+from roost.proplet.file_names import PROGRAMS_FILE_NAME, RULES_FILE_NAME
 from roost.site.state_dir import StateDir
 from roost.updater import SETTINGS_FILE_NAME
-
-_PROGRAMS_FILE = "programs.toml"
 
 
 @dataclass(frozen=True)
@@ -164,6 +162,6 @@ def _from_settings(settings: Mapping[str, str], root: Path) -> LocalProplet:
         settings.get("ROOST_PROPLET_ID", "board"),
         root / settings.get("ROOST_STATE_DIR", "state"),
         root / (settings.get("ROOST_MOUNT_RULES") or data.absolute() / RULES_FILE_NAME),
-        tuple(root / path for path in programs) or (data / _PROGRAMS_FILE,),
+        tuple(root / path for path in programs) or (data / PROGRAMS_FILE_NAME,),
         data,
     )

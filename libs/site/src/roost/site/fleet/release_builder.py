@@ -33,7 +33,6 @@ DEVICE_DEPENDENCIES: Final = (
     "pathspec",
     "prometheus-client",
     "pydantic",
-    "pydantic-settings",
     "structlog",
     "tomlkit",
     "uv",

@@ -25,6 +25,7 @@ _OUTPUT_FDS = (1, 2)
 def preload_modules(modules: Iterable[str]) -> None:
     """Import the services' modules once, before forking."""
     with gc_paused_for_imports():
+        import_module("roost.chassis.structlog_setup")  # Each service imports it once it runs.
         for main in dict.fromkeys(map(_main_module, modules)):
             import_module(main)
             del sys.modules[main]  # It is run again, as `__main__`.

@@ -11,7 +11,6 @@ from roost.proplet.core.data_grants import InvalidRulesError, read_grants
 from roost.proplet.core.data_guard import MountRules
 from roost.wire.refusal import sanitize_text
 
-RULES_FILE_NAME: Final = "mounts.toml"
 LOCAL_BROKER_FILE_NAME: Final = "local-broker.toml"
 MAX_BYTES: Final = 1_000_000
 _parse: Final = lru_cache(maxsize=1)(read_grants)

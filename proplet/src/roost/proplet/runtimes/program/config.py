@@ -20,7 +20,6 @@ from roost.wire.ids import Id
 from roost.wire.message import format_pydantic_error
 from roost.wire.spelling import spelling_hint
 
-PROGRAMS_FILE_NAME: Final = "programs.toml"
 GPU: Final = "gpu"
 POLL_S: Final = 1.0
 """The interval between checks for changes to the file."""
