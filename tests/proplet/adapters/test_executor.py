@@ -350,7 +350,7 @@ def test_only_outputs_of_successful_runs_are_synced_to_disk(
         executor_harness.outcome(executor_harness.run_effect(guest, outputs=outputs))
         executor_harness.executor.unsynced.sync_all()
     written = [name for name in synced if name != "module"]
-    assert written == ["update", *["stdout", "out", "2"] * 2]
+    assert written == ["update", "out", "2", "stdout", "out", "2"]
     synced.clear()
     executor_harness.outcome(executor_harness.run_effect(guests.NOTHING))
     executor_harness.outcome(executor_harness.run_effect(guests.TRAPS, outputs=outputs))

@@ -73,7 +73,7 @@ def test_service_is_accepted_at_once() -> None:
 
 
 def test_held_report_precedes_a_drain() -> None:
-    """Otherwise the manager would reclaim a task that the proplet goes on to run (TASK-034)."""
+    """Otherwise the manager would reclaim a task that the proplet still runs (TASK-034)."""
     proplet = connected()
     proplet.do(start("t1"))
     messages = of(proplet.do(DrainRequested(1.1, drain=True)), Publish)

@@ -34,7 +34,8 @@ class UnsyncedOutputs:
             sync(folder.stdout)
             return
         self._handles.extend(handle for handle in handles if handle is not None)
-        for path in (folder.stdout, folder.out, folder.root):
+        replacement = [folder.stdout] if None in handles else []  # It stands for a missing output.
+        for path in (*replacement, folder.out, folder.root):
             self._handles.append(os.open(path, os.O_RDONLY))
 
     def sync_all(self) -> None:
