@@ -12,7 +12,7 @@ from roost.stats.errors import AnalysisRefusedError, FitError
 from roost.stats.inference import Array
 from roost.stats.moments import Moments, block_moments, sum_moments
 from roost.stats.regressions.design import Scaling, Term
-from roost.stats.regressions.newton import Evaluation, NewtonFit
+from roost.stats.regressions.newton import Evaluation, NewtonFit, list_terms
 from roost.stats.regressions.regularization import AUTO, Regularization
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
@@ -120,7 +120,7 @@ def note_regularization(study: Study, fitted: Sequence[GroupFit], terms: Sequenc
         if fit.aliased:
             study.note(
                 f"{group.block.prefix}Dropped as aliased (constant, or a linear combination of "
-                f"earlier terms): {', '.join(terms[index].name for index in fit.aliased)}. "
+                f"earlier terms): {list_terms(terms[index].name for index in fit.aliased)}. "
                 "Their effects cannot be separated from those of the rest of the model."
             )
         if fit.penalty:

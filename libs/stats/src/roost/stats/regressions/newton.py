@@ -1,7 +1,7 @@
 """Newton's method for maximum likelihood, one step per secure sum. This module does no I/O."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import compress
 from typing import Final, Self
@@ -33,6 +33,11 @@ _TUNING_STEPS: Final = 12
 _COX_STRATA: Final = (
     ", among the rows at risk in one stratum. Devices are strata, whose baseline hazards absorb it"
 )
+
+
+def list_terms(names: Iterable[str]) -> str:
+    """Join the names of terms, with backticks around a column's name that has a comma."""
+    return ", ".join(f"`{name}`" if "," in name and "(" not in name else name for name in names)
 
 
 @dataclass(frozen=True)
@@ -251,13 +256,13 @@ class NewtonFit:
         if len(aliased) > len(flat):
             collinear = [name for name in terms if name not in flat]
             causes.append(
-                f"the terms {', '.join(collinear)} are collinear"
+                f"the terms {list_terms(collinear)} are collinear"
                 if len(collinear) > 1
                 else f"{', '.join(collinear)} is constant in the rows used"
             )
         return FitError(
             f"{'; '.join(causes)}. Remove the aliased term{'s' * (len(aliased) > 1)} "
-            f"{', '.join(aliased)} from the formula, which --drop-aliased does as in R, or "
+            f"{list_terms(aliased)} from the formula, which --drop-aliased does as in R, or "
             f"{self._suggest_ridge()}",
             reason="collinearity",
             terms=terms,

@@ -49,6 +49,11 @@ def expected_count(study: Study, response: Term, offset: Term | None) -> OutputC
         name = factor["column"]
         if factor == {"column": name, "transform": "log"} and name not in study.derived:
             exposure = name
+        elif "transform" in factor or name in study.derived:
+            refuse_publishing(
+                f"{offset.name} is computed, but a table model takes only a column as its exposure",
+                "have the owners import the exposure as a column x, and write offset(log(x))",
+            )
     link = LogLink(exposure, variance_power=1.0)
     return replace(output_column(study, response, is_binary=False), link=link)
 
