@@ -1,4 +1,4 @@
-"""What the sections on FLamby's tables share: the hospitals, predictions and rows of results.
+"""Helpers for the sections on FLamby's tables: the hospitals, predictions and rows of results.
 
 FLamby's scores are the means over its five seeds of the rows `Pooled Test` in `RESULTS_URL`.
 """

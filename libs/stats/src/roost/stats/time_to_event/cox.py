@@ -124,9 +124,14 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
     outcome = "" if formula.survival else f" of {event_text} over {time}"
     result = study.result(f"Cox regression{outcome}: {text}", tables, used, **details)
     if plan and on_model:
-        description = {"formula": text, "family": "cox", "where": study.options.filters}
-        description |= {**regularization.details, **split}
-        on_model(_build_model(plan, scaling, fitted[0], description))
+        description: dict[str, Any] = {
+            "formula": text,
+            "family": "cox",
+            "where": study.options.filters,
+        }
+        on_model(
+            _build_model(plan, scaling, fitted[0], description | regularization.details | split)
+        )
     return result
 
 
