@@ -22,6 +22,7 @@ import psutil
 
 from benchmarks import report
 from benchmarks.large.cases import Options
+from benchmarks.requirements import describe_missing_packages
 
 LARGE = (
     "large-speed",
@@ -113,12 +114,15 @@ def main(argv: list[str]) -> int:
     """Run the requested topics (default: all) and update the results page.
 
     Returns:
-        The exit code: 1 if a row misses its target, 2 for an unknown topic.
+        The exit code: 1 if a row misses its target, 2 for an unknown topic or a missing package.
     """
     wanted, options, flamby = parse_arguments(argv)
     unknown = set(wanted) - set(TOPICS)
     if unknown:
         print(f"unknown topic: {', '.join(sorted(unknown))}; choose from {', '.join(TOPICS)}")
+        return 2
+    if missing := list(describe_missing_packages(wanted or TOPICS)):
+        print(*missing, sep="\n")
         return 2
     missed = 0
     for topic in wanted or TOPICS:

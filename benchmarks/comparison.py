@@ -16,6 +16,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -56,6 +57,12 @@ def alternating_medians(
 ) -> list[Result]:
     """Run the systems as `alternate` does, and return the median result of each system."""
     return [median(results) for results in alternate(systems, turns, warm_up_turns=warm_up_turns)]
+
+
+def numbered(system: Callable[[int], Result]) -> Callable[[], Result]:
+    """Return a system that passes the number of its turn, from 0, to `system`."""
+    numbers = count()
+    return lambda: system(next(numbers))
 
 
 def process_tree(pid: int) -> list[psutil.Process]:

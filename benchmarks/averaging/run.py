@@ -15,7 +15,6 @@ import os
 import random
 import shutil
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -23,6 +22,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -44,6 +44,8 @@ from roost.coordinator.adapters.aggregation import aggregate_updates
 from roost.protocol.round.formats.model import encode_safetensors
 from roost.protocol.round.formats.tensorfile import read_layout
 from roost.wire.blob import MANIFEST_CONTENT_TYPE
+
+from benchmarks.comparison import alternating_medians
 
 METHOD: Final = (
     "Aggregation speed compared with a NumPy loop over the same files, and the coordinator's "
@@ -84,14 +86,11 @@ def speed() -> dict[str, Any]:
             paths[-1].write_bytes(encode_safetensors({"w": values}, {}))
         base = read_layout(paths[0].read_bytes())
         start = base.entries[0].start
-        ours: list[float] = []
-        theirs: list[float] = []
-        for _ in range(REPEATS):
-            ours.append(cpu_s(lambda: aggregate_updates(paths, weights, base, folder / "out")))
-            theirs.append(cpu_s(lambda: numpy_loop(paths, weights, start)))
+        ours = partial(aggregate_updates, paths, weights, base, folder / "out")
+        theirs = partial(numpy_loop, paths, weights, start)
+        value, peer = alternating_medians([partial(cpu_s, ours), partial(cpu_s, theirs)], REPEATS)
         made = np.fromfile(folder / "out", "<f4", offset=start)
         np.testing.assert_array_equal(made, numpy_loop(paths, weights, start))
-    value, peer = statistics.median(ours), statistics.median(theirs)
     return {
         "row": f"averaging {UPDATES} × {PARAMETERS // 1_000_000}M float32 from the spool",
         "value": value,

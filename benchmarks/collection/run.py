@@ -3,17 +3,18 @@
 import json
 import os
 import random
-import statistics
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from itertools import count, islice
 from pathlib import Path
 from typing import Any, Final
 
+from paho.mqtt.client import Client
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.storage.store import open_readonly
 from roost.proplet.adapters.sidecars import sidecar_command
@@ -28,6 +29,13 @@ from roost.tables.collecting.declaration_file import save_declaration
 from roost.tables.collecting.inbox import Delivery, Inbox
 from roost.tables.collecting.sample_declaration import SampleDeclaration
 
+from benchmarks.comparison import (
+    WORKING_TREE,
+    Checkout,
+    alternating_medians,
+    ratio_row,
+    released_checkout,
+)
 from benchmarks.forwarding.run import broker, client
 from benchmarks.report import EMPTY
 
@@ -38,12 +46,16 @@ METHOD: Final = (
     "The log is then merged once, as it is after a day. Bytes are "
     "`write_bytes` in `/proc/PID/io`, which includes the inbox and the status file but not the "
     "file system's journal. They also include the session of a service that answers the readings, "
-    "scaled from 48 of them, but not its output. CPU time covers storing, checking and merging a "
-    "day's readings, compared with a table of 30 rows, the fewest that create one; it is the "
-    "median of three alternating runs."
+    "scaled from 48 of them, but not its output. In the row with five messages, four sensors and a "
+    "label have a topic each, and each message is on disk before the next is sent; that row is "
+    "scaled from 240 readings, and includes the merge but no service. It also flushes SQLite's "
+    "shared-memory file after each reading, as the kernel does between readings a minute apart. "
+    "CPU time covers storing, checking and merging a day's readings, compared with a table of 30 "
+    "rows, the fewest that create one; it is the median of three alternating runs."
 )
 READINGS: Final = 1440
 SESSION_READINGS: Final = 48
+SEPARATE_READINGS: Final = 240
 REPEATS: Final = 3
 MB_BUDGET, CPU_BUDGET = 50.0, 1.5
 _TIMEOUT_S: Final = 60.0
@@ -57,13 +69,19 @@ _SAMPLES: Final = {
     "trigger": "pumps",
     "label": {"name": "state", "path": "state", "predict": "classes"},
 }
+_SEPARATE_SAMPLES: Final = {
+    "inputs": {f"sensor_{n}": {"topic": f"pumps/{n}", "path": "value"} for n in range(4)},
+    "trigger": "pumps/3",
+    "time": "time",
+    "label": {"name": "state", "topic": "pumps/state", "path": "value", "time": "time"},
+}
 
 
-def generate_readings() -> Iterator[bytes]:
-    """Yield readings with eight sensors and a label."""
+def generate_readings(sensors: int = 8) -> Iterator[bytes]:
+    """Yield readings with a number of sensors and a label."""
     rng = random.Random(0)
     for number in count():
-        values = {f"sensor_{n}": round(rng.gauss(20, 5), 2) for n in range(8)}
+        values = {f"sensor_{n}": round(rng.gauss(20, 5), 2) for n in range(sensors)}
         yield json.dumps(values | {"state": ("ok", "worn")[number % 2]}).encode()
 
 
@@ -73,14 +91,14 @@ def create_folder(stack: ExitStack) -> Path:
     return Path(stack.enter_context(folder))
 
 
-def create_collection(stack: ExitStack, rows: int) -> CollectionFiles:
+def create_collection(stack: ExitStack, rows: int, sensors: int = 8) -> CollectionFiles:
     """Declare a collection on a table of `rows` rows, with an inbox that has been in use."""
-    files, readings = CollectionFiles(create_folder(stack) / "pumps"), generate_readings()
+    files, readings = CollectionFiles(create_folder(stack) / "pumps"), generate_readings(sensors)
     collected = rows // 10 if rows == DEFAULT_MAX_ROWS else 0
     source = files.folder.with_name("rows.json")
     source.write_bytes(b"[%b]" % b",".join(islice(readings, rows - collected)))
     import_table(source, files.folder, "state")
-    files.declaration.write_text(_DECLARED.model_dump_json())
+    files.declaration.write_text(_DECLARED.model_dump_json(exclude={"inputs"}))  # as in 0.5.0
     files.inbox.parent.mkdir()
     with closing(Inbox.open(files.inbox)) as inbox:
         inbox.add(Delivery(payload, os.urandom(32)) for payload in islice(readings, collected))
@@ -103,29 +121,69 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.005)
 
 
-def measure_writes(stack: ExitStack, *, has_samples: bool) -> tuple[float, float]:
-    """Return the megabytes that the collector and the merge write in a day."""
-    files, port = create_collection(stack, DEFAULT_MAX_ROWS), stack.enter_context(broker())
-    if has_samples:
-        save_declaration(files.folder, SampleDeclaration.from_json(_SAMPLES))
+def start_collector(
+    stack: ExitStack, files: CollectionFiles, checkout: Checkout = WORKING_TREE
+) -> tuple[int, Client]:
+    """Start a broker and a collector, and return the collector's process id and a sensor."""
+    port = stack.enter_context(broker())
     broker_file = files.folder.with_name("local-broker.toml")
     broker_file.write_text(f'url = "mqtt://127.0.0.1:{port}"\n')
     command = [*sidecar_command(files.declaration, "sidecar"), str(broker_file)]
-    sidecar = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE))
+    sidecar = subprocess.Popen(command, stdin=subprocess.PIPE, env=checkout.environment())
+    stack.enter_context(sidecar)
     sensor = client("sensor", port, clean=True)
     sensor.loop_start()
     stack.callback(sensor.loop_stop)
     wait_until(
         lambda: files.status.exists() and json.loads(files.status.read_bytes())["is_subscribed"]
     )
+    return sidecar.pid, sensor
+
+
+def measure_merge_mb(files: CollectionFiles) -> float:
+    """Merge a collection's log into its table, and return the megabytes written."""
+    before = written_mb(os.getpid())
+    merge_log(files.folder)
+    return written_mb(os.getpid()) - before
+
+
+def measure_separate_writes(checkout: Checkout) -> float:
+    """Return the megabytes written in a day if each reading arrives in five separate messages."""
+    with ExitStack() as stack:
+        files = create_collection(stack, DEFAULT_MAX_ROWS, sensors=4)
+        save_declaration(files.folder, SampleDeclaration.from_json(_SEPARATE_SAMPLES))
+        pid, sensor = start_collector(stack, files, checkout)
+        database = stack.enter_context(open_readonly(files.inbox))
+        inbox = Inbox(database)
+
+        def send(topic: str, number: int, value: object) -> None:
+            version = database.execute("PRAGMA data_version").fetchall()
+            payload = json.dumps({"time": 1_800_000_000 + 60 * number, "value": value})
+            sensor.publish(f"pumps/{topic}", payload, qos=1)
+            wait_until(lambda: database.execute("PRAGMA data_version").fetchall() != version)
+
+        before, readings = written_mb(pid), islice(generate_readings(4), SEPARATE_READINGS)
+        for stored, reading in enumerate(readings, inbox.counts()["stored"] + 1):
+            for name, value in json.loads(reading).items():
+                send(name.removeprefix("sensor_"), stored, value)
+            wait_until(lambda stored=stored: inbox.counts()["stored"] == stored)
+            # Closing the file in this process would release the locks of `database`.
+            subprocess.run(["sync", f"{files.inbox}-shm"], check=True)
+        return (written_mb(pid) - before) * READINGS / SEPARATE_READINGS + measure_merge_mb(files)
+
+
+def measure_writes(stack: ExitStack, *, has_samples: bool) -> tuple[float, float]:
+    """Return the megabytes that the collector and the merge write in a day."""
+    files = create_collection(stack, DEFAULT_MAX_ROWS)
+    if has_samples:
+        save_declaration(files.folder, SampleDeclaration.from_json(_SAMPLES))
+    pid, sensor = start_collector(stack, files)
     inbox = Inbox(stack.enter_context(open_readonly(files.inbox)))
-    before, readings = written_mb(sidecar.pid), islice(generate_readings(), READINGS)
+    before, readings = written_mb(pid), islice(generate_readings(), READINGS)
     for stored, payload in enumerate(readings, inbox.counts()["stored"] + 1):
         sensor.publish("pumps", payload, qos=1)
         wait_until(lambda stored=stored: inbox.counts()["stored"] == stored)
-    collector_mb, before = written_mb(sidecar.pid) - before, written_mb(os.getpid())
-    merge_log(files.folder)
-    return collector_mb, written_mb(os.getpid()) - before
+    return written_mb(pid) - before, measure_merge_mb(files)
 
 
 def measure_session_writes(stack: ExitStack) -> float:
@@ -177,9 +235,12 @@ def measure() -> list[dict[str, Any]]:
         total_mb = collector_mb + merge_mb + session_mb
         row = _row(f"writes in a day, {name}", total_mb, "MB")
         rows.append(row | {"budget": MB_BUDGET, "met": total_mb <= MB_BUDGET})
+    with released_checkout() as release:
+        new_mb, old_mb = map(measure_separate_writes, (WORKING_TREE, release))
+    row = ratio_row("writes in a day, five messages", "MB", new_mb, old_mb, None, release.name)
+    rows.append(row | {"budget": MB_BUDGET, "met": new_mb <= MB_BUDGET})
     sizes = (DEFAULT_MAX_ROWS, MIN_FIRST_READINGS)
-    runs = [[*map(measure_cpu_ms, sizes)] for _ in range(REPEATS)]
-    full_ms, empty_ms = map(statistics.median, zip(*runs, strict=True))
+    full_ms, empty_ms = alternating_medians([partial(measure_cpu_ms, n) for n in sizes], REPEATS)
     ratio = round(full_ms / empty_ms, 3)
     return [
         *rows,

@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -34,6 +35,7 @@ from roost.protocol.task import topics as tasks
 from roost.protocol.task.presence import Presence, PresenceStatus, Resources, Telemetry
 from roost.wire.message import Message
 
+from benchmarks.comparison import alternating_medians
 from benchmarks.forwarding.run import broker
 from benchmarks.rounds.run import free_port
 from tests.system.browser.webdriver import LARGE, missing_requirement, running
@@ -155,9 +157,10 @@ def time_request(addresses: Sequence[str], path: str) -> tuple[list[float], int]
     """
     with httpx.Client(timeout=DEADLINE_S) as client:
         urls = [f"{address}/api/v1/{path}" for address in addresses]
-        times = [[timed(lambda url=url: client.get(url)) for url in urls] for _ in range(REPEATS)]
+        requests = [partial(timed, partial(client.get, url)) for url in urls]
+        medians_s = alternating_medians(requests, REPEATS)
         size = len(client.get(urls[-1]).raise_for_status().content)
-    return [statistics.median(column) * 1000 for column in zip(*times, strict=True)], size
+    return [median_s * 1000 for median_s in medians_s], size
 
 
 def timed(do: Callable[[], object]) -> float:

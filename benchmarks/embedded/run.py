@@ -2,7 +2,6 @@
 
 import queue
 import random
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -23,6 +22,7 @@ from roost.client.mqtt.reachability import is_port_open
 from roost.site.broker import plan_broker
 from roost.site.state_dir import StateDir
 
+from benchmarks.comparison import alternating_medians, numbered
 from benchmarks.environments import create_environment
 from benchmarks.rounds.run import CASES, DEADLINE_S, free_port, site, write_model
 
@@ -102,8 +102,7 @@ def measure_messages(name: str, size: int, count: int, repeats: int) -> dict[str
 
 def compare(name: str, runs: Sequence[Callable[[int], float]], repeats: int) -> dict[str, Any]:
     """Alternate between the embedded and the baseline run, and skip the first of each."""
-    seconds = [[run(n) for run in runs] for n in range(repeats + 1)]
-    embedded, baseline = map(statistics.median, zip(*seconds[1:], strict=True))
+    embedded, baseline = alternating_medians(map(numbered, runs), repeats, warm_up_turns=1)
     return {
         "row": name,
         "value": embedded * 1000,

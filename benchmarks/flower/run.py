@@ -1,12 +1,12 @@
 """Round time of one unchanged Flower app, on Roost and in Flower's own deployment."""
 
-import statistics
 import tempfile
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import torch  # `make torch` installs it
 
+from benchmarks.comparison import median
 from benchmarks.flower.on_roost import allow_app, run_server
 from benchmarks.report import HEADLINE_RUNS
 from benchmarks.rounds.run import roost_up
@@ -52,7 +52,7 @@ def compare() -> Comparison:
         ours, theirs = (torch.load(folder / "model.pt") for folder in (state, flower))
     difference = max((ours[key] - theirs[key]).abs().max().item() for key in theirs)
     warm, cold, peer = (
-        statistics.median(result["seconds"] for result in rounds[side][1:])
+        median([result["seconds"] for result in rounds[side][1:]])
         for side in ("warm", "cold", "flower")
     )
     training = min(result["own"] for result in rounds["warm"])
@@ -63,7 +63,7 @@ def measure() -> list[dict[str, Any]]:
     """Return the median times of several comparisons, and their largest difference."""
     runs = [compare() for _ in range(HEADLINE_RUNS)]
     print(*runs, sep="\n")
-    warm, cold, peer, training, _ = map(statistics.median, zip(*runs, strict=True))
+    warm, cold, peer, training, _ = median(runs)
     difference = max(run.difference for run in runs)
     return [
         row(

@@ -12,7 +12,6 @@ import json
 import random
 import shutil
 import socket
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -20,6 +19,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -31,6 +31,8 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.settings import BrokerSettings
 from roost.manager.adapters.forwarder import Forwarder
 from roost.manager.adapters.wiring import forwarding_session
+
+from benchmarks.comparison import alternating_medians
 
 METHOD: Final = "Throughput of the manager's forwarder, compared with a bare paho loop."
 BUDGET: Final = 0.9
@@ -194,17 +196,18 @@ def broker() -> Iterator[int]:
             process.wait()
 
 
+def on_new_broker(contender: str, size: int, count: int) -> float:
+    """Return a contender's rate on a broker of its own, so that no run inherits any state."""
+    with broker() as port:
+        return once(contender, port, size, count)
+
+
 def measure() -> list[dict[str, object]]:
     """One row per message size: row, value, unit, peer, peer_value, ratio, budget, met."""
     rows: list[dict[str, object]] = []
     for label, size, count in LOADS:
-        rates: dict[str, list[float]] = {name: [] for name in CONTENDERS}
-        for _ in range(REPEATS):
-            for contender in CONTENDERS:
-                # Use a fresh broker, so that no run inherits state from another.
-                with broker() as port:
-                    rates[contender].append(once(contender, port, size, count))
-        value, peer = (statistics.median(rates[name]) for name in CONTENDERS)
+        runs = [partial(on_new_broker, contender, size, count) for contender in CONTENDERS]
+        value, peer = alternating_medians(runs, REPEATS)
         rows.append(
             {
                 "row": f"forwarding {label}, QoS 1, acknowledged after the onward PUBACK",

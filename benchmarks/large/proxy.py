@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import statistics
 import sys
 import time
 from functools import partial
@@ -10,6 +9,7 @@ from pathlib import Path
 
 from safetensors.numpy import save_file
 
+from benchmarks.comparison import alternating_medians
 from benchmarks.large.cases import Options, Row, row, run_cases
 from benchmarks.large.deployment import ROOT, SCRIPTS
 from benchmarks.large.scripts.synthetic import make_model
@@ -45,10 +45,10 @@ def compare(millions: int, rounds: int, folder: Path, *, inspects: bool) -> list
         for device in devices:
             prepare_device(network, device, millions)
         network.server.host.limit_bandwidth(MBIT_S)
-        times = [[run_round(network, device) for device in devices] for _ in range(rounds)]
+        runs = [partial(run_round, network, device) for device in devices]
+        direct_s, proxied_s = alternating_medians(runs, rounds)
         network.server.run("roost model pull latest --name proxied -o trained.safetensors")
         check_mean(network.server.home / "trained.safetensors", millions, rounds, 1)
-    direct_s, proxied_s = map(statistics.median, zip(*times, strict=True))
     route = "Squid with TLS inspection, and nginx" if inspects else "Squid"
     name = f"round of {4 * millions} MB through {route}"
     return [row(name, proxied_s, "s", ("direct connection", direct_s), max_ratio=MAX_RATIO)]

@@ -18,6 +18,7 @@ from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import parse_model
 from roost.site.state_dir import StateDir
 
+from benchmarks.comparison import alternating_medians
 from benchmarks.learning.mnist import deal, fetch
 from benchmarks.learning.run import roost
 from benchmarks.rounds.run import roost_up
@@ -150,16 +151,13 @@ def step_ms(train: Split, batch: int) -> tuple[float, float]:
         fleet.learn(LAYERS, {"epochs": epochs, "batch_size": batch, "holdout": 0, **noised}, 1)
         return fleet.cpu_s - before
 
+    def four_epochs_s(fleet: Fleet, *, is_private: bool) -> float:
+        return seconds(fleet, 5, is_private=is_private) - seconds(fleet, 1, is_private=is_private)
+
     with closing(Fleet([train.take(np.arange(12_000))])) as fleet:
-        turns = [
-            [
-                seconds(fleet, 5, is_private=p) - seconds(fleet, 1, is_private=p)
-                for p in (True, False)
-            ]
-            for _ in range(5)
-        ]
-    private, plain = np.median(turns, axis=0) * 1000 / (4 * steps)
-    return float(private), float(plain)
+        runs = [partial(four_epochs_s, fleet, is_private=private) for private in (True, False)]
+        private_s, plain_s = alternating_medians(runs, 5)
+    return private_s * 1000 / (4 * steps), plain_s * 1000 / (4 * steps)
 
 
 def accuracy_rows(results: Mapping[str, Mapping[float | None, Result]]) -> Iterator[dict[str, Any]]:

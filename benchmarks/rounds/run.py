@@ -42,6 +42,7 @@ from roost.protocol.round.messages import RoundComplete, RoundStart, RoundStatus
 from roost.protocol.task import topics as task_topics
 from roost.wire.blob import INLINE_LIMIT
 
+from benchmarks.comparison import alternating_medians, numbered
 from benchmarks.rounds.floor import run_floor
 
 METHOD = (
@@ -88,9 +89,8 @@ def measure_case(
             stack.enter_context(site(state / variant, names, model, layers[0], env))
             for variant, env in variants
         ]
-        runs = [[run(n) for _, run in sites] for n in range(ROUNDS + 1)]
-        # Skip the first run, which has cold caches.
-        value, *through_broker = map(statistics.median, zip(*runs[1:], strict=True))
+        runs = [numbered(run) for _, run in sites]
+        value, *through_broker = alternating_medians(runs, ROUNDS, warm_up_turns=1)
         floor = None if through_broker else run_floor(sites[0][0], proplets, model, state)
         stack.close()
         # Skip the first run, which includes compilation.

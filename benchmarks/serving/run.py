@@ -24,6 +24,7 @@ from roost.protocol.task.request import LineFormat, Restart, TaskInput, TaskSpec
 from roost.protocol.task.topics import PRESENCE, START
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema
 
+from benchmarks.comparison import median
 from benchmarks.forwarding.run import broker, client
 from benchmarks.report import EMPTY
 from benchmarks.streams.run import DEADLINE_S, publish, receiving
@@ -212,7 +213,7 @@ def measure() -> list[dict[str, Any]]:
         with ExitStack() as stack:
             port = start_contenders(model, onnx, stack)
             runs = [measure_once(port, payloads) for _ in range(REPEATS)]
-        latency, rate, peer_latency, peer_rate = map(statistics.median, zip(*runs, strict=True))
+        latency, rate, peer_latency, peer_rate = median([*map(tuple, runs)])
         rows.append(_row(f"{name} model, median latency", "ms", latency, peer_latency))
         rows.append(_row(f"{name} model, throughput", "messages/s", rate, peer_rate))
     rows[0] |= {"budget": LATENCY_BUDGET, "met": rows[0]["ratio"] <= LATENCY_BUDGET}

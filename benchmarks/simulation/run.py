@@ -9,14 +9,15 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Sequence
 from contextlib import suppress
-from itertools import pairwise
+from functools import partial
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import psutil
 
+from benchmarks.comparison import alternate, descendants_cpu_s, median, ratio_row
 from benchmarks.environments import create_environment
 from benchmarks.report import HEADLINE_RUNS
 from benchmarks.simulation.dataset import fashion_mnist_folder
@@ -66,12 +67,6 @@ def mean_step(readings: list[float]) -> float:
     return statistics.fmean(steps) if steps else math.nan
 
 
-def median_run(runs: Sequence[Run]) -> Run:
-    """Return the median of each figure."""
-    print(*runs, sep="\n")
-    return Run(*map(statistics.median, zip(*runs, strict=True)))
-
-
 def measure() -> list[dict[str, Any]]:
     """Run both baselines, and Roost with each kind of worker and with many clients."""
     create_environment(VENV, f"flwr[simulation]=={VERSION}")
@@ -79,8 +74,9 @@ def measure() -> list[dict[str, Any]]:
     for warm_up in (run_flower, run_roost):  # A new environment has no bytecode files yet.
         warm_up(CLIENTS, 1)
     sides = (run_flower, run_roost, run_plain_loop)
-    runs = [[side(CLIENTS, ROUNDS) for side in sides] for _ in range(HEADLINE_RUNS)]
-    flower, roost, plain = map(median_run, zip(*runs, strict=True))
+    runs = alternate([partial(side, CLIENTS, ROUNDS) for side in sides], HEADLINE_RUNS)
+    print(*chain(*runs), sep="\n")
+    flower, roost, plain = map(median, runs)
     spawned = run_roost(CLIENTS, ROUNDS, preloads=False)
     unchanged = run_roost(CLIENTS, ROUNDS, "unchanged.py")
     starts = [run_roost(clients, 1).first_round_s for clients in (10_000, 1000)]
@@ -180,19 +176,10 @@ def run(command: list[Any], rounds: int) -> Run:
             for line in process.stdout:
                 if '"round":' in line:
                     ends.append(time.monotonic() - began)
-                    cpu_times.append(cpu_seconds())
+                    cpu_times.append(descendants_cpu_s())
         ended.set()
         assert (process.returncode, len(ends)) == (0, rounds), (folder / "log").read_text()[-4000:]
     return Run(ends[0], mean_step(ends), mean_step(cpu_times), max(samples))
-
-
-def cpu_seconds() -> float:
-    """Return the CPU time of this process's descendants, and of their exited children."""
-    total = 0.0
-    for child in psutil.Process().children(recursive=True):
-        with suppress(psutil.Error):
-            total += sum(child.cpu_times()[:4])
-    return total
 
 
 def memory_mb() -> float:
@@ -216,13 +203,4 @@ def compare(
     peer: str = f"Flower {VERSION}",
 ) -> dict[str, Any]:
     """Return a row whose target is a multiple of a baseline's value."""
-    return {
-        "row": name,
-        "value": value,
-        "unit": unit,
-        "peer": peer,
-        "peer_value": baseline,
-        "ratio": value / baseline,
-        "budget": f"≤ {limit:g} ×",
-        "met": value <= limit * baseline,
-    }
+    return ratio_row(name, unit, value, baseline, limit, peer)

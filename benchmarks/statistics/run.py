@@ -12,13 +12,12 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-import psutil
 from roost.tables import import_table
 
+from benchmarks.comparison import descendants_cpu_s
 from benchmarks.large.deployment import Deployment, roost
 from benchmarks.large.usage import UsageMonitor
 from benchmarks.tables.run import install, make_table, run
@@ -37,22 +36,12 @@ pandas.read_csv(sys.argv[1]).describe()
 """
 
 
-def descendants_cpu_seconds() -> float:
-    """Return the CPU time of this process's descendants, including those that have exited."""
-    own = psutil.Process()
-    seconds = sum(own.cpu_times()[2:4])
-    for process in own.children(recursive=True):
-        with suppress(psutil.Error):  # Its parent now accounts for it.
-            seconds += sum(process.cpu_times()[:4])
-    return seconds
-
-
 def usage(action: Callable[[], object]) -> tuple[float, float]:
     """Return an action's CPU seconds, and the peak MB of a device's largest process."""
     with UsageMonitor(discovery_interval_s=0.05) as monitor:
-        before = descendants_cpu_seconds()
+        before = descendants_cpu_s()
         action()
-        seconds = descendants_cpu_seconds() - before
+        seconds = descendants_cpu_s() - before
     return seconds, monitor.peak_mb["proplet"]
 
 

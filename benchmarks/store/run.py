@@ -1,15 +1,16 @@
 """The cost of a commit in PostgreSQL, compared with SQLite."""
 
-import statistics
 import tempfile
 import time
 from collections.abc import Iterator
+from functools import partial
 from itertools import count
 from pathlib import Path
 
 from roost.chassis.effects import Publish
 from roost.chassis.storage.port import StateStore
 
+from benchmarks.comparison import alternating_medians
 from tests.support.postgresql import running_postgresql
 from tests.support.stores import Location, Note
 
@@ -51,9 +52,8 @@ def measure() -> list[dict[str, object]]:
         Location(Path(folder, "postgresql"), server.new_store_url()).open() as postgresql,
         Location(Path(folder, "sqlite")).open() as sqlite,
     ):
-        runs = (time_commits(postgresql), time_commits(sqlite))
-        pairs = [[next(run) for run in runs] for _ in range(WARMUP + COMMITS)][WARMUP:]
-    value, baseline = (statistics.median(times) for times in zip(*pairs, strict=True))
+        commits = [partial(next, time_commits(store)) for store in (postgresql, sqlite)]
+        value, baseline = alternating_medians(commits, COMMITS, warm_up_turns=WARMUP)
     return [
         {
             "row": f"commit of {EVENTS} events in PostgreSQL",

@@ -1,7 +1,6 @@
 """Throughput of a stream service with its spool, compared with a plain paho loop."""
 
 import os
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -9,6 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +16,7 @@ from roost.protocol.task.proplet_requests import StartTask
 from roost.protocol.task.request import Restart, TaskSpec, TaskStream
 from roost.protocol.task.topics import PRESENCE, START
 
+from benchmarks.comparison import alternating_medians
 from benchmarks.forwarding.run import broker, client
 
 METHOD: Final = (
@@ -120,8 +121,8 @@ def measure() -> list[dict[str, Any]]:
     """Return the benchmark's row."""
     with broker() as port, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         start_contenders(port, Path(folder), stack)
-        runs = [[measure_rate(port, name) for name in ("roost", "paho")] for _ in range(REPEATS)]
-    value, baseline = map(statistics.median, zip(*runs, strict=True))
+        runs = [partial(measure_rate, port, name) for name in ("roost", "paho")]
+        value, baseline = alternating_medians(runs, REPEATS)
     return [
         {
             "row": "stream service with the spool, 100 B",

@@ -7,12 +7,13 @@ Flower's SecAgg+ functions, which run in a separate virtual environment.
 """
 
 import os
-import statistics
 import subprocess
 import tempfile
+from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
+from benchmarks.comparison import alternating_medians
 from benchmarks.rounds.run import site, write_model
 from benchmarks.sums.device import mask_seconds
 from benchmarks.sums.many import measure_many
@@ -66,15 +67,10 @@ def round_row(name: str, devices: int, layers: tuple[int, ...], more_s: float) -
         state = Path(folder)
         model = write_model(state / "model", layers)
         with site(state / "site", names, model, layers[0], {}) as (_, run):
-            pairs = [
-                (
-                    run(2 * n),
-                    run(2 * n + 1, update_type="sum", sum_encoding="wide", max_samples=1000),
-                )
-                for n in range(REPEATS + 1)
-            ]
-    # Skip the first pair, which has cold caches.
-    plain, summed = map(statistics.median, zip(*pairs[1:], strict=True))
+            numbers = count()
+            secure = {"update_type": "sum", "sum_encoding": "wide", "max_samples": 1000}
+            rounds = [lambda: run(next(numbers)), lambda: run(next(numbers), **secure)]
+            plain, summed = alternating_medians(rounds, REPEATS, warm_up_turns=1)
     return {
         "row": f"round of {name} with secure aggregation",
         "value": summed,
