@@ -54,6 +54,7 @@ class FitFleet(Fleet):
 
     folder: Path = Path()
     names: str = "abc"
+    runtimes: tuple[str, ...] = RUNTIMES
     is_paused: bool = False
     pending: list[Any] = field(default_factory=list)
 
@@ -83,7 +84,7 @@ class FitFleet(Fleet):
 
     def reconnect(self) -> None:
         """Connect, and receive the retained presences and the index."""
-        self.connect_and_sync(*self.names, runtimes=RUNTIMES)
+        self.connect_and_sync(*self.names, runtimes=self.runtimes)
 
     def start_fit(self, **more: Any) -> "FitFleet":
         """Request the experiment `e`, with one fit on all devices."""
@@ -146,13 +147,14 @@ class FitFleet(Fleet):
     def run_tasks(self) -> dict[str, bytes] | None:
         """Run the latest sum's tasks, and return its results by topic; None if a task failed."""
         request, query, answers = self.requests[-1], self.query(), {}
+        status = TaskStatus.RUNNING if request.linger_s else TaskStatus.SUCCEEDED
         for name in request.devices:
             try:
                 answers[name] = self.sites[name].answer(query)
             except CacheMissError:
-                self.report(name, TaskStatus.FAILED, "exit_code")
+                self.report(name, TaskStatus.FAILED, "exit_code", request.continues or "")
                 return None
-            self.report(name, TaskStatus.SUCCEEDED)
+            self.report(name, status, sum_id=request.continues or "")
         if request.masked:
             total = np.sum(list(answers.values()), axis=0, dtype=np.int32)
             return {FIT_TOTAL.format(sum_id=request.sum_id): total.tobytes()}

@@ -2,7 +2,7 @@
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.sum_server.core.events import KeysPublished, SumRequestCleared
+from roost.sum_server.core.events import KeysPublished, SumRequestCleared, TotalDiscarded
 
 from tests.sums.devices import cached_keys, device_name
 
@@ -47,6 +47,18 @@ def test_committee_signs_unless_all_devices_are_required_and_current(current, at
         core.submit(number)
     assert core.total == [4, 8]
     assert sum("/agree/" in getattr(effect, "topic", "") for effect in core.done) == signs
+
+
+@pytest.mark.parametrize(("transient", "total"), [(True, None), (None, [3, 6])])
+def test_discard_abandons_a_transient_sum_that_still_collects(transient, total):
+    """SUM-114."""
+    core = CoreHarness(3)
+    core.request_sum(transient=transient)
+    core.submit(0)
+    core.handle(TotalDiscarded(core.now, core.id))
+    core.submit(1)
+    core.submit(2)
+    assert (core.total, core.last.reason) == (total, transient and "cancelled")
 
 
 def test_unknown_sum_is_ignored():

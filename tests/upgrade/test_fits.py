@@ -11,9 +11,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 from roost.coordinator.core.handle import CoordinatorCore
+from roost.protocol.task.runtimes import FOLLOW_UPS
 from roost.protocol.task.state import TaskStatus
 
-from tests.coordinator.fit_fleet import FitFleet
+from tests.coordinator.fit_fleet import RUNTIMES, FitFleet
 from tests.upgrade.test_waiting_states import dump, load
 
 FOLDER = Path(__file__).parent / "fits"
@@ -33,16 +34,20 @@ def test_stored_fit_continues_without_a_restart(recorded, tmp_path):
     sums = fleet.states.get("fit", "e:0001").attempts
     fleet.reconnect()
     fleet.advance_time(1)
-    fleet.report("a", TaskStatus.FAILED, "exit_code")
+    run = fleet.states.get("fit", "e:0001")
+    fleet.report("a", TaskStatus.FAILED, "exit_code", run.launch_id)
     assert fleet.finish() is not None
     outcome = fleet.outcome("e:0001")
     assert (outcome.notices, outcome.fit.trees) == ((), 2)
-    assert outcome.fit.sums - len(fleet.requests) == sums - 3
+    repeats = sum(request.sum_id == run.sum_id for request in fleet.requests)
+    assert repeats == (0 if run.is_follow_up else 1)
+    assert outcome.fit.sums - (len(fleet.requests) - repeats) == sums - 2
 
 
 def record(name):
     with TemporaryDirectory() as folder:
-        fleet = FitFleet(folder=Path(folder)).start_fit()
+        fleet = FitFleet(folder=Path(folder), runtimes=(*RUNTIMES, FOLLOW_UPS))
+        fleet.start_fit(timeout_s=300.0)
         while fleet.experiment("e").fit.trees < 1:
             fleet.run_sums()
         shutil.copytree(Path(folder, "spool", "e:0001"), FOLDER / name / "spool")

@@ -1,12 +1,15 @@
 """What was stopped stays stopped after a restart: the simulation found guests that ran again."""
 
-from roost.agent.events import StopRequested
+import pytest
+from roost.agent.events import GuestEnded, StopRequested
 from roost.chassis.core import Decision, Started
 from roost.proplet.core.effects import Execute, StopGuest
 from roost.proplet.core.handle import PropletCore
 from roost.protocol.task.proplet_requests import StopReason
+from roost.protocol.task.request import TaskOutput
+from roost.protocol.task.secure_sum.sums import PrivateSum
 
-from .test_core import CARD, World, start, world
+from .test_core import CARD, DONE, PLAIN, World, start, world
 
 
 def restarted(before: World) -> Decision:
@@ -42,3 +45,14 @@ def test_restart_does_not_stop_a_running_task() -> None:
     one = world()
     one.do(start("t"))
     assert stops(restarted(one)) == []
+
+
+@pytest.mark.parametrize(("linger_s", "stopped"), [(5.0, [("t", 1)]), (None, [])])
+def test_cancellation_interrupts_a_lingering_task(linger_s, stopped) -> None:
+    """SUM-112: its follow-up runs take place while its output is being sent."""
+    output = TaskOutput(file="f", topic="to", sum=PrivateSum(id="s"))
+    one = world()
+    one.do(start("t", spec=PLAIN.model_copy(update={"outputs": (output,), "linger_s": linger_s})))
+    assert stops(one.do(GuestEnded(1.5, "t", 1, DONE))) == []
+    assert stops(one.do(start("t"))) == []
+    assert stops(one.do(StopRequested(2.0, "t", 1, StopReason.CANCELLED))) == stopped

@@ -42,6 +42,7 @@ with gc_paused_for_imports():
         runtimes,
     )
     from roost.proplet.adapters.executor import Executor
+    from roost.proplet.adapters.follow_ups import FollowUpRunner
     from roost.proplet.adapters.followed_inputs import Handover
     from roost.proplet.adapters.images.store import create_image_store
     from roost.proplet.adapters.input_cache import MAX_UNUSED_S, InputCache
@@ -118,6 +119,7 @@ with gc_paused_for_imports():
     from roost.protocol.task.presence import Presence, PresenceStatus
     from roost.protocol.task.runtimes import (
         EXTENDED_STREAMS,
+        FOLLOW_UPS,
         HEALTH,
         INT32_SUMS,
         LOGS,
@@ -162,7 +164,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
             ),
             PROJECTS,
             *((LOGS,) if settings.log_mb else ()),
-            *((SUMS, INT32_SUMS) if settings.guests else ()),
+            *((SUMS, INT32_SUMS, FOLLOW_UPS) if settings.guests else ()),
             *(() if find_updatable_release_store(settings) is None else (python_version(),)),
         ),
         protocols=protocol_versions.supported_protocols(),
@@ -292,6 +294,9 @@ def build(
         stored,
         programs.stays_loaded,
     )
+    follow_ups = FollowUpRunner(
+        executor, outputs, Handover(executor.followed_inputs, executor.stop).stop
+    )
     folders.finish_removals()
     existing_tasks = tuple(folders.all_attempts())
     will = LastWill(online, context.set_will, context.post)
@@ -340,14 +345,14 @@ def build(
     request_filters = subscriptions(settings.proplet_id)
     return ServiceComponents(
         core=PropletCore(online, settings.slots, keys=sums.keys.public),
-        decode=decode,
+        decode=partial(decode, offer_follow_up=follow_ups.offer),
         subscriptions=[*request_filters, own_presence_topic(settings.proplet_id)],
         request_filters=request_filters,
         performers={
             Execute: executor.execute,
-            StopGuest: Handover(executor.followed_inputs, executor.stop).stop,
+            StopGuest: follow_ups.stop_guest,
             PutOff: executor.defer,
-            SendOutputs: outputs.send,
+            SendOutputs: follow_ups.send,
             Discard: outputs.discard,
             Sweep: lambda effect: outputs.sweep(effect, existing_tasks),
         },
@@ -378,6 +383,7 @@ def build(
             ),
             egress_log,
             *sum_services,
+            follow_ups,
             *upkeep.background,
             PeriodicTask(_PRUNE_S, "service-states", sweep_services),
             ServiceShutdown(executor, partial(_is_login_rejected, context)),  # stops first

@@ -50,6 +50,7 @@ from roost.coordinator.core.planning.client_sampling import (
 from roost.coordinator.core.round.fit.effects import SumTaskChanged
 from roost.coordinator.core.round.legacy_messages import mentions_signal
 from roost.coordinator.core.states import RoundBindings
+from roost.protocol.round.fit_sums import CONTINUES
 from roost.protocol.round.formats.update import (
     evaluation_provenance,
     is_private,
@@ -478,6 +479,10 @@ def _rejected_starts(received: ReceivedMessage, at: float) -> RoundStartsRejecte
         {launch.sha256: launch.reason for launch in rejected[-MAX_REFUSED_LAUNCHES:]},
         unbound=not any(matches(topic, ROUND_START.template) for topic in topics),
         lacks_fit_binding=not any(matches(topic, FIT_START.template) for topic in topics),
+        lacks_follow_ups=not any(
+            FIT_START.template in binding.launches and CONTINUES in binding.defaults
+            for binding in state.bindings
+        ),
         limits=binding_limits(state),
         bindings=_round_bindings(state),
         lacks_client_hyperparams=any(

@@ -394,6 +394,7 @@ class RoundStartsRejected(Event):
         lacks_client_hyperparams: Whether its binding predates per-client hyperparameters.
         bindings: Its handling of start requests; None if its state was cleared.
         lacks_fit_binding: Whether it has no binding for the sums of a fit.
+        lacks_follow_ups: Whether its binding for those sums cannot keep their tasks.
     """
 
     reasons: Mapping[str, str]
@@ -402,6 +403,7 @@ class RoundStartsRejected(Event):
     lacks_client_hyperparams: bool = False
     bindings: RoundBindings | None = None
     lacks_fit_binding: bool = False
+    lacks_follow_ups: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -132,6 +132,7 @@ from roost.coordinator.core.status import (
     publish_running_rounds,
 )
 from roost.coordinator.core.submission import handlers as submissions
+from roost.protocol.round.fit_sums import CONTINUES
 from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
 from roost.protocol.round.topics import FIT_START, ROUND_START
@@ -355,6 +356,7 @@ def _starts_rejected(changes: StateChanges, event: RoundStartsRejected) -> None:
     changes.put(kinds.UNBOUND, ROUND_START.template, event.unbound or None)
     changes.put(kinds.UNBOUND, CLIENT_HYPERPARAMS, event.lacks_client_hyperparams or None)
     changes.put(kinds.UNBOUND, FIT_START.template, event.lacks_fit_binding or None)
+    changes.put(kinds.UNBOUND, CONTINUES, event.lacks_follow_ups or None)
     changes.put(kinds.TASK_LIMITS, "", event.limits or None)
     if event.bindings is not None and event.bindings != admission.round_bindings(changes):
         changes.put(admission.KIND, "", event.bindings)
@@ -464,7 +466,7 @@ def _awaits_total(changes: StateChanges, round_id: str) -> bool:
 
 
 def _fit_event(changes: StateChanges, event: FitEvent) -> None:
-    if (round_id := fit_steps.find_round_id(changes, event.sum_id)) is None:
+    if (round_id := fit_steps.find_round_id(changes, event)) is None:
         fit_steps.ignore(changes, event)
     else:
         round_dispatch.dispatch_to_round(changes, round_id, event)

@@ -1,5 +1,6 @@
 """Decoding of incoming MQTT requests into core events."""
 
+from collections.abc import Callable
 from typing import Any
 
 from roost.agent.requests import REQUEST_DECODERS
@@ -8,7 +9,7 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.proplet.core.events import DrainRequested, MarkedOffline
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus
-from roost.protocol.task.proplet_requests import DrainProplet
+from roost.protocol.task.proplet_requests import DrainProplet, StartTask
 from roost.wire.refusal import BAD_TOPIC, RETAINED_REQUEST, RejectedError
 
 
@@ -22,8 +23,14 @@ def own_presence_topic(proplet_id: str) -> str:
     return topics.PRESENCE.format(proplet_id=proplet_id)
 
 
-def decode(received: ReceivedMessage, at: float) -> Any:
+def decode(
+    received: ReceivedMessage,
+    at: float,
+    offer_follow_up: Callable[[str, StartTask], None] = lambda _task_id, _request: None,
+) -> Any:
     """Decode a request, or a message on this proplet's presence topic, into an event.
+
+    A follow-up is no event. It is passed to `offer_follow_up`, with the id of its task.
 
     Raises:
         RejectedError: If the request is retained, is malformed, or has an invalid id in its topic.
@@ -36,6 +43,10 @@ def decode(received: ReceivedMessage, at: float) -> Any:
         )
     if topics.DRAIN.match(received.topic) is not None:
         return DrainRequested(at, decode_request(DrainProplet, received.payload).drain)
+    if b'"follow_up"' in received.payload and (ids := topics.START.match(received.topic)):
+        request = StartTask.decode(received.payload)
+        if request.follow_up is not None:
+            return offer_follow_up(ids["task_id"], request)
     for row, read in REQUEST_DECODERS.items():
         ids = row.match(received.topic)
         if ids is not None:

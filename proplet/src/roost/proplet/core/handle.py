@@ -188,6 +188,8 @@ class PropletCore:
             step = report_accepted(before, event, self.identity)
         else:
             step = LIFE.step(before, event, self.identity)
+        if before is not None and _ends_lingering(before, step.held):
+            changes.emit(StopGuest(before.task_id, before.attempt))
         if _removes_session(before, event):
             changes.emit(StopGuest(event.task_id, event.attempt, ends_session=True))
         effects = report_delay.delay_reports(changes, event, step.effects, self.report_delay_s)
@@ -338,6 +340,14 @@ def _drain(changes: Changes, at: float, *, drain: bool) -> None:
 def _is_new(event: StartRequested, changes: Changes) -> bool:
     held = changes.task(event.task_id)
     return held is None or event.attempt > held.attempt
+
+
+def _ends_lingering(before: HeldTask, after: HeldTask | None) -> bool:
+    """Return whether an attempt that may be performing follow-up runs was stopped (SUM-112)."""
+    is_lingering = before.phase is Phase.SENDING and before.spec is not None and before.spec.lingers
+    return is_lingering and (
+        after is None or after.attempt != before.attempt or after.phase is Phase.STOPPED
+    )
 
 
 def _removes_session(held: HeldTask | None, event: Any) -> bool:

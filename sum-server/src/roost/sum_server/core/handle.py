@@ -597,6 +597,15 @@ def _total_discarded(changes: PendingChanges, event: TotalDiscarded) -> None:
         changes.emit(ClearTimer(_total_timer(state)), DropTotal(state.id))
 
 
+def _discard_requested(changes: PendingChanges, event: TotalDiscarded) -> None:
+    """Delete a total. A transient sum that still collects inputs is abandoned, and stays masked."""
+    state = load_sum(changes.get, event.sum_id)
+    if state is not None and state.is_transient and state.phase is Phase.COLLECTING:
+        _cancel_fetches(changes, state)
+        _end(changes, state, event.at, ("cancelled", "its total is no longer needed"))
+    _total_discarded(changes, event)
+
+
 def _started(changes: PendingChanges, event: Started) -> None:
     """Delete the masked inputs and totals that a killed sum server process left behind.
 
@@ -667,5 +676,5 @@ _HANDLERS: Final[_Handlers] = {
     SharesReceived: _opened,
     TotalComputed: _added,
     TotalResendRequested: _total_missed,
-    TotalDiscarded: _total_discarded,
+    TotalDiscarded: _discard_requested,
 }

@@ -5,7 +5,8 @@ from enum import StrEnum
 from pydantic import Field
 from roost.protocol.task.field_types import Attempt
 from roost.protocol.task.request import TaskSpec
-from roost.wire.message import Count, Message, Seconds
+from roost.wire.ids import DerivedId
+from roost.wire.message import Count, Message, MessagePart, Seconds
 
 
 class StopReason(StrEnum):
@@ -17,12 +18,23 @@ class StopReason(StrEnum):
     RECORDED = "recorded"
 
 
+class FollowUp(MessagePart):
+    """A further run of a lingering task, with the inputs and output in the request's `task`."""
+
+    run_id: DerivedId | None = Field(
+        default=None, description="id of the run in the device's logs; absent: end the task"
+    )
+
+
 class StartTask(Message):
     """Request to a proplet to run an attempt of a task."""
 
     attempt: Attempt
     remaining_s: Seconds = Field(description="seconds left until the deadline")
     task: TaskSpec
+    follow_up: FollowUp | None = Field(
+        default=None, description="present if the attempt is already running, and lingers"
+    )
 
 
 class StopTask(Message):

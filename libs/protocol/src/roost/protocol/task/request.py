@@ -37,6 +37,7 @@ from roost.wire.message import Count, Message, MessagePart
 from roost.wire.topic import matches, overlaps
 
 MAX_DEADLINE_S: Final = 604_800.0
+MAX_LINGER_S: Final = 60.0
 DEFAULT_SESSION_EXPIRY_S: Final = 600
 MAX_SESSION_EXPIRY_S: Final = 604_800
 _SOURCES: Final = ("topic", "blob", "text", "base64")
@@ -322,6 +323,13 @@ class TaskSpec(MessagePart):
         description="id shared by a long run of similar tasks. Devices merge their entries in the "
         "egress log, and log only their failures",
     )
+    linger_s: float | None = Field(
+        default=None,
+        ge=0,
+        le=MAX_LINGER_S,
+        description="seconds for which a task whose only output is summed waits for a follow-up "
+        "run after each input that it submits; 0 or absent: it ends",
+    )
     requested_by: Id | None = Field(
         default=None,
         description="user who requested the task, as verified by the broker; only the manager "
@@ -359,6 +367,11 @@ class TaskSpec(MessagePart):
     def is_summed(self) -> bool:
         """Whether any output leaves its devices only as part of a secure sum."""
         return any(output.sum is not None for output in self.outputs)
+
+    @property
+    def lingers(self) -> bool:
+        """Whether the task waits for follow-up runs once it has submitted its masked input."""
+        return bool(self.linger_s) and self.is_summed and len(self.outputs) == 1
 
     @property
     def has_int32_sum(self) -> bool:
@@ -436,6 +449,11 @@ class TaskRequest(Message, TaskSpec):
         strict=False,  # bindings substitute strings
         description="with `after`: run if all dependencies succeeded, if any did not, or "
         "regardless",
+    )
+    continues: DerivedId | Literal[""] | None = Field(
+        default=None,
+        description="key of an earlier launch of the same transient series, whose lingering task "
+        "on `proplet` runs this request as a follow-up; empty or absent: start a new task",
     )
 
     update: UpdatePolicy | None = Field(

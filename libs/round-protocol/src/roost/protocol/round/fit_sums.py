@@ -1,9 +1,14 @@
 """The request for one sum of histograms, which the coordinator sends during a fit."""
 
+from typing import Final
+
 from pydantic import Field
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Images
 from roost.wire.ids import DerivedId, Id
 from roost.wire.message import Message
+
+CONTINUES: Final = "continues"
+"""The field that a binding reads if a fit can keep its tasks for several sums."""
 
 
 class FitSumStart(Message):
@@ -18,3 +23,9 @@ class FitSumStart(Message):
     query_blob: str | None = Field(default=None, description="owner/sha256 of a large query")
     masked: bool = Field(description="false if each device sends its own histograms")
     timeout_s: float = Field(gt=0, le=604_800, description="deadline of the tasks in seconds")
+    linger_s: float | None = Field(
+        default=None, gt=0, description="seconds for which the tasks wait for the next sum"
+    )
+    continues: DerivedId | None = Field(
+        default=None, description="id of the earlier sum whose lingering tasks run this one"
+    )

@@ -122,6 +122,8 @@ TASK_SCHEMA: Final[Mapping[str, Any]] = {
     "cores": NUMBER,
     "gpu": TEXT,
     "log_group": TEXT,
+    "linger_s": NUMBER,
+    "continues": TEXT,
     "priority": NUMBER,
     "retries": NUMBER,
     "deadline_s": NUMBER,

@@ -22,6 +22,7 @@ from roost.manager.core.dispatch.dispatcher import dispatch_or_report_waiting
 from roost.manager.core.effects import ReadBindings
 from roost.manager.core.events import LaunchDecided, RequestReceived
 from roost.manager.core.handlers import (
+    follow_ups,
     held_launches,
     numbered_launches,
     relabeling,
@@ -187,8 +188,11 @@ def _resend(changes: ManagerChanges, order: RequestReceived, task: Task) -> None
 def _discard(changes: ManagerChanges, task: Task, at: float) -> None:
     """Ask proplets to delete a succeeded task's stored outputs before the task's deadline.
 
-    If the request is lost, the outputs still expire at the deadline.
+    If the request is lost, the outputs still expire at the deadline. A lingering task ends instead.
     """
+    if follow_ups.is_lingering(task):
+        follow_ups.release(changes, task, at)
+        return
     if task.status is not TaskStatus.SUCCEEDED:
         changes.emit(note("discard.ignored", "debug", task.status.value, task_id=task.id))
         return
@@ -403,7 +407,10 @@ def launch(
         clear_rejected_launch(changes, digest, order.at)
         return
     _check_allowed(changes, order, requests := tuple(requests))
-    _launch_new(changes, record, requests, cause, order.at)
+    if not requests[0].continues:
+        _launch_new(changes, record, requests, cause, order.at)
+    elif not follow_ups.launch(changes, record, requests, cause, order.at):
+        return
     stays_up = requests[0].is_service and requests[0].task_id == key
     launched = LaunchRecord(digest, order.at, len(requests), stays_up, used_topic)
     changes.put(LAUNCH_KIND, record, launched)

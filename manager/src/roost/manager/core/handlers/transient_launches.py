@@ -20,11 +20,15 @@ def add_launch(changes: ManagerChanges, record: str, requests: Sequence[TaskRequ
     Args:
         changes: The changes of the current event.
         record: The id of its launch record: the rule's topic, a space and the key.
-        requests: Its tasks.
+        requests: Its tasks, or its follow-up runs. Those have no states, so the launch that they
+            continue stays among the latest.
     """
     name = record.rpartition(DERIVED_SEPARATOR)[0] or record.rpartition(" ")[0]
     launches = dict((changes.get(SERIES, name) or LaunchSeries()).launches)
-    launches[record] = tuple(request.task_id for request in requests)
+    continued = f"{record.rpartition(' ')[0]} {requests[0].continues}"
+    if continued in launches:
+        launches[continued] = launches.pop(continued)
+    launches[record] = tuple(request.task_id for request in requests if not request.continues)
     for old in list(launches)[:-STORED_LAUNCHES]:
         tasks = (changes.task(task_id) for task_id in launches[old])
         if all(task is None or task.status.final for task in tasks):

@@ -11,7 +11,7 @@ from roost.manager.core.task.service_faults import current_message, service_faul
 from roost.manager.core.task.transitions import TransitionResult, apply_event, is_current_attempt
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
-from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
+from roost.protocol.task.proplet_requests import FollowUp, StartTask, StopReason, StopTask
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import Report
 from roost.protocol.task.request import TaskStream
@@ -132,8 +132,8 @@ def _answer(task: Task, proplet: str, report: Report) -> StopReason | None:
     return _STOP_OF.get(task.status)
 
 
-def start_request(task: Task, at: float) -> Publish:
-    """Build the start request for the current attempt, including its remaining time."""
+def start_request(task: Task, at: float, follow_up: FollowUp | None = None) -> Publish:
+    """Build the start request for the current attempt or its follow-up, with its remaining time."""
     assert task.proplet is not None  # it was assigned
     remaining = min(max(0.0, task.deadline_at - at), MAX_SECONDS)
     user = task.launch and task.launch.requested_by
@@ -144,13 +144,13 @@ def start_request(task: Task, at: float) -> Publish:
         "requested_by": user,
     }
     spec = task.request.spec(task.image).model_copy(update=overrides)
-    message = StartTask(attempt=task.number, remaining_s=remaining, task=spec)
+    message = StartTask(attempt=task.number, remaining_s=remaining, task=spec, follow_up=follow_up)
     return Publish(
         START.format(proplet_id=task.proplet, task_id=task.id),
         message.encode(),
         expiry_s=ceil(max(1.0, min(remaining, START_EXPIRY_S))),
         durable=False,  # it is repeated until it is accepted
-        tell=f"{task.attempt} {task.id}",
+        tell=None if follow_up else f"{task.attempt} {task.id}",
     )
 
 

@@ -66,6 +66,11 @@ class OutputMasker:
         """Return whether an attempt's masked input exists, so its raw output is not needed."""
         return (folder / _MASKED_INPUT).exists()
 
+    def has_contributed(self, output: TaskOutput) -> bool:
+        """Return whether this device has already masked an input for an output's secure sum."""
+        plan = output.sum and self.replay_guard.recorded(f"sum {output.sum.id}")
+        return bool(plan and self.replay_guard.recorded(f"part {plan.hex()}"))
+
     def reject_repeat_contribution(self, outputs: Iterable[TaskOutput], folder: Path) -> None:
         """Reject a task, before it reads data, if this device already contributed to its sum.
 
@@ -76,13 +81,9 @@ class OutputMasker:
         Raises:
             DataRefusedError: If the sum's id was used before.
         """
-        for wanted in (output.sum for output in outputs if output.sum is not None):
-            plan = self.replay_guard.recorded(f"sum {wanted.id}")
-            if (
-                plan
-                and self.replay_guard.recorded(f"part {plan.hex()}")
-                and not self.has_masked_input(folder)
-            ):
+        for output in outputs:
+            wanted = output.sum
+            if wanted and self.has_contributed(output) and not self.has_masked_input(folder):
                 raise DataRefusedError(
                     f"this device already contributed to the secure sum '{wanted.id}', and a "
                     "second contribution could reveal its data, so nothing was run. If the server "

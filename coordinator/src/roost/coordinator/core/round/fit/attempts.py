@@ -6,6 +6,7 @@ from typing import Any, Final
 from roost.chassis.effects import Publish, SetTimer, note
 from roost.coordinator.core.effects import DropSpools
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.fit import lingering
 from roost.coordinator.core.round.fit.effects import LaunchSum, StartFit
 from roost.coordinator.core.round.fit.state import FIT, SUM_REPORTS, FitRun, SumReports
 from roost.coordinator.core.round.objective import experiment_of
@@ -81,12 +82,16 @@ def begin_attempt(context: RoundContext) -> None:
     discard_attempt(context)
     # The time keeps ids unique after a restore from backup.
     sum_id = derive_id(round_id, f"s{before.attempts + 1}-{int(context.at):x}")
+    tasks = lingering.choose_tasks(context, before, get_reports(context), sum_id)
+    if tasks is None or tasks != before.lingering:
+        forget_tasks(context)
     update_run(
         context,
         sum_id=sum_id,
         attempts=before.attempts + 1,
         attempted_at=context.at,
         retry_at=None,
+        lingering=tasks,
         is_full=bool(before.retries) or before.cache_misses >= _MAX_CACHE_MISSES,
     )
     send_attempt(context)
@@ -108,6 +113,8 @@ def send_attempt(context: RoundContext) -> None:
         devices=run.devices,
         masked=round_.policy.is_summed,
         timeout_s=attempt_timeout_s(context),
+        linger_s=lingering.LINGER_S if run.lingering else None,
+        continues=run.launch_id if run.is_follow_up else None,
     )
     spool = run.checkpoint.spool
     context.emit(LaunchSum(round_.round_id, start, spool, run.is_full, round_.origin.requester))
@@ -121,6 +128,12 @@ def discard_attempt(context: RoundContext) -> None:
         update_run(context, answers={})
     if run.sum_id and context.round.policy.is_summed:
         context.emit(build_secure_total_request(SUM_DISCARD, run.sum_id))
+
+
+def forget_tasks(context: RoundContext) -> None:
+    """Stop following the current attempt's tasks, and let them end if they linger."""
+    lingering.release_tasks(context, get_run(context))
+    update_run(context, lingering=None)
     context.changes.put(SUM_REPORTS, context.round.round_id, None)
 
 
@@ -135,8 +148,13 @@ def cancel_tasks(context: RoundContext) -> None:
     context.emit(*(build_cancel_request(t, ABANDON_SUM) for t in tasks if not t.status.final))
 
 
-def retry(context: RoundContext, error: str, *, may_be_cache_miss: bool = False) -> None:
-    """Give up the current attempt, and replace it after a pause or fail the fit."""
+def retry(
+    context: RoundContext, error: str, *, may_be_cache_miss: bool = False, is_lost: bool = False
+) -> None:
+    """Give up the current attempt, and replace it after a pause or fail the fit.
+
+    A follow-up that `is_lost` does not count as a failure, because nothing resends its messages.
+    """
     run = get_run(context)
     if run.retry_at is not None or run.is_answered:
         return
@@ -146,7 +164,8 @@ def retry(context: RoundContext, error: str, *, may_be_cache_miss: bool = False)
         context,
         retry_at=context.at + backoff(run.retries + 1, *_PAUSE_S),
         retries=run.retries + 1,
-        strikes=run.strikes + (not is_cache_miss and not offline_devices(context)),
+        strikes=run.strikes + (not (is_cache_miss or is_lost or offline_devices(context))),
+        lost_follow_ups=run.lost_follow_ups + is_lost,
         cache_misses=run.cache_misses + is_cache_miss,
         last_error=error,
     )

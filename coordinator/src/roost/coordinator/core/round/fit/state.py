@@ -36,6 +36,19 @@ class Checkpoint:
 
 
 @dataclass(frozen=True, slots=True)
+class LingeringTasks:
+    """The tasks of one sum, which also run the following sums.
+
+    Attributes:
+        sum_id: The id of the sum that launched them.
+        since: When they were launched, in epoch seconds.
+    """
+
+    sum_id: str
+    since: float
+
+
+@dataclass(frozen=True, slots=True)
 class FitRun:
     """The progress of a fit.
 
@@ -56,6 +69,8 @@ class FitRun:
         restarts: The number of times that the fit began again.
         upload_bytes: The size of one device's answers in all completed sums.
         has_summed: Whether all devices have submitted to some sum, which may then be unmasked.
+        lingering: The tasks that stay for further sums, or None if the current sum's tasks end.
+        lost_follow_ups: The number of consecutive follow-ups that gave no total in time.
         failure: Why the fit has failed, or None.
     """
 
@@ -75,6 +90,8 @@ class FitRun:
     restarts: int = 0
     upload_bytes: int = 0
     has_summed: bool = False
+    lingering: LingeringTasks | None = None
+    lost_follow_ups: int = 0
     failure: str | None = None
 
     @property
@@ -82,6 +99,16 @@ class FitRun:
         """The spool files that the fit needs."""
         files = (self.checkpoint.spool, self.checkpoint.metadata) if self.checkpoint else ()
         return *files, *self.answers.values()
+
+    @property
+    def launch_id(self) -> str:
+        """The id of the sum that launched the current attempt's tasks."""
+        return self.lingering.sum_id if self.lingering else self.sum_id
+
+    @property
+    def is_follow_up(self) -> bool:
+        """Whether the tasks of an earlier sum run the current attempt."""
+        return self.launch_id != self.sum_id
 
     @property
     def is_answered(self) -> bool:

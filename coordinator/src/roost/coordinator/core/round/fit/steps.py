@@ -97,16 +97,18 @@ def close_fit(context: RoundContext) -> None:
     attempts.cancel_tasks(context)
     context.emit(ClearTimer(f"{attempts.TIMER}/{round_.round_id}"), WithdrawQuery(round_.round_id))
     changes.put(SUM_REPORTS, round_.round_id, None)
+    attempts.update_run(context, lingering=None)
     if run.checkpoint is None or run.is_done or attempts.request_of(context).cron is not None:
         context.emit(DropSpools(run.spools))
         changes.put(FIT, round_.round_id, None)
 
 
-def find_round_id(changes: StateChanges, sum_id: str) -> str | None:
-    """Return the id of the open round whose current attempt has this id, or None."""
+def find_round_id(changes: StateChanges, event: FitEvent) -> str | None:
+    """Return the id of the open round whose current attempt an event is about, or None."""
     for round_id, run in changes.all(FIT).items():
         is_open = changes.require(kinds.ROUND, round_id).status is RoundStatus.OPEN
-        if run.sum_id == sum_id and is_open:
+        current_id = run.launch_id if isinstance(event, SumTaskChanged) else run.sum_id
+        if current_id == event.sum_id and is_open:
             return round_id
     return None
 
@@ -134,6 +136,9 @@ def _advanced(context: RoundContext, event: FitAdvanced) -> None:
         context.at,
         event.checkpoint,
         attempts=before.attempts,
+        attempted_at=before.attempted_at,
+        lingering=before.lingering,
+        lost_follow_ups=0 if before.is_follow_up else before.lost_follow_ups,
         cache_misses=before.cache_misses if before.is_full else 0,
         restarts=before.restarts,
         upload_bytes=before.upload_bytes + _answer_bytes(before),
@@ -145,6 +150,7 @@ def _advanced(context: RoundContext, event: FitAdvanced) -> None:
     if run.is_done or event.status.model_copy(update=counters) != shown:
         context.update_round(fit=event.status)  # The losses change once per tree.
     if run.is_done:
+        attempts.forget_tasks(context)
         assert context.round.base is not None
         context.update_round(base=replace(context.round.base, new_classes=event.new_classes))
         _finish(context, event.status)
@@ -173,6 +179,7 @@ def _finish(context: RoundContext, status: FitStatus) -> None:
 def _step_failed(context: RoundContext, event: FitStepFailed) -> None:
     attempts.cancel_tasks(context)
     attempts.discard_attempt(context)
+    attempts.forget_tasks(context)
     run = attempts.get_run(context)
     context.emit(DropSpools(run.spools))
     fresh = FitRun(run.devices, context.at, attempts=run.attempts, restarts=run.restarts + 1)

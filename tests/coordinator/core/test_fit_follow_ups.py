@@ -1,0 +1,125 @@
+"""A fit that keeps its tasks for several sums."""
+
+import pytest
+from roost.coordinator.core.events import RoundStartsRejected
+from roost.protocol.task.runtimes import FOLLOW_UPS
+from roost.protocol.task.state import TaskStatus
+
+from tests.coordinator.fit_fleet import HYPERPARAMS, RUNTIMES, FitFleet
+
+from .test_fits import EXPECTED, failure
+from .test_resume import resume, stop
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    return FitFleet(folder=tmp_path, runtimes=(*RUNTIMES, FOLLOW_UPS))
+
+
+def following_up(fleet, **fields):
+    """Start a fit, run it until its first follow-up is requested, and return the continued id."""
+    fleet.start_fit(timeout_s=300.0, **fields).run_sums(2)
+    assert fleet.requests[-1].continues == fleet.requests[-2].sum_id
+    return fleet.requests[-1].continues
+
+
+def released(fleet):
+    topics = fleet.topics("/discard")
+    return [topic.split("/")[1] for topic in topics if not topic.startswith("tasks/sums/")]
+
+
+def test_quick_sums_share_tasks_which_end_with_the_fit(fleet):
+    """FIT-050, FIT-051."""
+    host = following_up(fleet)
+    assert fleet.finish() == EXPECTED
+    first, second, *others = fleet.requests
+    assert (first.linger_s, second.linger_s, second.continues) == (None, 5, None)
+    assert {request.continues for request in others} == {host}
+    assert (released(fleet), fleet.topics("/cancel")) == ([f"{host}:{name}" for name in "abc"], [])
+
+
+@pytest.mark.parametrize("obstacle", ["device", "binding", "timeout", "unmasked"])
+def test_each_sum_has_its_own_tasks_unless_everything_supports_follow_ups(tmp_path, obstacle):
+    """FIT-050."""
+    names = "ab" if obstacle == "unmasked" else "abc"
+    fleet = FitFleet(folder=tmp_path, names=names, runtimes=(*RUNTIMES, FOLLOW_UPS))
+    if obstacle == "device":
+        fleet.bring_online("b", runtimes=RUNTIMES)
+    fleet.handle(RoundStartsRejected(fleet.now, {}, lacks_follow_ups=obstacle == "binding"))
+    fleet.start_fit(timeout_s=30.0 if obstacle == "timeout" else 300.0).finish()
+    assert {(request.linger_s, request.continues) for request in fleet.requests} == {(None, None)}
+
+
+def test_old_tasks_are_replaced_and_a_slow_sum_ends_lingering(fleet):
+    """FIT-051."""
+    host = following_up(fleet)
+    for _ in range(3):
+        fleet.advance_time(1.5)
+        fleet.run_sums()
+    assert (fleet.requests[-1].linger_s, fleet.requests[-1].continues) == (5, None)
+    assert released(fleet) == [f"{host}:{name}" for name in "abc"]
+    fleet.advance_time(2.5)
+    assert fleet.run_sums().requests[-1].linger_s is None
+    assert fleet.finish() == EXPECTED
+
+
+def test_task_that_has_ended_gets_no_follow_up(fleet):
+    host = following_up(fleet)
+    results = fleet.run_tasks()
+    fleet.report("b", TaskStatus.SUCCEEDED, sum_id=host)
+    fleet.deliver(*results.popitem())
+    assert fleet.requests[-1].continues is None
+
+
+def test_lost_follow_ups_are_retried_and_then_given_up_without_failing(fleet):
+    """FIT-052, SUM-113."""
+    following_up(fleet, hyperparams={**HYPERPARAMS, "trees": 5})
+    lost = []
+    while not fleet.round("e:0001").status.final:
+        if fleet.requests[-1].continues:
+            lost.append(fleet.sum_id)
+            fleet.advance_time(9)
+            assert (fleet.requests[-1].timeout_s, fleet.requests[-1].linger_s) == (300, None)
+        fleet.run_sums()
+    assert len(lost) == len(fleet.requests) - fleet.experiment("e").fit.sums == 3
+    for action in ("resend", "discard"):
+        assert {f"tasks/sums/{id_}/{action}" for id_ in lost} <= {*fleet.topics(action)}
+
+
+def test_total_of_a_follow_up_that_a_restart_lost_is_not_summed_again(fleet):
+    """FIT-011, FIT-052."""
+    following_up(fleet)
+    sum_id, results = fleet.sum_id, fleet.run_tasks()
+    fleet.restart()
+    fleet.advance_time(40)
+    fleet.reconnect()
+    fleet.advance_time(1)
+    assert f"tasks/sums/{sum_id}/resend" in fleet.topics("/resend")
+    fleet.deliver(*results.popitem())
+    assert fleet.finish() == EXPECTED
+    assert len(fleet.requests) == fleet.experiment("e").fit.sums
+
+
+def test_repeated_total_of_the_continued_sum_is_not_taken_for_a_follow_ups(fleet):
+    host = following_up(fleet)
+    sum_id, (_, total) = fleet.sum_id, fleet.run_tasks().popitem()
+    fleet.deliver(f"fl/fits/{host}/total", total)
+    assert fleet.sum_id == sum_id
+
+
+def test_refusal_of_a_follow_up_fails_the_fit_and_cancels_the_other_tasks(fleet):
+    """FIT-015."""
+    host = following_up(fleet)
+    fleet.report("b", TaskStatus.FAILED, "data_refused", sum_id=host)
+    assert "b refused" in failure(fleet)
+    assert fleet.topics("/cancel") == [f"tasks/{host}:{name}/cancel" for name in "ac"]
+
+
+def test_fit_that_was_stopped_in_a_follow_up_resumes_with_new_tasks(fleet):
+    """FIT-018."""
+    following_up(fleet)
+    stop(fleet, now=True)
+    resume(fleet)
+    fleet.advance_time(10)
+    assert (fleet.requests[-1].continues, released(fleet)) == (None, [])
+    assert fleet.finish("e:0002") == EXPECTED

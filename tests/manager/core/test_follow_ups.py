@@ -1,0 +1,114 @@
+"""Launches that the lingering tasks of an earlier launch run."""
+
+import pytest
+from roost.wire.requester import Requester, RequesterRole
+
+from .test_secure_sums import rooms
+from .test_transient_launches import DEVICES, stored
+
+BINDING = """
+[[launch]]
+topic = "warm/start"
+key = "{id}"
+for_each = "devices"
+transient = true
+defaults = { continues = "", image = "file:x", linger = "5", source = "" }
+[launch.task]
+proplet = "{each}"
+image = "{image}"
+linger_s = "{linger}"
+continues = "{continues}"
+[[launch.task.inputs]]
+name = "query"
+text = "{id}"
+only_if = { source = "" }
+[[launch.task.inputs]]
+name = "query"
+topic = "{source}"
+unless = { source = "" }
+[[launch.task.outputs]]
+file = "numbers"
+topic = "warm/{id}"
+sum = { at_least = 3 }
+"""
+
+
+def launch(world, key, requester=None, **fields):
+    world.take()
+    world.receive("warm/start", {"id": key, "devices": DEVICES, **fields}, requester=requester)
+
+
+@pytest.fixture
+def world():
+    """A manager whose tasks of the launch `a:1` linger."""
+    world = rooms(BINDING)
+    launch(world, "a:1")
+    for device in DEVICES:
+        world.report(device, f"a:1:{device}", 1, "running")
+    return world
+
+
+def test_follow_up_gets_its_own_sum_but_no_tasks(world):
+    """BIND-041."""
+    launch(world, "a:2", continues="a:1")
+    (topic, order), *starts = world.bodies()
+    assert (topic, order["devices"], order["transient"]) == ("tasks/sums/a:2/order", DEVICES, True)
+    for device, (topic, start) in zip(DEVICES, starts, strict=True):
+        assert topic == f"proplets/{device}/tasks/a:1:{device}/start"
+        assert start["follow_up"] == {"run_id": f"a:2:{device}"}
+        assert (
+            start["task"]["inputs"][0]["text"] == start["task"]["outputs"][0]["sum"]["id"] == "a:2"
+        )
+    assert len(world.all("task")) == len(DEVICES)
+    launch(world, "a:2", continues="a:1")
+    assert not world.take()
+
+
+def test_continued_launch_stays_among_the_last_three(world):
+    """BIND-041."""
+    for number in range(2, 7):
+        launch(world, f"a:{number}", continues="a:1")
+    assert stored(world) == ["a:1", "a:5", "a:6"]
+    assert [message.topic for message in world.take() if not message.payload] == [
+        "tasks/sums/a:4/order"
+    ]
+
+
+def test_nothing_runs_if_a_task_has_ended(world):
+    """BIND-041."""
+    world.report("room-1", "a:1:room-1", 1, "succeeded")
+    launch(world, "a:2", continues="a:1")
+    assert (world.take(), stored(world)) == ([], ["a:1"])
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"image": "file:y"},
+        {"linger": 0},
+        {"source": "some/topic"},
+        {"requester": Requester("eve", RequesterRole.ANALYST)},
+    ],
+)
+def test_follow_up_of_another_program_or_user_is_rejected(world, change):
+    """BIND-041."""
+    launch(world, "a:2", continues="a:1", **change)
+    world.wait(2)
+    sent = world.take()
+    assert not [message for message in sent if message.topic.endswith(("/start", "/order"))]
+    assert any(b"cannot continue task 'a:1:room-0'" in message.payload for message in sent)
+
+
+def test_only_a_transient_binding_can_continue_a_task():
+    world = rooms(BINDING.replace("transient = true", ""))
+    launch(world, "a:2", continues="a:1")
+    world.wait(2)
+    assert any(b"only a launch by a transient binding" in each.payload for each in world.take())
+
+
+def test_discard_lets_a_lingering_task_end(world):
+    """BIND-042."""
+    world.take()
+    world.receive("tasks/a:1:room-0/discard")
+    [(topic, start)] = world.bodies()
+    assert (topic, start["follow_up"]) == ("proplets/room-0/tasks/a:1:room-0/start", {})
