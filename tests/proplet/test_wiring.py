@@ -37,7 +37,7 @@ def test_every_effect_has_a_performer_and_every_request_a_subscription(tmp_path:
     assert set(wiring.subscriptions) == orders | {"proplets/p1/presence"}
     # Telemetry, programs, logs, sums and their keys, the egress log, failed tasks, services, and
     # the owner's requests, status and alerts.
-    assert len(wiring.background) == 21
+    assert len(wiring.background) == 22
 
 
 def test_newest_large_input_stays_cached_across_restarts(tmp_path: Path) -> None:

@@ -7,18 +7,20 @@ and a run that a restart interrupts is not repeated. Its requester then starts a
 
 import queue
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import GuestEnded, OutputsSent
-from roost.chassis.service import BackgroundComponent
+from roost.chassis.background import BackgroundComponent
 from roost.proplet.adapters.executor import Executor
 from roost.proplet.adapters.output_publisher import OutputPublisher
 from roost.proplet.adapters.run_outcome import UnsyncedOutputs
 from roost.proplet.adapters.task_folders import AttemptFolder
 from roost.proplet.core.effects import Execute, StopGuest
+from roost.proplet.runtimes.wasm import WasmRuntime
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StartTask
 from roost.protocol.task.request import TaskSpec
@@ -102,13 +104,27 @@ class FollowUpRunner(BackgroundComponent):
                 marker.touch()
             except OSError:  # The disk is full, or the attempt was removed.
                 return (sent,)
-            failure = self._linger(effect, task)
+            with self._reusing_worker() as executor:
+                failure = self._linger(effect, task, executor)
             return (OutputsSent(self._outputs.clock(), *key, refused=failure),)
         finally:
             del self._tasks[key]
             self._discard(task.run_id)
 
-    def _linger(self, effect: SendOutputs, task: _LingeringTask) -> AttemptOutcome | None:
+    @contextmanager
+    def _reusing_worker(self) -> Iterator[Executor]:
+        """Provide an executor for one task, whose guest runs in the same process each time."""
+        runtimes = self._executor.runtimes
+        if not isinstance(runtimes.wasm, WasmRuntime):
+            yield self._executor
+            return
+        with runtimes.wasm.modules.reusing_worker() as modules:
+            wasm = replace(runtimes.wasm, modules=modules)
+            yield replace(self._executor, runtimes=replace(runtimes, wasm=wasm))
+
+    def _linger(
+        self, effect: SendOutputs, task: _LingeringTask, executor: Executor
+    ) -> AttemptOutcome | None:
         """Perform follow-up runs until none comes, and return the outcome of one that failed."""
         while (left_s := effect.until - self._outputs.clock()) > 0:
             try:
@@ -127,7 +143,7 @@ class FollowUpRunner(BackgroundComponent):
                     break
                 previous, task.run_id = task.run_id, run.task_id
             self._discard(previous)
-            if (failure := self._perform(run)) is not None:
+            if (failure := self._perform(run, executor)) is not None:
                 return failure
         return None
 
@@ -140,9 +156,9 @@ class FollowUpRunner(BackgroundComponent):
             and not any(self._outputs.sums.has_contributed(output) for output in run.spec.outputs)
         )
 
-    def _perform(self, run: Execute) -> AttemptOutcome | None:
+    def _perform(self, run: Execute, executor: Executor) -> AttemptOutcome | None:
         """Run the program and submit its masked output. Return the outcome if either failed."""
-        ended = next(iter(self._executor.execute(run)), None)
+        ended = next(iter(executor.execute(run)), None)
         if not isinstance(ended, GuestEnded):  # It was stopped.
             return None
         if ended.outcome.reason is not None:

@@ -92,7 +92,7 @@ class ForkServerClient:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 start_new_session=True,
-                env={},
+                env={"TOKIO_WORKER_THREADS": "1"},  # WASI starts a thread per core otherwise.
                 cwd="/",
             )
         self._control = control

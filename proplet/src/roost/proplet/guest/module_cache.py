@@ -12,7 +12,7 @@ import platform
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
@@ -28,7 +28,7 @@ from roost.proplet.guest.background_compilation import BackgroundCompiler
 from roost.proplet.guest.cross_platform_process import CrossPlatformWorkerProcess
 from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.fork_server_client import ForkServerClient
-from roost.proplet.guest.process import WorkerLimits, WorkerResult, run_worker
+from roost.proplet.guest.process import ReusedWorker, WorkerLimits, WorkerResult, run_worker
 from roost.proplet.guest.stopper import Stopper
 from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
 from roost.proplet.guest.wasmtime_discovery import engine_library, engine_version
@@ -54,11 +54,13 @@ class ModuleCache:
         folder: The parent of ``modules/``, ``bytecode/``, ``locks/`` and temporary directories.
         max_bytes: The size above which the least recently used modules are evicted.
         starter: Starts the workers that compile and run modules.
+        reused: The worker that runs all modules, or None to start one for each run.
     """
 
     folder: Path
     max_bytes: int = 512 * 1024**2
     starter: ForkServerClient = field(default_factory=ForkServerClient, compare=False, repr=False)
+    reused: ReusedWorker | None = field(default=None, compare=False, repr=False)
     _verified: set[Path] = field(default_factory=set, compare=False, repr=False)
     _background: BackgroundCompiler = field(
         default_factory=BackgroundCompiler, compare=False, repr=False
@@ -80,9 +82,18 @@ class ModuleCache:
         Raises:
             OSError: If the process cannot be started.
         """
+        if self.reused is not None and job["do"] == "run" and job["stdin"] < 0:
+            return self.reused.run(job, watch)
         if sys.platform == "linux":
             return run_worker(job, watch, self.bytecode, self.starter)
         return CrossPlatformWorkerProcess(job, self.bytecode).supervise(watch)
+
+    @contextlib.contextmanager
+    def reusing_worker(self) -> Iterator["ModuleCache"]:
+        """Provide a cache for one task's consecutive runs, which share a process on Linux."""
+        worker = ReusedWorker(self.starter, self.bytecode)
+        with contextlib.closing(worker):
+            yield replace(self, reused=worker) if sys.platform == "linux" else self
 
     def get_or_compile(
         self,

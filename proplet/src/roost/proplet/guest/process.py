@@ -85,17 +85,89 @@ def run_worker(
         raise OSError("forked workers are supported only on Linux")
     starter = starter or ForkServerClient()
     job_fd = open_anonymous_file()
-    parent_fds, child_fds = list[int](), [job_fd]
     try:
         with open(job_fd, "wb", closefd=False) as target:
             marshal.dump(dict(job), target)
         os.lseek(job_fd, 0, os.SEEK_SET)
+        worker, streams = _start_worker(starter, bytecode, job_fd, job.get("stdin", -1))
+    finally:
+        os.close(job_fd)
+    try:
+        return _Supervision(worker, starter, streams, watch).run()
+    finally:
+        for fd in streams:
+            os.close(fd)
+
+
+class ReusedWorker:
+    """A worker process that runs one module several times, each time in a new instance.
+
+    It serves one thread, and the runs of one task (GUEST-030). It exits after any run that fails.
+    """
+
+    def __init__(self, starter: ForkServerClient, bytecode: Path) -> None:
+        """Initialize the handle without starting a process."""
+        self._starter, self._bytecode = starter, bytecode
+        self._setup: object = None
+        self._worker, self._jobs = 0, -1
+        self._streams: dict[int, str] = {}
+
+    def run(self, job: Mapping[str, Any], watch: WorkerLimits) -> WorkerResult:
+        """Run a job that has no standard input, in the previous job's process if possible.
+
+        Raises:
+            OSError: If the process cannot be started.
+        """
+        setup = job["cwasm"], job["out_bytes"]  # A process cannot raise its limit on file sizes.
+        content = marshal.dumps({**job, "stay": True})
+        if setup != self._setup or not self._send(content):
+            self._start()
+            self._setup = setup
+            self._send(content)  # If it has died, its supervision reports that.
+        supervision = _Supervision(self._worker, self._starter, self._streams, watch)
+        try:
+            return supervision.run()
+        finally:
+            if not supervision.is_idle:
+                self.close()
+
+    def _start(self) -> None:
+        assert sys.platform == "linux"
+        self.close()
+        job_fd, self._jobs = os.pipe2(os.O_CLOEXEC)
+        try:
+            self._worker, self._streams = _start_worker(self._starter, self._bytecode, job_fd)
+        finally:
+            os.close(job_fd)
+
+    def _send(self, content: bytes) -> bool:
+        try:
+            with open(self._jobs, "wb", closefd=False) as jobs:
+                jobs.write(content)
+        except BrokenPipeError:
+            return False
+        return True
+
+    def close(self) -> None:
+        """Let the process exit, if there is one."""
+        for fd in (self._jobs, *self._streams):
+            if fd >= 0:
+                os.close(fd)
+        self._setup, self._jobs, self._streams = None, -1, {}
+
+
+def _start_worker(
+    starter: ForkServerClient, bytecode: Path, job_fd: int, stdin: int = -1
+) -> tuple[int, dict[int, str]]:
+    """Start a worker, and return its process id and the name of each pipe that it writes to."""
+    assert sys.platform == "linux"
+    parent_fds, child_fds = list[int](), list[int]()
+    try:
         for _stream in _STREAMS:
             read_fd, write_fd = os.pipe2(os.O_CLOEXEC)
             parent_fds.append(read_fd)
             child_fds.append(write_fd)
-        stdin_fds = () if job.get("stdin", -1) < 0 else (job["stdin"],)
-        worker = starter.start((*child_fds, *stdin_fds), bytecode)
+        worker = starter.start((job_fd, *child_fds, *(() if stdin < 0 else (stdin,))), bytecode)
     except BaseException:
         for fd in parent_fds:
             os.close(fd)
@@ -103,7 +175,7 @@ def run_worker(
     finally:
         for fd in child_fds:
             os.close(fd)
-    return _Supervision(worker, starter, dict(zip(parent_fds, _STREAMS, strict=True)), watch).run()
+    return worker, dict(zip(parent_fds, _STREAMS, strict=True))
 
 
 @dataclass(slots=True)
@@ -115,6 +187,12 @@ class _Supervision:
     ended: WorkerResult = field(default_factory=WorkerResult)
     began: float | None = None
     _lines: bytes = b""
+    _has_exited: bool = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the worker has finished its job, and waits for another."""
+        return bool((self.ended.final_message or {}).get("stays")) and not self._has_exited
 
     def run(self) -> WorkerResult:
         try:
@@ -127,9 +205,6 @@ class _Supervision:
         except BaseException:
             self._kill("stopped")
             raise
-        finally:
-            for fd in self.streams:
-                os.close(fd)
         if self.began is not None:
             self.ended.wall_s = time.monotonic() - self.began
         return self.ended
@@ -142,7 +217,11 @@ class _Supervision:
             if now >= next_check:
                 self._poll()
                 next_check = now + POLL_S
-            for key, _events in selector.select(self._select_timeout_s(now, next_check)):
+            is_idle = self.is_idle  # Its output then only has to be drained.
+            ready = selector.select(0 if is_idle else self._select_timeout_s(now, next_check))
+            if is_idle and not ready:
+                return
+            for key, _events in ready:
                 if key.data == "stop":
                     self._kill("stopped")
                     selector.unregister(key.fileobj)
@@ -153,6 +232,7 @@ class _Supervision:
                 else:
                     selector.unregister(key.fd)
                     open_streams.discard(key.fd)
+                    self._has_exited = True
 
     def _select_timeout_s(self, now: float, look_at: float) -> float:
         until = look_at
@@ -203,4 +283,5 @@ class _Supervision:
             return
         if self.ended.killed is None and self.ended.final_message is None:
             self.ended.killed = reason
+        self._has_exited = True
         self.starter.kill(self.worker)

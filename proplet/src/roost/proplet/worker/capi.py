@@ -148,6 +148,7 @@ SIGNATURES: dict[str, tuple[Any, tuple[Any, ...]]] = {
     "wasi_config_inherit_stderr": (None, (c_void_p,)),
     "wasi_config_preopen_dir": (c_bool, (c_void_p, c_char_p, c_char_p, c_bool)),
     "wasmtime_context_set_wasi": (c_void_p, (c_void_p, c_void_p)),
+    "wasmtime_store_delete": (None, (c_void_p,)),
     "wasmtime_linker_new": (c_void_p, (c_void_p,)),
     "wasmtime_linker_define_wasi": (c_void_p, (c_void_p,)),
     "wasmtime_linker_instantiate": (

@@ -5,6 +5,8 @@ Status messages go to a dedicated pipe, one Python literal per line (``{"news": 
 ``{"news": "end", ...}``), so that neither guest output nor Python's exit status can be mistaken for
 an outcome. See ``roost.proplet.guest`` for the proplet's side.
 
+A worker whose final message has ``"stays"`` reads another job, until its input ends.
+
 Standard modules are imported sparingly, because they would use memory on every device.
 """
 
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
 _PR_SET_PDEATHSIG = 1
 SIGKILL = 9
 _MESSAGE_CHARS = 2000
+_libc = ctypes.CDLL(None) if sys.platform == "linux" else None
 
 
 def main(parent: int, news: int, stdin: int = -1) -> None:
@@ -38,13 +41,15 @@ def main(parent: int, news: int, stdin: int = -1) -> None:
     die_with_parent(parent)
     prefer_for_oom_kill()
     with open(0, "rb", closefd=False) as source:
-        job = {**marshal.load(source), "stdin": stdin}  # noqa: S302 - from the proplet
-    run_and_report(job, news)
+        while source.peek(1):
+            job = {**marshal.load(source), "stdin": stdin}  # noqa: S302 - from the proplet
+            if not run_and_report(job, news):
+                break
     os._exit(0)  # nothing needs cleaning up, and the engine's destructors are slow
 
 
-def run_and_report(job: dict[str, Any], news: int) -> None:
-    """Run a job and report its result on the status pipe."""
+def run_and_report(job: dict[str, Any], news: int) -> bool:
+    """Run a job, report its result on the status pipe, and return whether another may follow."""
     if sys.platform != "win32":
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
@@ -54,6 +59,7 @@ def run_and_report(job: dict[str, Any], news: int) -> None:
     except Exception as error:  # noqa: BLE001 - every failure must be reported to the parent
         result = {"kind": "error", "message": f"{type(error).__name__}: {error}"[:_MESSAGE_CHARS]}
     send_status(news, {"news": "end", **result})
+    return bool(result.get("stays"))
 
 
 def run_job(job: dict[str, Any], news: int) -> dict[str, Any]:
@@ -74,7 +80,8 @@ def run_job(job: dict[str, Any], news: int) -> dict[str, Any]:
 
 def die_with_parent(parent: int) -> None:
     """Ask the kernel to kill this process when its parent exits for any reason."""
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, SIGKILL)
+    assert _libc is not None
+    _libc.prctl(_PR_SET_PDEATHSIG, SIGKILL)
     if os.getppid() != parent:  # the parent exited before the request took effect
         os._exit(1)
 
@@ -82,8 +89,8 @@ def die_with_parent(parent: int) -> None:
 def prefer_for_oom_kill() -> None:
     """Make this process the OOM killer's first choice when the device runs out of memory."""
     try:
-        with open("/proc/self/oom_score_adj", "w", encoding="ascii") as score:  # noqa: PTH123
-            score.write("1000")
+        with open("/proc/self/oom_score_adj", "wb", buffering=0) as score:  # noqa: PTH123
+            score.write(b"1000")
     except OSError:  # a container may forbid it
         return
 

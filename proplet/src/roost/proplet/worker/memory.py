@@ -50,6 +50,7 @@ _libc.mmap.argtypes = (
     ctypes.c_long,
 )
 _libc.mprotect.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
+_libc.munmap.argtypes = (ctypes.c_void_p, ctypes.c_size_t)
 _libc.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
 
@@ -70,6 +71,7 @@ class LimitedMemory:
         self.lacked = 0
         self._api = api
         self._sizes: list[int] = []
+        self._reservations: list[tuple[int, int]] = []
         # C holds raw pointers to these callbacks, so they must stay alive.
         self._finalizer = FINALIZER(_no_op_finalizer)
         self._new = (
@@ -78,6 +80,13 @@ class LimitedMemory:
         self._callbacks: list[Any] = []
         new = ctypes.cast(self._new, ctypes.c_void_p)
         self.creator = MemoryCreator(None, new, self._finalizer)
+
+    def release(self) -> None:
+        """Unmap all memories and reset the counters. Their store must have been deleted."""
+        for base, size in self._reservations:
+            _libc.munmap(base, size)
+        self._reservations, self._sizes, self._callbacks = [], [], []
+        self.peak = self.refused = self.lacked = 0
 
     def _asked(self, _env: Any, request: Any, result: int) -> int:
         params = request[0]
@@ -99,6 +108,7 @@ class LimitedMemory:
         if base in (None, _MAP_FAILED):
             self.lacked = capacity + guard
             return self._error(b"no address space for the guest's memory")
+        self._reservations.append((base, capacity + guard))
         # Without huge pages, filling a large memory would cause a page fault every 4 KiB.
         _libc.madvise(base, capacity, mmap.MADV_HUGEPAGE)
         if minimum and not _make_accessible(base, base + minimum, base + capacity):
@@ -145,7 +155,7 @@ class LimitedMemory:
 
 
 def _no_op_finalizer(_env: Any) -> None:
-    """Do nothing. The process exits with its guest, and the kernel reclaims the memory."""
+    """Do nothing. The memory is reclaimed by `release`, or when the process exits."""
 
 
 def _make_accessible(start: int, end: int, limit: int) -> bool:

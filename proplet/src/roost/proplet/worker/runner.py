@@ -69,7 +69,11 @@ def run(
     if memory.lacked and not guest.instantiated:
         return {"kind": "cramped", "bytes": memory.lacked}
     result = guest.describe(error, trap)
-    return {**result, **usage, "memory_refused": memory.refused, "peak_kb": peak}
+    report = {**result, **usage, "memory_refused": memory.refused, "peak_kb": peak}
+    if job.get("stay") and isinstance(guest, _PreparedGuest) and result.get("code") == 0:
+        guest.release()
+        report["stays"] = True
+    return report
 
 
 def prepare_engine(library: str, version: int) -> None:
@@ -101,9 +105,9 @@ def peak_kb() -> int:
     """Return the peak resident set size in KiB. ``ru_maxrss`` would include the parent's."""
     if sys.platform != "linux":
         return 0
-    with open("/proc/self/status", encoding="ascii") as status:  # noqa: PTH123
+    with open("/proc/self/status", "rb") as status:  # noqa: PTH123
         for line in status:
-            if line.startswith("VmHWM:"):
+            if line.startswith(b"VmHWM:"):
                 return int(line.split()[1])
     return 0
 
@@ -264,6 +268,21 @@ class _PreparedGuest(ModuleGuest):
     memory: Any = None
     engine: Any = None
     linker: Any = None
+    _loaded: tuple[str, Any] = ("", None)
+
+    def load(self, path: str) -> str | None:
+        """Load the compiled module, unless an earlier job of this worker has."""
+        if _PreparedGuest._loaded[0] == path:
+            self._module = _PreparedGuest._loaded[1]
+            return None
+        if (problem := super().load(path)) is None:
+            _PreparedGuest._loaded = path, self._module
+        return problem
+
+    def release(self) -> None:
+        """Close the guest's files and unmap its memory, so that the next guest inherits nothing."""
+        self._api.wasmtime_store_delete(self._store)
+        self.memory.release()
 
     def _create_store(self) -> Any:
         self._engine = self.engine
