@@ -79,6 +79,7 @@ TOPICS = (
     "mlp",
     "nightly",
     "trees",
+    "boosting",
     "dashboard",
 )
 BUSY_PERCENT = 20

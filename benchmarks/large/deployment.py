@@ -17,6 +17,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Self
 
+from benchmarks.comparison import tree_cpu_s
 from tests.support.ports import free_port
 
 ROOT = Path(__file__).parents[2]
@@ -42,14 +43,16 @@ class CommandError(Exception):
         self.events = events
 
 
-def roost(*arguments: object, cwd: Path | None = None) -> list[Event]:
+def roost(
+    *arguments: object, cwd: Path | None = None, env: Mapping[str, str] | None = None
+) -> list[Event]:
     """Run a command, and return its JSON objects with their monotonic time as `printed_at`."""
     words = [str(argument) for argument in arguments]
     words.insert(words.index("--") if "--" in words else len(words), "--json")
     with (
         tempfile.TemporaryFile("w+") as stderr,
         subprocess.Popen(
-            [*_ROOST, *words], stdout=subprocess.PIPE, stderr=stderr, cwd=cwd, env=_environment()
+            [*_ROOST, *words], stdout=subprocess.PIPE, stderr=stderr, cwd=cwd, env=_environment(env)
         ) as process,
     ):
         watchdog = threading.Timer(COMMAND_TIMEOUT_S, process.terminate)
@@ -88,14 +91,17 @@ class Deployment:
         folder: The folder for the server's and the devices' files.
         *options: More options of `roost up`.
         tls: Whether devices enroll and use TLS. Otherwise they use the plain loopback port.
+        env: The environment of its processes, which can select a version of Roost.
     """
 
-    def __init__(self, folder: Path, *options: str, tls: bool = True) -> None:
+    def __init__(
+        self, folder: Path, *options: str, tls: bool = True, env: Mapping[str, str] | None = None
+    ) -> None:
         self.folder, self.state = folder, folder / "server"
         self.port = free_port()
         self.tls_port = free_port(others=2) if tls else None
         self.devices: list[str] = []
-        self._options = options
+        self._options, self._env = options, env
         self._stack = ExitStack()
         self._processes: dict[Path, subprocess.Popen[bytes]] = {}
 
@@ -126,7 +132,11 @@ class Deployment:
 
     def roost(self, *arguments: object) -> list[Event]:
         """Run a command against this server."""
-        return roost(*arguments, "--state", self.state)
+        return roost(*arguments, "--state", self.state, env=self._env)
+
+    def cpu_s(self) -> float:
+        """Return the CPU seconds that the server and the devices have used, with their children."""
+        return sum(tree_cpu_s(process.pid) for process in self._processes.values())
 
     def invite(self, name: str) -> str:
         """Return an invitation for a device or a site."""
@@ -198,7 +208,7 @@ class Deployment:
                 stdout=output,
                 stderr=output,
                 cwd=self.folder,
-                env={**_environment(), **env},
+                env={**_environment(self._env), **env},
             )
         self._processes[log] = process
         self._stack.callback(_stop, process)
@@ -222,13 +232,15 @@ class Deployment:
                 print(f"{log.relative_to(self.folder)}: {line[-1000:]}", file=sys.stderr)
 
 
-def _environment() -> dict[str, str]:
-    """Return this process's environment with default Roost settings, except for mDNS.
+def _environment(base: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return `base`, or this process's environment, with default settings except for mDNS.
 
     With mDNS, the broker would be advertised on the local network, and a device could bypass its
     proxy during an outage.
     """
-    env = {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
+    env = {
+        name: value for name, value in (base or os.environ).items() if not name.startswith("ROOST_")
+    }
     return {**env, "ROOST_MDNS": "off"}
 
 

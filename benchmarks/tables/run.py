@@ -63,10 +63,10 @@ def make_table(file: Path, rows: int, columns: int) -> None:
             out.writelines(lines[: rows - at])
 
 
-def install(package: str, folder: Path) -> Path:
-    """Install a package into a separate folder."""
+def install(package: str, folder: Path, *options: str) -> Path:
+    """Install a package into a separate folder, with further options of pip."""
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(folder), package]
-    subprocess.run(pip, check=True)
+    subprocess.run([*pip, *options], check=True)
     return folder
 
 
