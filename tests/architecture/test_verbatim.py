@@ -63,7 +63,7 @@ def message_of(rule: LaunchRule) -> dict[str, Any]:
     for name in message:
         if "image" in name:
             message[name] = f"oci://registry.test/guest@sha256:{0:064x}"
-        elif name == "query_blob":
+        elif name in ("query_blob", "continues"):
             message[name] = ""
         elif name == "on_demand":
             message[name] = True

@@ -119,7 +119,7 @@ def test_each_field_of_a_task_request_has_an_option() -> None:
     """Fields that are set in another way are exempt."""
     names = {str(each.name).partition("__")[0] for each in task.group.commands["run"].params}
     by_others = {"selector": "--on", "v": "the message's version", "requested_by": "the manager"}
-    by_others["log_group"] = "bindings, which launch many tasks"
+    by_others |= dict.fromkeys(("log_group", "linger_s", "continues"), "bindings of long series")
     assert set(TaskRequest.model_fields) - names == set(by_others)
 
 

@@ -37,7 +37,6 @@ from roost.wire.message import Count, Message, MessagePart
 from roost.wire.topic import matches, overlaps
 
 MAX_DEADLINE_S: Final = 604_800.0
-MAX_LINGER_S: Final = 60.0
 DEFAULT_SESSION_EXPIRY_S: Final = 600
 MAX_SESSION_EXPIRY_S: Final = 604_800
 _SOURCES: Final = ("topic", "blob", "text", "base64")
@@ -326,7 +325,7 @@ class TaskSpec(MessagePart):
     linger_s: float | None = Field(
         default=None,
         ge=0,
-        le=MAX_LINGER_S,
+        le=MAX_DEADLINE_S,
         description="seconds for which a task whose only output is summed waits for a follow-up "
         "run after each input that it submits; 0 or absent: it ends",
     )

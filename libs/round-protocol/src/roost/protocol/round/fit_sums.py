@@ -24,7 +24,10 @@ class FitSumStart(Message):
     masked: bool = Field(description="false if each device sends its own histograms")
     timeout_s: float = Field(gt=0, le=604_800, description="deadline of the tasks in seconds")
     linger_s: float | None = Field(
-        default=None, gt=0, description="seconds for which the tasks wait for the next sum"
+        default=None,
+        gt=0,
+        le=604_800,
+        description="seconds for which the tasks wait for the next sum",
     )
     continues: DerivedId | None = Field(
         default=None, description="id of the earlier sum whose lingering tasks run this one"
