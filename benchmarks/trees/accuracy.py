@@ -7,6 +7,11 @@ and divides the rest 55/32/13% among three sites, by a noisy ranking of one colu
 in NumPy, which the tests show to equal the guest, so no broker is involved. As in an experiment,
 each site holds out a tenth of its rows, and releases only categories that it has at least five
 times. LightGBM trains on all rows and categories.
+
+A claims table is divided by region instead. Its score is the share of a constant rate's deviance
+that a model removes. LightGBM's defaults overfit rare claims, so it also trains with early
+stopping, and the better of its two scores counts. These tables need `--with rdata`. The
+default depth for rare claims was chosen on beMTPL97, norauto, pg15training and SingaporeAuto.
 """
 
 import sys
@@ -19,7 +24,8 @@ import pandas as pd
 from numpy.typing import NDArray
 from sklearn.metrics import roc_auc_score
 
-from tests.support.boosting import ReferenceSite, run_fit, schema_json
+from benchmarks.trees.claim_tables import CLAIM_TABLES, ClaimTable, read_claim_table
+from tests.support.boosting import ReferenceSite, run_fit, schema_json, unit_deviances
 from tests.support.r_datasets import r_dataset
 
 SPLITS: Final = 3
@@ -27,6 +33,7 @@ SITE_SHARES: Final = (0.55, 0.32, 0.13)
 MAX_ROWS: Final = 30_000
 MIN_CATEGORY_ROWS: Final = 5
 AUC_TOLERANCE, RMSE_TOLERANCE = 0.005, 1.04
+MIN_SHARE_OF_IMPROVEMENT: Final = 0.9
 
 
 @dataclass(frozen=True)
@@ -62,7 +69,11 @@ def split_rows(values: pd.Series, seed: int) -> tuple[list[NDArray[Any]], NDArra
 
 
 def predict_federated(
-    frame: pd.DataFrame, y: NDArray[Any], classes: int, sites: list[NDArray[Any]]
+    frame: pd.DataFrame,
+    y: NDArray[Any],
+    classes: int,
+    sites: list[NDArray[Any]],
+    **hyperparams: Any,
 ) -> NDArray[Any]:
     """Fit boosted trees over the sites, and return the margins of all rows."""
     columns, sizes = [], []
@@ -79,7 +90,11 @@ def predict_federated(
             columns.append(column.to_numpy(float))
             sizes.append(None)
     x = np.stack(columns, axis=1)
-    fit = run_fit([ReferenceSite(x[rows], y[rows]) for rows in sites], schema_json(sizes, classes))
+    fit = run_fit(
+        [ReferenceSite(x[rows], y[rows]) for rows in sites],
+        schema_json(sizes, classes),
+        **hyperparams,
+    )
     return fit.model().margins(x)
 
 
@@ -150,9 +165,69 @@ def compare(name: str, table: Table) -> list[dict[str, Any]]:
     ]
 
 
+def predict_lightgbm_rates(
+    frame: pd.DataFrame, y: NDArray[Any], table: ClaimTable, rows: NDArray[Any], *, stops: bool
+) -> NDArray[Any]:
+    """Fit LightGBM to some rows' rates, weighted by exposure, and return the rates of all rows."""
+    inputs, exposures = frame.drop(columns=table.exposure), frame[table.exposure].to_numpy()
+    is_held_out = stops & (np.arange(len(rows)) % 10 == 9)
+    training, held_out = (
+        lightgbm.Dataset(inputs.iloc[part], y[part] / exposures[part], weight=exposures[part])
+        for part in (rows[~is_held_out], rows[is_held_out])
+    )
+    settings = {"objective": table.objective, "verbose": -1, "num_threads": 1}
+    stopping = {"num_iterations": 1000, "early_stopping_round": 20} if stops else {}
+    booster = lightgbm.train(settings | stopping, training, valid_sets=[held_out] * stops)
+    return np.asarray(booster.predict(inputs))
+
+
+def compare_claims(name: str, table: ClaimTable) -> list[dict[str, Any]]:
+    """Return a claims table's row: the reduction of the deviance, against pooled LightGBM's."""
+    frame = read_claim_table(table)
+    y, exposures = frame.pop(table.label).to_numpy(float), frame[table.exposure].to_numpy()
+    site_of_row = frame[table.region].cat.codes.to_numpy() % len(SITE_SHARES)
+    options = {"objective": table.objective, "exposure": f"x{[*frame].index(table.exposure)}"}
+    power, scores = 1 if table.objective == "poisson" else 1.5, []
+    for seed in range(SPLITS):
+        test, rows = np.split(np.random.default_rng(seed).permutation(len(y)), [len(y) // 4])
+        sites = [rows[site_of_row[rows] == site] for site in range(len(SITE_SHARES))]
+        predictions = (
+            np.full(len(y), y[rows].sum() / exposures[rows].sum()),
+            np.exp(predict_federated(frame, y, 0, sites, **options)[:, 0]),
+            *(predict_lightgbm_rates(frame, y, table, rows, stops=s) for s in (False, True)),
+        )
+        constant, *deviances = (
+            exposures[test] @ unit_deviances(y[test] / exposures[test], rates[test], power)
+            for rates in predictions
+        )
+        scores.append([100 * (1 - deviance / constant) for deviance in deviances])
+    value, *peers = np.mean(scores, axis=0).tolist()
+    return [
+        {
+            "row": f"`{name}`, {len(frame):,} × {frame.shape[1] - 1}: reduction of a constant "
+            f"rate's {table.objective.title()} deviance",
+            "value": value,
+            "unit": "%",
+            "peer": "LightGBM, pooled" + ", early stopping" * (peers[1] > peers[0]),
+            "peer_value": max(peers),
+            "ratio": value / max(peers),
+            "budget": f"≥ {MIN_SHARE_OF_IMPROVEMENT} ×",
+            "met": value >= MIN_SHARE_OF_IMPROVEMENT * max(peers),
+        }
+    ]
+
+
 def measure(*names: str) -> list[dict[str, Any]]:
     """Return the rows of the results table, by default for all tables."""
-    return [row for name in names or TABLES for row in compare(name, TABLES[name])]
+    return [
+        row
+        for name in names or (*TABLES, *CLAIM_TABLES)
+        for row in (
+            compare(name, TABLES[name])
+            if name in TABLES
+            else compare_claims(name, CLAIM_TABLES[name])
+        )
+    ]
 
 
 if __name__ == "__main__":

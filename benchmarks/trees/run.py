@@ -14,6 +14,7 @@ METHOD: Final = (
     "that were not used to choose the defaults, with three sites of 55, 32 and 13% of the rows and "
     "different distributions. Those sites compute the guest's histograms in NumPy. Roost holds out "
     "a tenth of the rows for early stopping; LightGBM trains on all of them, with its defaults. "
+    "The claims tables are divided by region, and LightGBM may also stop early on them. "
     "The timed fit runs on `roost up`, on generated rows, stops after 30 trees, and includes "
     "the command's start and the evaluation."
 )
@@ -22,7 +23,8 @@ METHOD: Final = (
 def measure() -> list[dict[str, Any]]:
     """Return the rows of the results table."""
     with tempfile.TemporaryDirectory() as folder:
-        sys.path.append(str(install("lightgbm==4.7.0", Path(folder))))
+        for name, version in (("lightgbm", "4.7.0"), ("rdata", "1.1.0")):
+            sys.path.append(str(install(f"{name}=={version}", Path(folder, name))))
         scores: list[dict[str, Any]] = importlib.import_module(
             "benchmarks.trees.accuracy"
         ).measure()

@@ -175,7 +175,7 @@ def test_a_wide_table_keeps_a_default_fit_below_100_mb():
     x = np.random.default_rng(0).normal(size=(2000, 30))
     site = ReferenceSite(x, x[:, 0] > 0)
     fit = after_counts(begin(kinds=[None] * 30), site)
-    nodes = 1 + sum(min(2**level, fitting._WIDTH) for level in range(fit.settings.depth - 1))
+    nodes = 1 + sum(min(2**level, fitting._WIDTH) for level in range(fit.max_depth - 1))
     assert 60e6 < fit.total_length * 4 * nodes * fit.settings.trees < 100e6
     assert len(fit.columns) < 30
 

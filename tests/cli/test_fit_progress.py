@@ -5,7 +5,8 @@ from roost.cli.rounds.progress import format_experiment
 from roost.dashboard.core.experiment_results import _progress_text
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
-from roost.protocol.round.model_types.tree_progress import describe_fit_result
+from roost.protocol.round.model_types.tree_progress import describe_fit_result, describe_rate_result
+from roost.protocol.round.objective import check_objective
 
 
 @pytest.mark.parametrize(
@@ -42,6 +43,24 @@ def test_the_command_and_the_dashboard_show_a_running_fit(losses, text):
 def test_a_finished_fit_has_a_stopping_reason(grown, kept, reason):
     fit = FitStatus(trees=grown, best_trees=kept, max_trees=50, stopped_early=grown < 50)
     assert describe_fit_result(fit).startswith(reason)
+
+
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        ({"held_out_loss": 0.3}, "held-out Poisson deviance 0.3, 25.00% below that of a constant"),
+        ({"training_loss": 0.4, "variance_power": 1.5}, "Tweedie deviance 0.4, no better than a"),
+        ({"training_loss": 0.4, "skipped_rows": 2}, "left out 2 rows whose exposure is blank"),
+    ],
+)
+def test_a_fit_of_rates_is_compared_with_a_constant_rate(fields, text):
+    fit = FitStatus(**{"variance_power": 1, "constant_loss": 0.4, **fields})
+    assert text in describe_rate_result(fit)[-1]
+
+
+def test_a_loss_given_as_the_ranking_objective_gets_the_right_option():
+    with pytest.raises(ValueError, match="--set objective=count:poisson"):
+        check_objective("count:poisson")
 
 
 def test_the_dashboard_shows_the_result_of_a_finished_fit():

@@ -1,6 +1,8 @@
 """Requests for boosted trees, through the command, the SDK and the REST API."""
 
+import json
 import re
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -10,6 +12,7 @@ from roost.client import training_requests
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import ModelHeader
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.requests.guest_compatibility import recent_guest_images, statistics_images
 from roost.client.requests.idempotency import check_repeated_request
 from roost.client.requests.privacy_notices import preview_disclosures
 from roost.client.tabular import model_builder, model_extension
@@ -21,11 +24,12 @@ from roost.protocol.round.messages import ExperimentState, ExperimentStatus, Mod
 from roost.protocol.round.model_types.survey import may_survey
 from roost.protocol.round.planning.steps import Step
 from roost.protocol.round.topics import MODEL_INDEX
+from roost.protocol.task.presence import image_reader_id
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.runtimes import INT32_SUMS, SUMS
 from roost.tables import InputColumn, Schema
 from roost.tables.public_columns import COLUMNS_KEY
-from roost.tables.schemas.schema import OutputColumn
+from roost.tables.schemas.schema import LogLink, OutputColumn
 
 from tests.client import test_request_parity as parity
 from tests.client.test_request_parity import assert_same, front_ends, site
@@ -197,6 +201,44 @@ def test_the_guide_lists_the_default_hyperparameters():
     assert all(value is None or float(listed[name]) == value for name, value in defaults.items())
 
 
+CLAIMS = Schema((InputColumn("age"), InputColumn("years")), OutputColumn("claims"))
+POISSON = {"objective": "poisson", "exposure": "years"}
+
+
+@pytest.mark.parametrize(
+    ("link", "hyperparams", "code", "evidence"),
+    [
+        (None, POISSON, 0, "years is the exposure and not an input"),
+        (None, {"objective": "tweedie"}, 0, "unless you add --set exposure=COLUMN"),
+        (None, {**POISSON, "exposure": "Years"}, 2, "the model has age, years"),
+        (None, {"monotone_constraints": "age:-1"}, 0, "claims never rises when only age rises"),
+        (None, {"monotone_constraints": {"agee": 1}}, 2, "is not a numeric input"),
+        (LogLink("years", 1), {}, 0, "'exposure': 'years'"),
+        (LogLink("years", 1), {"objective": "tweedie"}, 2, "train with a new --model"),
+    ],
+)
+def test_an_objective_is_checked_against_the_model(
+    start, monkeypatch, link, hyperparams, code, evidence
+):
+    """BOOST-009, BOOST-011."""
+    schema = replace(CLAIMS, output=replace(CLAIMS.output, link=link))
+    monkeypatch.setattr("roost.client.trees.request.model_schema", lambda *_: schema)
+    flags = "".join(f" --set '{name}={json.dumps(value)}'" for name, value in hyperparams.items())
+    options = {"data": "t", "hyperparams": hyperparams}
+    assert_same(start(f"--dataset t{flags}", options), code, evidence)
+
+
+def test_a_device_with_only_an_earlier_guest_is_named_before_a_fit_of_rates(start, built):
+    """FIT-044."""
+    earlier = statistics_images().split()[1], recent_guest_images()[1]
+    readers = {image_reader_id(image): 3 for image in earlier}
+    terms = {"guarded": ("rows",), "readers": {"rows": readers}, "policies": {"rows": ()}}
+    options = {**OPTIONS, "hyperparams": {"objective": "poisson"}}
+    outcomes = start(f"{TREES} --set objective=poisson", options, c=DEVICE | terms)
+    assert_same(outcomes, 1, "on c, and they have no Poisson or Tweedie loss")
+    assert not built
+
+
 def test_two_devices_need_an_explicit_sum_size(start, built):
     """FIT-041."""
     two = {**OPTIONS, "participants": ["a", "b"]}
@@ -257,6 +299,8 @@ def test_a_repeated_id_matches_only_the_same_architecture():
     trees = finished(architecture="trees", unmasked_histograms=True)
     check_repeated_request({"experiment_id": "x", "architecture": "trees", "sum_of": 2}, trees)
     check_repeated_request({"experiment_id": "x", "architecture": "mlp"}, finished(rounds=1))
+    inherited = finished(architecture="trees", hyperparams={"trees": 2, **POISSON})
+    check_repeated_request({"experiment_id": "x", "hyperparams": {"trees": 2}}, inherited)
     with pytest.raises(RoostError, match="architecture was trees"):
         check_repeated_request({"experiment_id": "x", "architecture": "mlp"}, trees)
 

@@ -34,6 +34,14 @@ def _loss_digits(losses, unit):
     return [int((scaled >> 8 * digit & 255).sum()) for digit in range(6)]
 
 
+def unit_deviances(y, mean, p):
+    """Return the Poisson (p = 1) or Tweedie deviance of each value from its mean."""
+    if p == 1:
+        return 2 * (y * np.log(np.where(y > 0, y / mean, 1)) - y + mean)
+    saturated = y ** (2 - p) / ((1 - p) * (2 - p))
+    return 2 * (saturated - y * mean ** (1 - p) / (1 - p) + mean ** (2 - p) / (2 - p))
+
+
 class ReferenceSite:
     """One device's table.
 
@@ -45,6 +53,7 @@ class ReferenceSite:
         self.x, self.y = np.asarray(x, np.float32), np.asarray(y, np.float32).astype(np.float64)
         self.held_out = np.arange(len(y)) % 10 == 9 if held_out is None else np.asarray(held_out)
         self.fingerprint = fingerprint
+        self.table = self.x, self.y, self.held_out
         self.digest = None
 
     def forget(self):
@@ -61,8 +70,9 @@ class ReferenceSite:
         else:
             self._add_trees(query.get("after", self.digest), query["trees"])
             losses, body = self._gradients(query)
-        rows = [(~self.held_out).sum(), self.held_out.sum(), 0]
-        header = [self.fingerprint, 0, *rows, *losses, 0, 0, 0]
+        rows = [(~self.held_out).sum(), self.held_out.sum(), self.skipped]
+        negative = self.negative if query["step"] == "counts" else 0
+        header = [self.fingerprint, 0, *rows, *losses, negative, 0, 0]
         return np.concatenate([header, *body]).astype(np.int64).astype(np.int32)
 
     def _set_up(self, text):
@@ -70,12 +80,29 @@ class ReferenceSite:
         self.digest = _sha256(text)
         self.words = [column.get("words") for column in setup["schema"]["inputs"]]
         self.classes = len(setup["schema"]["output"].get("classes", ()))
+        self._select_rows(setup["schema"])
         self.cells, self.sizes = [], []
         for values, words, edges in zip(self.x.T, self.words, setup["edges"], strict=True):
             bins = np.searchsorted(np.float32(edges), values, "right") if words is None else values
             self.cells.append(np.where(np.isnan(values), 0, bins + 1).astype(np.intp))
             self.sizes.append(len(edges) + 2 if words is None else len(words) + 1)
         self.margins = np.tile(np.array(setup.get("base", [0]), np.int64), (len(self.y), 1))
+
+    def _select_rows(self, schema):
+        """With a log link, skip the rows without a positive exposure or with a negative label."""
+        self.skipped = self.negative = 0
+        link = schema.get("log_link", {})
+        self.power = link.get("variance_power")
+        if self.power is None:
+            return
+        x, y, held_out = self.table
+        names, exposures = [column["name"] for column in schema["inputs"]], np.ones(len(y))
+        if "exposure" in link:
+            exposures = x[:, names.index(link["exposure"])].astype(np.float64)
+        kept = (exposures > 0) & (y >= 0)
+        self.skipped, self.negative = (~kept).sum(), ((exposures > 0) & (y < 0)).sum()
+        self.x, self.y, self.held_out = x[kept], y[kept], held_out[kept]
+        self.exposures = exposures[kept, None]
 
     def _counts(self):
         training, edges = ~self.held_out, np.float32(self.setup.get("label_edges", []))
@@ -116,6 +143,11 @@ class ReferenceSite:
 
     def _derivatives(self):
         margins, y = self.margins * self.setup["margin_unit"], self.y[:, None]
+        if p := self.power:
+            expected, factor = self.exposures * np.exp(margins), np.exp((1 - p) * margins)
+            losses = self.exposures * unit_deviances(y / self.exposures, np.exp(margins), p)
+            hessians = factor * ((2 - p) * expected + (p - 1) * y)
+            return factor * (expected - y), hessians, losses[:, 0]
         if not self.classes:
             return margins - y, np.ones_like(margins), (margins - y)[:, 0] ** 2
         if margins.shape[1] == 1:

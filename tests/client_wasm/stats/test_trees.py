@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 from roost.boosting.fit import advance, start_fit
 from roost.boosting.settings import BoostingSettings
+from roost.boosting.totals import read_header
 
 from scripts.graph_driver import SANITIZER_OPTIONS
 from scripts.stats_driver import build_sanitized
@@ -73,6 +74,23 @@ def test_every_total_of_a_fit_equals_the_reference(tmp_path, classes):
         np.testing.assert_array_equal(total[IDENTITY:], expected[IDENTITY:])
         fit = advance(fit, total)
     assert fit.progress.held_out_rows == 259
+
+
+@pytest.mark.parametrize("objective", ["poisson", "tweedie"])
+def test_every_total_of_a_fit_of_rates_equals_the_reference(tmp_path, objective):
+    """STAT-099. Half of the exposures are negative or missing, and amounts are in the millions."""
+    x, y = sample(900, 0)
+    amounts, schema = np.maximum(y, 0) * 3000, schema_json(CATEGORIES, 0)
+    guest, reference = GuestSite(tmp_path, x, amounts, 0), reference_for(x, amounts)
+    hyperparams = {"objective": objective, "exposure": "x2", "trees": 2, "depth": 2}
+    fit = first = start_fit("f", schema, BoostingSettings.from_hyperparams(hyperparams))
+    while not fit.is_done:
+        total, expected = guest.answer(fit.query()), reference.answer(fit.query())
+        np.testing.assert_array_equal(total[IDENTITY:], expected[IDENTITY:])
+        fit = advance(fit, total)
+    assert fit.progress.skipped_rows == (~(x[:, 2] > 0)).sum()
+    guest.write(x, y)
+    assert read_header(guest.answer(first.query())).negative_labels == (y[x[:, 2] > 0] < 0).sum()
 
 
 def test_the_model_does_not_depend_on_how_rows_are_spread(tmp_path):

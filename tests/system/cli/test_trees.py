@@ -1,5 +1,6 @@
 """Boosted trees on three devices, as in their guide."""
 
+import re
 import shlex
 
 import numpy as np
@@ -55,6 +56,31 @@ def test_a_short_fit_predicts_the_risk(clinics):
     new.drop(columns="died").to_csv("new.csv", index=False)
     clinics("roost model predict new.csv --name patients -o risks.csv")
     assert roc_auc_score(new.died == "yes", pd.read_csv("risks.csv").iloc[:, -1]) > 0.75
+
+
+def policies(rows, seed):
+    random = np.random.default_rng(seed)
+    age, years = random.integers(18, 80, rows), random.integers(0, 9, rows) / 8
+    claims = random.poisson(years * np.where(age < 30, 2.0, 0.4))
+    return pd.DataFrame({"years": years, "age": age, "claims": claims})
+
+
+def test_a_poisson_fit_predicts_claims_in_proportion_to_the_exposure(clinics):
+    for number in (1, 2, 3):
+        policies(600, number).to_csv("policies.csv", index=False)
+        clinics(f"{GUIDE['claims']} --on proplet-{number}")
+    output = clinics(f"{GUIDE['poisson']} --set trees=3 --set depth=1 --set lr=0.8")
+    assert "policies predicts claims from age\n" in output
+    assert "below that of a constant rate" in output
+    assert "whose exposure is blank, zero or negative" in output
+    deviances = re.search(r"Poisson deviance (\S+), \d.*loss ([\d.]+)", output, re.DOTALL).groups()
+    assert float(deviances[0]) == pytest.approx(float(deviances[1]), rel=2e-3)
+    pd.DataFrame({"age": [20, 20, 60], "years": [1, 0.5, 1]}).to_csv("new.csv", index=False)
+    clinics("roost model predict new.csv --model policies -o claims.csv")
+    assert [*pd.read_csv("claims.csv").iloc[:, -1]] == pytest.approx([2, 1, 0.4], rel=0.25)
+    assert "reveals" in clinics("roost model export policies -o m.json --background new.csv")
+    other = "roost experiment start --dataset policies --set objective=tweedie"
+    assert "new --model" in clinics(other, 2)
 
 
 @pytest.mark.thorough

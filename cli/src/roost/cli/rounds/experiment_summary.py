@@ -12,7 +12,11 @@ from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.trees.devices import suggest_trees
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine, ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version
-from roost.protocol.round.model_types.tree_progress import describe_fit_error, describe_fit_result
+from roost.protocol.round.model_types.tree_progress import (
+    describe_fit_error,
+    describe_fit_result,
+    describe_rate_result,
+)
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import Split
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
@@ -43,11 +47,11 @@ def format_promotion(end: ExperimentState, line: ModelLine | None) -> list[str]:
 
 
 def format_fit(end: ExperimentState) -> list[str]:
-    """Return the size of an experiment's last trees, why their fit stopped, and any RMSE."""
+    """Return the size of an experiment's last trees, why their fit stopped, and their error."""
     if end.fit is None or end.state is not ExperimentStatus.COMPLETED:
         return []
     rmse = [] if end.fit.label_scale is None else [describe_fit_error(end.fit)]
-    return [describe_fit_result(end.fit), *rmse]
+    return [describe_fit_result(end.fit), *rmse, *describe_rate_result(end.fit)]
 
 
 def format_missing_score(end: ExperimentState, line: ModelLine | None) -> list[str]:

@@ -12,7 +12,9 @@ import numpy as np
 from roost.boosting.checkpoint import decode_fit, encode_fit
 from roost.boosting.errors import BoostingError, TableChangedError
 from roost.boosting.fit import Fit, advance, start_fit
+from roost.boosting.layout import read_layout
 from roost.boosting.model import is_tree_model
+from roost.boosting.objective import inherit_objective
 from roost.boosting.settings import BoostingSettings
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError, ChassisError
@@ -105,11 +107,13 @@ class FitHandlers:
             detail = f"{effect.model_uri} is not a tree model; train a model with a new name"
             return [FitStepFailed(self._clock(), effect.step_id, detail)]
         try:
-            settings = BoostingSettings.from_hyperparams(effect.hyperparams)
-            fit = start_fit(effect.step_id, base.metadata[_SCHEMA], settings)
+            read_layout(schema := base.metadata[_SCHEMA])
+            hyperparams = inherit_objective(effect.hyperparams, schema)
+            settings = BoostingSettings.from_hyperparams(hyperparams)
+            fit = start_fit(effect.step_id, schema, settings, base.metadata.get("positive_class"))
         except BoostingError as error:
             return [FitStepFailed(self._clock(), effect.step_id, str(error))]
-        metadata = json.dumps(without_label(base.metadata)).encode()
+        metadata = json.dumps({**without_label(base.metadata), _SCHEMA: fit.schema_json}).encode()
         stored = self._spool.store_file(effect.round_id, "metadata", metadata)
         return [self._store(effect, effect.step_id, fit, stored)]
 
@@ -241,14 +245,18 @@ class FitHandlers:
 
 def _build_status(fit: Fit) -> FitStatus:
     """Return a fit's status. A regression's losses are standardized, as in an evaluation."""
-    scale = None if fit.layout.classes else json.loads(fit.schema_json)["output"].get("scale", 1.0)
+    power, label = fit.layout.variance_power, json.loads(fit.schema_json)["output"]
+    scale = None if fit.layout.classes or power else label.get("scale", 1.0)
     variance, fields = (scale or 1.0) ** 2, asdict(fit.progress)
+    if power and fit.losses:
+        training, held_out = fit.losses[0]
+        fields["constant_loss"] = training if held_out is None else held_out
     for name in ("training_loss", "held_out_loss"):
         fields[name] = fields[name] and fields[name] / variance
     if fit.is_done:
         losses = (loss / variance for _, loss in fit.losses if loss is not None)
         fields["held_out_losses"] = tuple(float(f"{loss:.6g}") for loss in losses) or None
-    return FitStatus(**fields, label_scale=scale)
+    return FitStatus(**fields, label_scale=scale, variance_power=power)
 
 
 def decode_answer(

@@ -29,7 +29,7 @@ from roost.dashboard.core.rankings import Ranking, experiment_ranking, index_ran
 from roost.dashboard.core.response_models import BestVersion, Verdict
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus
 from roost.protocol.round.model_types.registry import describe_round_progress
-from roost.protocol.round.model_types.tree_progress import describe_fit_result
+from roost.protocol.round.model_types.tree_progress import describe_fit_result, describe_rate_result
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import applicable_objective, metric_of, objective_hint
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
@@ -361,7 +361,7 @@ def _progress_text(state: ExperimentState, left: TimeEstimate | None) -> str:
     if state.state.final:
         total = format_count(rounds, "round")
         if state.fit and done == rounds == 1:
-            return describe_fit_result(state.fit)
+            return "; ".join([describe_fit_result(state.fit), *describe_rate_result(state.fit)])
         return total if done == rounds else f"{state.state} after {done:,} of {total}{reason}"
     if state.waiting:
         return f"not started: {state.message}"

@@ -6,7 +6,7 @@ from roost.tables.series_rows import forecast_of, is_anomaly_label
 
 def describe_task(schema: Schema) -> str:
     """Describe what a model does, as the predicate of a sentence."""
-    names = [column.name for column in schema.inputs]
+    names = [column.name for column in schema.inputs if not column.is_exposure]
     if is_anomaly_label(schema.output.name):
         return f"detects anomalies in {', '.join(names)}"
     if (forecast := forecast_of(schema.output.name)) is None:

@@ -97,6 +97,17 @@ class Distribution:
             cuts = np.intersect1d(cuts, np.searchsorted(centers, targets) - 1)
         return _to_edges((high[cuts] + low[cuts + 1]) / 2)
 
+    def moments(self) -> tuple[float, float]:
+        """Return the approximate mean and mean square."""
+        low, high, rows = self._intervals()
+        centers = (low + high) / 2
+        return float(np.average(centers, weights=rows)), float(np.average(centers**2, weights=rows))
+
+    def median(self) -> float:
+        """Return a lower bound on the median."""
+        low, _, rows = self._intervals()
+        return float(low[np.searchsorted(rows.cumsum(), rows.sum() / 2)])
+
     def center_and_spread(self) -> tuple[float, float]:
         """Return the approximate mean, and an upper bound on the RMS distance from it."""
         low, high, rows = self._intervals()

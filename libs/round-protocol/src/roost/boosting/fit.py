@@ -5,11 +5,13 @@ from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
-from roost.boosting import encoding
+from roost.boosting import encoding, rates
 from roost.boosting.binning import PASSES, Distribution, Integers
+from roost.boosting.constraints import read_directions
 from roost.boosting.errors import BoostingError, TableChangedError
 from roost.boosting.growth import GrowingTree, Level, grow
 from roost.boosting.layout import read_layout
+from roost.boosting.objective import apply_objective
 from roost.boosting.settings import BoostingSettings
 from roost.boosting.splits import SplitFinder
 from roost.boosting.state import Fit, FitProgress
@@ -23,12 +25,16 @@ _WIDTH: Final = 6
 _TABLE_CHANGED: Final = "a device's table changed during the fit"
 
 
-def start_fit(fit_id: str, schema_json: str, settings: BoostingSettings) -> Fit:
-    """Return a new fit of the model with this schema.
+def start_fit(
+    fit_id: str, schema_json: str, settings: BoostingSettings, positive_class: str | None = None
+) -> Fit:
+    """Return a new fit of the model with this schema. See `read_directions` for `positive_class`.
 
     Raises:
-        BoostingError: If boosted trees do not support the schema.
+        BoostingError: If boosted trees do not support the schema, or the settings do not fit it.
     """
+    read_layout(schema_json)
+    schema_json = apply_objective(schema_json, settings, is_trained=False)
     layout = read_layout(schema_json)
     inputs = len(layout.categories)
     return Fit(
@@ -39,6 +45,7 @@ def start_fit(fit_id: str, schema_json: str, settings: BoostingSettings) -> Fit:
         distributions=(Distribution(),) * (inputs + 1),
         gains=(0.0,) * inputs,
         best_gains=(0.0,) * inputs,
+        directions=read_directions(schema_json, settings, positive_class),
     )
 
 
@@ -55,20 +62,29 @@ def advance(fit: Fit, total: NDArray[Any]) -> Fit:
     header = read_header(total)
     if fit.losses and header.snapshot != fit.header.snapshot:
         raise TableChangedError(_TABLE_CHANGED)
-    _check_rows(header, fit.settings.dataset)
+    _check_rows(header, fit.settings)
     fit = replace(fit, sums=fit.sums + 1, header=header)
     if fit.encoding is None:
         return _apply_counts(fit, total[HEADER_LENGTH:])
+    if fit.rate_scale is not None and not fit.rate_scale.is_calibrated:
+        return _calibrate_rate(fit, total[HEADER_LENGTH:])
     if not fit.depth:
         fit = _record_losses(fit)
     return fit if fit.is_done else _grow_trees(fit, total[HEADER_LENGTH:])
 
 
-def _check_rows(header: Header, dataset: str) -> None:
-    if header.training_rows <= 0:
+def _check_rows(header: Header, settings: BoostingSettings) -> None:
+    if header.negative_labels:
         raise BoostingError(
-            f"no device has a training row in {dataset!r} with a label that the model knows"
+            f"the label is negative in {header.negative_labels:,} of the devices' rows, but the "
+            f"objective {settings.objective} needs 0 or more; correct or remove those rows, and "
+            "import the tables again with --replace"
         )
+    if header.training_rows <= 0:
+        needed = "a label that the model knows"
+        if settings.exposure is not None:
+            needed = f"a positive exposure in {settings.exposure!r}"
+        raise BoostingError(f"no device has a training row in {settings.dataset!r} with {needed}")
     if (rows := header.training_rows + header.held_out_rows) > MAX_ROWS:
         raise BoostingError(
             f"boosted trees support at most {MAX_ROWS:,} rows on all devices together, got "
@@ -100,6 +116,10 @@ def _apply_counts(fit: Fit, values: Integers) -> Fit:
     if layout.classes:
         chosen = encoding.encoding_for_classes(edges, counts[-1])
         fit = replace(fit, is_single_class=int(np.count_nonzero(counts[-1])) == 1)
+    elif layout.variance_power is not None:
+        exposure = None if layout.exposure is None else inputs[layout.exposure]
+        chosen, scale = rates.encoding_for_rates(edges, label, exposure, layout.variance_power)
+        fit = replace(fit, rate_scale=scale)
     else:
         chosen = encoding.encoding_for_numbers(edges, label)
     cells = int(encoding.count_cells(layout, edges).sum())
@@ -109,6 +129,15 @@ def _apply_counts(fit: Fit, values: Integers) -> Fit:
             f"{layout.outputs} outputs; leave out columns with many categories, or lower `bins`"
         )
     return _start_trees(replace(fit, distributions=(), encoding=chosen))
+
+
+def _calibrate_rate(fit: Fit, values: Integers) -> Fit:
+    """Correct the initial rate from the first root's sums, and request that root again."""
+    assert fit.encoding is not None
+    assert fit.rate_scale is not None
+    gradient, hessian = values.reshape(-1, 2)[: fit.cell_counts[0]].sum(axis=0).tolist()
+    exact = rates.calibrate(fit.encoding, gradient, hessian, fit.layout.variance_power or 1)
+    return replace(fit, encoding=exact, rate_scale=replace(fit.rate_scale, is_calibrated=True))
 
 
 def _start_trees(fit: Fit) -> Fit:
@@ -124,7 +153,11 @@ def _record_losses(fit: Fit) -> Fit:
     header, unit = fit.header, fit.encoding.loss_unit
     training = header.training_loss / unit / header.training_rows
     held_out = header.held_out_loss / unit / header.held_out_rows if header.held_out_rows else None
-    if fit.encoding.can_overflow(fit.layout, header.training_rows, training):
+    if fit.rate_scale is None:
+        can_overflow = fit.encoding.can_overflow(fit.layout, header.training_rows, training)
+    else:  # The units of rates leave room for any model that is not worse than the constant rate.
+        can_overflow = bool(fit.losses) and training > 2 * (fit.losses[0][0] + 1 / unit)
+    if can_overflow:
         if not fit.losses:
             raise TableChangedError(_TABLE_CHANGED)
         raise BoostingError(
@@ -153,7 +186,9 @@ def _grow_trees(fit: Fit, values: Integers) -> Fit:
         columns,
         fit.header.training_rows,
         variance=None if layout.classes else fit.losses[-1][0],
-        width=width if fit.depth + 1 < fit.settings.depth else 0,
+        width=width if fit.depth + 1 < fit.max_depth else 0,
+        dispersion=fit.rate_scale.dispersion if fit.rate_scale else None,
+        directions=fit.directions,
     )
     histograms = values.reshape(-1, cells, 2)
     column_sums = np.add.reduceat(histograms, sizes.cumsum() - sizes, axis=1)

@@ -18,10 +18,14 @@ class TableLayout:
     Attributes:
         categories: Each input's number of categories; None for a numeric input.
         classes: The label's number of classes; 0 for regression.
+        variance_power: 1 for a Poisson loss, above 1 for a Tweedie loss, or None for another loss.
+        exposure: The index of the exposure column, on which no tree splits; or None.
     """
 
     categories: tuple[int | None, ...]
     classes: int
+    variance_power: float | None = None
+    exposure: int | None = None
 
     @property
     def outputs(self) -> int:
@@ -41,6 +45,8 @@ def read_layout(schema_json: str) -> TableLayout:
             len(column["words"]) if "words" in column else None for column in schema["inputs"]
         )
         classes = len(schema["output"].get("classes", ()))
+        link, names = schema.get("log_link", {}), [c.get("name") for c in schema["inputs"]]
+        exposure = names.index(link["exposure"]) if "exposure" in link else None
     except (ValueError, TypeError, KeyError, AttributeError):
         raise BoostingError("boosted trees need a model with the schema of a table") from None
     if not 0 < len(categories) <= MAX_INPUTS:
@@ -52,4 +58,4 @@ def read_layout(schema_json: str) -> TableLayout:
             f"boosted trees support at most {MAX_CLASSES} classes, got {classes:,}; "
             "merge classes, or use the MLP"
         )
-    return TableLayout(categories, classes)
+    return TableLayout(categories, classes, link.get("variance_power"), exposure)

@@ -1,7 +1,8 @@
 """The best split of a node, from its histograms of gradients and Hessians."""
 
+import math
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -12,6 +13,30 @@ _CATEGORY_SMOOTHING_ROWS: Final = 10
 _GAIN_PER_CATEGORY: Final = 0.5
 """About the gain that each category adds by chance alone, in units of the noise's variance."""
 _MIN_GAIN: Final = 1e-6
+
+Bounds: TypeAlias = tuple[float, float]
+"""The lowest and the highest Newton step of a node and of all leaves below it."""
+UNBOUNDED: Final[Bounds] = (-math.inf, math.inf)
+
+
+@dataclass(frozen=True, slots=True)
+class Monotonicity:
+    """The monotone constraints at a node (BOOST-011).
+
+    Attributes:
+        directions: For each of the histograms' columns, 1 if steps must rise, -1 if fall, or 0.
+        bounds: The steps that the splits above the node allow.
+    """
+
+    directions: Integers
+    bounds: Bounds
+
+    def divide(self, position: int, middle: float) -> tuple[Bounds, Bounds]:
+        """Return the bounds of a split's left and right child, given the mean of their steps."""
+        if not (direction := self.directions[position]):
+            return self.bounds, self.bounds
+        lower, upper = (self.bounds[0], middle), (middle, self.bounds[1])
+        return (lower, upper) if direction > 0 else (upper, lower)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +95,12 @@ class SplitFinder:
         gradient, hessian = histogram[: self._sizes[0]].sum(axis=0)
         return float(gradient), float(hessian)
 
-    def find(self, histogram: NDArray[np.float64], rules: SplitRules) -> Split | None:
+    def find(
+        self,
+        histogram: NDArray[np.float64],
+        rules: SplitRules,
+        monotonicity: Monotonicity | None = None,
+    ) -> Split | None:
         """Return the split with the largest gain, if any. `histogram` has the shape (cells, 2)."""
         node = np.array(self.node_sums(histogram))
         min_hessian = rules.min_rows * rules.row_hessian
@@ -91,6 +121,8 @@ class SplitFinder:
             )
 
         gains = score(left) + score(right) - score(node)
+        if monotonicity is not None:
+            gains = self._constrain_gains(left, right, node, rules, monotonicity)
         occupied = np.add.reduceat(self._is_category & (histogram[:, 1] > 0), self._starts)
         chance = np.maximum(occupied - 2, 0) * _GAIN_PER_CATEGORY * rules.noise
         adjusted = np.where(is_valid, gains - chance[self._position], 0)
@@ -116,6 +148,23 @@ class SplitFinder:
             tuple(sums[0].tolist()),
             tuple(sums[1].tolist()),
         )
+
+    def _constrain_gains(
+        self,
+        left: NDArray[np.float64],
+        right: NDArray[np.float64],
+        node: NDArray[np.float64],
+        rules: SplitRules,
+        monotonicity: Monotonicity,
+    ) -> NDArray[np.float64]:
+        """Return the gains of bounded steps, and 0 for a split against its column's direction."""
+        steps, scores = [], []
+        for sums in (left, right, node):
+            curvature = np.maximum(sums[..., 1], rules.min_rows * rules.row_hessian) + rules.l2
+            steps.append(step := np.clip(-sums[..., 0] / curvature, *monotonicity.bounds))
+            scores.append(-step * (2 * sums[..., 0] + curvature * step))
+        is_allowed = monotonicity.directions[self._position] * (steps[1] - steps[0]) >= 0
+        return np.where(is_allowed, scores[0] + scores[1] - scores[2], 0.0)
 
     def _order_cells(
         self, histogram: NDArray[np.float64], node: NDArray[np.float64], rules: SplitRules

@@ -11,9 +11,12 @@ from roost.boosting.encoding import Encoding, columns_per_tree, count_cells
 from roost.boosting.growth import GrowingTree
 from roost.boosting.layout import TableLayout
 from roost.boosting.model import TreeModel
+from roost.boosting.rates import RateScale
 from roost.boosting.settings import BoostingSettings
 from roost.boosting.totals import HEADER_LENGTH, Header
 from roost.boosting.tree import build_model, decode_tree, encode_tree
+
+_DEPTH, _SPARSE_DEPTH = 7, 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,9 +25,9 @@ class FitProgress:
 
     Attributes:
         best_trees: The trees up to the lowest held-out loss, which the model keeps.
-        skipped_rows: The rows whose class the model lacks.
-        training_loss: The mean log loss or mean squared error of the trees so far or, at the end,
-            of those that the model keeps; None before the first.
+        skipped_rows: The rows whose class the model lacks, or whose exposure is not positive.
+        training_loss: The mean log loss, squared error or deviance of the trees so far or, at the
+            end, of those that the model keeps; None before the first.
         held_out_loss: The same for the held-out rows; None if there are none.
         stopped_early: Whether the fit has ended with fewer than `max_trees` trees.
         is_single_class: Whether all training rows have the same class.
@@ -61,6 +64,8 @@ class Fit:
         best_trees: The number of groups that the model keeps.
         best_gains: The gains of those groups.
         is_single_class: Whether all training rows have the same class, once they are counted.
+        directions: Each input's monotone constraint on the margin; empty without constraints.
+        rate_scale: The scale of a Poisson or Tweedie fit, once its rows are counted; or None.
     """
 
     fit_id: str
@@ -80,11 +85,19 @@ class Fit:
     best_gains: tuple[float, ...] = ()
     is_done: bool = False
     is_single_class: bool = False
+    directions: tuple[int, ...] = ()
+    rate_scale: RateScale | None = None
 
     @property
     def tree_count(self) -> int:
         """The number of finished trees per output."""
         return len(self.trees) // self.layout.outputs
+
+    @property
+    def max_depth(self) -> int:
+        """The maximum depth of a tree. Deep trees would fit the noise of rare claims."""
+        is_sparse = self.rate_scale is not None and self.rate_scale.is_sparse
+        return self.settings.depth or (_SPARSE_DEPTH if is_sparse else _DEPTH)
 
     @property
     def progress(self) -> FitProgress:
@@ -109,9 +122,10 @@ class Fit:
     @property
     def columns(self) -> list[int]:
         """The inputs that the current trees may split on."""
-        inputs, prefix = len(self.layout.categories), f"{self.settings.seed} {self.tree_count}"
-        shuffled = sorted(range(inputs), key=lambda column: _sha256(f"{prefix} {column}"))
-        return sorted(shuffled[: columns_per_tree(inputs)])
+        inputs = [at for at in range(len(self.layout.categories)) if at != self.layout.exposure]
+        prefix = f"{self.settings.seed} {self.tree_count}"
+        shuffled = sorted(inputs, key=lambda column: _sha256(f"{prefix} {column}"))
+        return sorted(shuffled[: columns_per_tree(len(inputs))])
 
     @property
     def count_edges(self) -> list[tuple[float, ...]]:

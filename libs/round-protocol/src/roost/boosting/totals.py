@@ -23,9 +23,10 @@ class Header:
         locator: The value that identifies a single changed table (STAT-021).
         training_rows: The rows that the histograms cover.
         held_out_rows: The rows that serve only for early stopping.
-        skipped_rows: The rows whose class the model lacks.
+        skipped_rows: The rows whose class the model lacks, or whose exposure is not positive.
         training_loss: The sum of the training rows' losses, times the loss unit.
         held_out_loss: The same for the held-out rows.
+        negative_labels: While counting, the rows whose label a Poisson or Tweedie loss rules out.
     """
 
     fingerprint: int = 0
@@ -35,6 +36,7 @@ class Header:
     skipped_rows: int = 0
     training_loss: int = 0
     held_out_loss: int = 0
+    negative_labels: int = 0
 
     @property
     def snapshot(self) -> tuple[int, ...]:
@@ -45,8 +47,8 @@ class Header:
 def read_header(total: Integers) -> Header:
     """Return the header at the start of a total."""
     values = total[:HEADER_LENGTH].tolist()
-    losses = (
+    training_loss, held_out_loss = (
         sum(values[start + digit] << _DIGIT_BITS * digit for digit in range(_DIGITS))
         for start in (5, 5 + _DIGITS)
     )
-    return Header(*values[:5], *losses)
+    return Header(*values[:5], training_loss, held_out_loss, values[5 + 2 * _DIGITS])

@@ -13,6 +13,7 @@ from roost.client.state.service_faults import Notify
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.topics import quantized_topic, unquantized_topic
+from roost.tables import Schema
 
 
 @dataclass(frozen=True)
@@ -105,6 +106,10 @@ class Draft:
             header = fetch_header(self.context.wire, version, self.context.timeout_s)
             self.metadata[version.topic] = header.metadata
         return self.metadata[version.topic]
+
+    def preview_schema(self, schema: Schema) -> Schema:
+        """Return a new model's schema after training, or raise `UsageError` if it cannot train."""
+        return schema
 
     def use_version(self, topic: str) -> None:
         """Train exactly this version, in its quantized form if the user asked for that."""

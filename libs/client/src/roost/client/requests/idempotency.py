@@ -8,6 +8,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
+from roost.boosting.objective import OBJECTIVE_HYPERPARAMS
 from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_references import split_model_reference
@@ -193,6 +194,8 @@ def _without_additions(
     """Drop the first request's hyperparameters that its objective or its recipe added."""
     added = set() if order.get("recipe") is None else {*OPTIMIZATION_SETTINGS}
     added |= {AUC} if metric_of(str(order.get("objective"))) == AUC else set()
+    if find_model_type(order.get("architecture")).is_fitted and "objective" not in now:
+        added |= OBJECTIVE_HYPERPARAMS  # They may be the model's own.
     return {name: value for name, value in first.items() if name in now or name not in added}
 
 

@@ -15,7 +15,12 @@ from roost.client.results.summary import describe_effects
 from roost.client.results.verdict import may_recommend
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
-from roost.protocol.round.model_types.tree_progress import convert_loss, describe_fit_error
+from roost.protocol.round.model_types.tree_progress import (
+    convert_loss,
+    describe_fit_error,
+    describe_rate_result,
+    name_fit_error,
+)
 from roost.protocol.round.objective import Split, sign_of
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.result_table import MAX_LISTED_DEVICES
@@ -117,8 +122,10 @@ def _fit(record: ExperimentRecord) -> Iterator[str]:
                 f"Error in the label's units: {describe_fit_error(fit)}. The loss is the mean "
                 "squared error of the standardized label."
             )
+        for line in describe_rate_result(fit):
+            yield _paragraph(f"{line[0].upper()}{line[1:]}.")
         if len(losses := fit.held_out_losses or ()) > 1:
-            title = "held-out loss" if fit.label_scale is None else "held-out RMSE"
+            title = f"held-out {name_fit_error(fit)}"
             errors = (convert_loss(fit, loss) for loss in losses)
             yield _chart(title, {"held-out": [*enumerate(errors)]}, "trees")
 

@@ -1,6 +1,6 @@
 """Models for tables: building the first version, and finding the devices whose tables fit."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -84,6 +84,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     min_category_rows: int | None = None,
     architecture: str = DEFAULT_ARCHITECTURE,
     is_for_recipe: bool = False,
+    preview_schema: Callable[[Schema], Schema] = lambda schema: schema,
 ) -> tuple[ModelVersion, list[str]]:
     """Build a model for the devices' tables in a mount, and publish it as version 0.
 
@@ -100,6 +101,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
             device; None uses the default.
         architecture: The name of the model's type, which may ignore `hidden` and `seed`.
         is_for_recipe: See `model_from_schema`.
+        preview_schema: See `Draft.preview_schema`.
 
     Returns:
         The version, and the devices whose tables are compatible with it.
@@ -117,7 +119,7 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     has_noise = protection.has_noise and not model_type.is_fitted  # A fit only rounds statistics.
     if has_noise and (problem := model_type.find_conflict({}, {Feature.DP})):
         raise UsageError(problem)
-    survey.tell(f"{name} {describe_task(schema)}")
+    survey.tell(f"{name} {describe_task(preview_schema(schema))}")
     _warn_of_amounts(survey, schema)
     used = set(fitting)
     presences = (p for p in list_retained(survey.wire, PRESENCE, Presence) if p.proplet_id in used)
@@ -195,6 +197,7 @@ def build_model(draft: Draft, mount: str) -> None:
         protection=draft.protection,
         architecture=draft.architecture or DEFAULT_ARCHITECTURE,
         is_for_recipe=find_recipe(draft.fields, NEW_MODEL_METADATA, draft.extra) is not None,
+        preview_schema=draft.preview_schema,
     )
     draft.is_new = False
 

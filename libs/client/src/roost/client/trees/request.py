@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
+from roost.boosting.objective import inherit_objective
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import check_model_name, find_newest_trusted_version, find_version
@@ -42,15 +43,23 @@ from roost.client.tabular.schema_builder import QueryContext
 from roost.client.trees.devices import (
     check_owner_terms,
     choose_sum_size,
+    histogram_image,
     list_fit_guests,
     select_capable_devices,
     setup_protection,
+)
+from roost.client.trees.objective import (
+    check_guests_support_rates,
+    check_objective,
+    describe_objective,
+    read_settings,
 )
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ExperimentStart, ModelVersion, UpdateType
 from roost.protocol.round.model_types.trees import TREES, find_hyperparams_error
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
+from roost.protocol.round.topics import model_name
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
@@ -118,6 +127,7 @@ class FitDraft(Draft):
         if (schema := self.read_schema()) is not None:
             columns = [*(column.name for column in schema.inputs), schema.output.name]
             check_owner_terms(context.wire, str(self.dataset), devices, size, columns)
+            self._report_objective(schema)
         is_reduced = len(devices) < self.candidates
         if (is_reduced or size < MIN_SUM_DEVICES) and fields.pop(AMONG_FIELD, None) is not None:
             reason = "a device is left out" if is_reduced else "histograms are unmasked"
@@ -131,6 +141,32 @@ class FitDraft(Draft):
             context.tell(notice)
         rule = {name: value for name, value in self.options.items() if name != "k_of_n"}
         return CompletedRequest(restore_device_selector(filled, rule, filled["task_wasm_image"]))
+
+    def preview_schema(self, schema: Schema) -> Schema:
+        """Return the schema with the fit's objective; see `check_objective`."""
+        return check_objective(read_settings(self.options["hyperparams"]), schema, is_trained=False)
+
+    def settle_objective(self) -> None:
+        """Make an existing model's objective and exposure the defaults, and check the result.
+
+        The newest version decides, because the first one has no objective yet.
+        """
+        context, hyperparams = self.context, self.options["hyperparams"]
+        if not self.is_new:
+            name = model_name(self.model) if "/" in self.model else self.model
+            newest = find_newest_trusted_version(context.wire, name)
+            schema = _require_schema(context, newest)
+            hyperparams = inherit_objective(hyperparams, schema.to_json())
+            check_objective(read_settings(hyperparams), schema, is_trained=newest.version > 0)
+            self.options = {**self.options, "hyperparams": hyperparams}
+        if read_settings(hyperparams).variance_power is not None:
+            check_guests_support_rates(context.wire, str(self.dataset), self.participants or ())
+
+    def _report_objective(self, schema: Schema) -> None:
+        settings = read_settings(self.options["hyperparams"])
+        base = _find_model(self.context, self.model) if settings.monotone_constraints else None
+        for note in describe_objective(settings, schema, self.read_metadata(base) if base else {}):
+            self.context.tell(note)
 
     def _choose_sum_size(self) -> int:
         devices = self.participants or ()
@@ -171,6 +207,7 @@ def draft_fit(context: QueryContext, given: RequestFields, extra: Features) -> F
     check_owner_terms(wire, dataset, capable, size)
     is_new, candidates = _find_model(context, model) is None, len(capable) + len(unable)
     draft = FitDraft.of(context, fields, is_new=is_new, sum_of=sum_of, candidates=candidates)
+    draft.settle_objective()
     if (schema := draft.read_schema()) is not None:
         presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in capable]
         for note in describe_conformance(presences, dataset):
@@ -206,6 +243,8 @@ def _require_schema(context: QueryContext, version: ModelVersion) -> Schema:
 
 def _fill_defaults(context: QueryContext, fields: RequestFields, sum_size: int) -> RequestFields:
     filled = {**fields, **list_fit_guests(context.wire, fields["hyperparams"]["dataset"])}
+    if read_settings(fields["hyperparams"]).variance_power is not None:  # No earlier guest has it.
+        filled |= {"task_wasm_image": default_image(), "histogram_image": histogram_image()}
     if sum_size >= MIN_SUM_DEVICES:
         filled |= {"update_type": UpdateType.SUM.value, "sum_of": sum_size}
     elif filled.get("update_type"):

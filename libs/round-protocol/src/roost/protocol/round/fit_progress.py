@@ -15,11 +15,13 @@ class FitStatus(MessagePart):
     )
     training_rows: Count = 0
     held_out_rows: Count = 0
-    skipped_rows: Count = Field(default=0, description="rows whose class the model lacks")
+    skipped_rows: Count = Field(
+        default=0, description="rows whose class the model lacks, or without a positive exposure"
+    )
     training_loss: float | None = Field(
         default=None,
-        description="log loss, or mean squared error of the standardized label, of the trees so "
-        "far or kept",
+        description="log loss, mean deviance, or mean squared error of the standardized label, of "
+        "the trees so far or kept",
     )
     held_out_loss: float | None = Field(default=None, description="the same on held-out rows")
     stopped_early: bool = Field(
@@ -33,4 +35,12 @@ class FitStatus(MessagePart):
     )
     label_scale: float | None = Field(
         default=None, description="for a regression, the factor from a loss's root to the RMSE"
+    )
+    variance_power: float | None = Field(
+        default=None, description="1 for a Poisson loss, or the power of a Tweedie loss"
+    )
+    constant_loss: float | None = Field(
+        default=None,
+        description="for those losses, the deviance of a constant rate on the held-out rows, or "
+        "without any on the training rows",
     )

@@ -27,6 +27,11 @@ def check_objective(text: str) -> str:
     Raises:
         ValueError: If it is not a direction followed by a metric's name.
     """
+    if re.fullmatch(r"(count:)?poisson|(reg:)?tweedie", text):
+        raise ValueError(
+            f"this option ranks versions by a metric; to choose the loss of boosted trees, use the "
+            f"hyperparameter: --set objective={text}"
+        )
     if not (re.fullmatch(r"(max|min):\S.{0,127}", text) and text.isprintable()):
         raise ValueError("expected max:METRIC or min:METRIC, such as max:val/dice")
     return text

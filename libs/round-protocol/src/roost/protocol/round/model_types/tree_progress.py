@@ -24,10 +24,37 @@ def convert_loss(fit: FitStatus, loss: float) -> float:
 def describe_fit_error(fit: FitStatus) -> str:
     """Describe a fit's error, as in `held-out loss 0.412` or `held-out RMSE 26,514`."""
     rows = "training" if fit.held_out_loss is None else "held-out"
-    loss = fit.training_loss if fit.held_out_loss is None else fit.held_out_loss
-    value = convert_loss(fit, loss or 0.0)
-    text = f"{value:,.0f}" if _MIN_INTEGER <= value < _MAX_INTEGER else f"{value:.4g}"
-    return f"{rows} {'loss' if fit.label_scale is None else 'RMSE'} {text}"
+    return f"{rows} {name_fit_error(fit)} {_format_error(convert_loss(fit, _latest_loss(fit)))}"
+
+
+def name_fit_error(fit: FitStatus) -> str:
+    """Return the name of the values of `convert_loss`."""
+    if fit.variance_power is not None:
+        return "Poisson deviance" if fit.variance_power == 1 else "Tweedie deviance"
+    return "loss" if fit.label_scale is None else "RMSE"
+
+
+def describe_rate_result(fit: FitStatus) -> list[str]:
+    """Compare a Poisson or Tweedie fit with a constant rate, and count its skipped rows."""
+    if fit.constant_loss is None:
+        return []
+    constant, loss = _format_error(fit.constant_loss), _latest_loss(fit)
+    verdict = f"no better than a constant rate ({constant})"
+    if loss < fit.constant_loss:
+        verdict = f"{1 - loss / fit.constant_loss:.2%} below that of a constant rate ({constant})"
+    skipped = (
+        f"warning: left out {format_count(fit.skipped_rows, 'row')} whose exposure is blank, zero "
+        "or negative"
+    )
+    return [f"{describe_fit_error(fit)}, {verdict}", *[skipped] * bool(fit.skipped_rows)]
+
+
+def _latest_loss(fit: FitStatus) -> float:
+    return (fit.training_loss if fit.held_out_loss is None else fit.held_out_loss) or 0.0
+
+
+def _format_error(value: float) -> str:
+    return f"{value:,.0f}" if _MIN_INTEGER <= value < _MAX_INTEGER else f"{value:.4g}"
 
 
 def describe_fit_progress(fit: FitStatus) -> str:

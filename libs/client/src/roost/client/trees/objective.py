@@ -1,0 +1,84 @@
+"""Checking a fit's objective, exposure and monotone constraints before any device is asked."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from roost.boosting.constraints import read_directions
+from roost.boosting.errors import BoostingError
+from roost.boosting.objective import apply_objective
+from roost.boosting.settings import BoostingSettings
+from roost.client.errors import RoostError, UsageError
+from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.requests.defaults import default_image
+from roost.client.trees.devices import histogram_image
+from roost.protocol.round.model_types.trees import fit_hyperparams
+from roost.protocol.task.presence import Presence
+from roost.protocol.task.topics import PRESENCE
+from roost.tables import Schema, schema_from_json
+from roost.tables.decision_rule import DecisionRule
+from roost.wire.name_lists import abbreviate_names
+
+
+def read_settings(hyperparams: Mapping[str, Any]) -> BoostingSettings:
+    """Return a fit's settings, or raise `UsageError`."""
+    try:
+        return BoostingSettings.from_hyperparams(fit_hyperparams(hyperparams))
+    except BoostingError as error:
+        raise UsageError(str(error)) from None
+
+
+def check_objective(settings: BoostingSettings, schema: Schema, *, is_trained: bool) -> Schema:
+    """Return the schema of the model that a fit produces.
+
+    Raises:
+        UsageError: If the fit's objective, exposure or constraints do not suit its model.
+    """
+    try:
+        fitted = apply_objective(schema.to_json(), settings, is_trained=is_trained)
+        read_directions(fitted, settings)
+    except BoostingError as error:
+        raise UsageError(str(error)) from None
+    return schema_from_json(fitted)
+
+
+def check_guests_support_rates(
+    wire: BrokerConnection, dataset: str, devices: Sequence[str]
+) -> None:
+    """Raise `RoostError` if an owner allows only guests that lack the Poisson and Tweedie loss."""
+    outdated = sorted(
+        presence.proplet_id
+        for presence in list_retained(wire, PRESENCE, Presence)
+        if presence.proplet_id in devices
+        and any(
+            presence.may_read(dataset, i) is False for i in (histogram_image(), default_image())
+        )
+    )
+    if outdated:
+        raise RoostError(
+            f"only the guests of an earlier release may read {dataset!r} on "
+            f"{abbreviate_names(outdated)}, and they have no Poisson or Tweedie loss. Choose other "
+            "devices with --on, or the owner can upgrade Roost there and run "
+            f"`roost data allow --dataset {dataset} --trees`"
+        )
+
+
+def describe_objective(
+    settings: BoostingSettings, schema: Schema, metadata: Mapping[str, Any]
+) -> Iterator[str]:
+    """Yield what a fit's exposure and constraints mean, given its base version's metadata."""
+    subject = f"the predicted {schema.output.name}"
+    if rule := DecisionRule.of(schema.output.classes, metadata):
+        subject = f"the {rule.column(schema.output.name)}"
+    if settings.variance_power is not None:
+        loss = "Poisson loss"
+        if settings.variance_power != 1:
+            loss = f"Tweedie loss with power {settings.variance_power:g}"
+        yield f"{loss}; " + (
+            "every row has the same exposure, unless you add --set exposure=COLUMN"
+            if settings.exposure is None
+            else f"{settings.exposure} is the exposure and not an input: it multiplies {subject}"
+        )
+    for direction, verb in ((1, "falls"), (-1, "rises")):
+        constraints = (settings.monotone_constraints or {}).items()
+        if names := [name for name, sign in constraints if sign == direction]:
+            yield f"{subject} never {verb} when only {' or '.join(names)} rises"
