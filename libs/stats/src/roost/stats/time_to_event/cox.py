@@ -124,14 +124,8 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
     outcome = "" if formula.survival else f" of {event_text} over {time}"
     result = study.result(f"Cox regression{outcome}: {text}", tables, used, **details)
     if plan and on_model:
-        description: dict[str, Any] = {
-            "formula": text,
-            "family": "cox",
-            "where": study.options.filters,
-        }
-        on_model(
-            _build_model(plan, scaling, fitted[0], description | regularization.details | split)
-        )
+        source = {"formula": text, "family": "cox", "where": study.options.filters}
+        on_model(_build_model(plan, scaling, fitted[0], source | regularization.details | split))
     return result
 
 
