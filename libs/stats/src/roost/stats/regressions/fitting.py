@@ -13,7 +13,7 @@ from roost.stats.inference import Array
 from roost.stats.moments import Moments, block_moments, sum_moments
 from roost.stats.regressions.design import Scaling, Term
 from roost.stats.regressions.newton import Evaluation, NewtonFit, list_terms
-from roost.stats.regressions.regularization import AUTO, Regularization
+from roost.stats.regressions.regularization import AUTO, UNREGULARIZED, Regularization
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals
@@ -44,7 +44,11 @@ class GroupFit:
 
 
 def start_groups(
-    study: Study, terms: Sequence[Term], size: int, regularization: Regularization, **keys: Any
+    study: Study,
+    terms: Sequence[Term],
+    size: int,
+    regularization: Regularization = UNREGULARIZED,
+    **keys: Any,
 ) -> list[GroupFit]:
     """Compute the moments of terms in each group, and mark the groups that are too small.
 
