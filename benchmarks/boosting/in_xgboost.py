@@ -1,6 +1,6 @@
 """A fit in XGBoost's federated mode: `in_xgboost.py TREES TABLE...`, with one worker per table.
 
-Its server listens on all interfaces, so run it only in a network namespace of its own.
+Its server listens on all interfaces, so run it only in a separate network namespace.
 """
 
 import multiprocessing

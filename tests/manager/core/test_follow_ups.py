@@ -103,7 +103,7 @@ def test_only_a_transient_binding_can_continue_a_task():
     world = rooms(BINDING.replace("transient = true", ""))
     launch(world, "a:2", continues="a:1")
     world.wait(2)
-    assert any(b"only a launch by a transient binding" in each.payload for each in world.take())
+    assert any(b"only a launch by a transient binding" in sent.payload for sent in world.take())
 
 
 def test_discard_lets_a_lingering_task_end(world):

@@ -43,7 +43,8 @@ def generate() -> PrivateKeys:
     """Generate a device's keys."""
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - takes memory
 
-    return PrivateKeys(*(ec.generate_private_key(ec.SECP256R1()) for _ in range(2)))
+    sign, agree = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
+    return PrivateKeys(sign, agree)
 
 
 def public_device_keys(own: PrivateKeys) -> DeviceKeys:

@@ -132,9 +132,8 @@ class ReusedWorker:
                 self.close()
 
     def _start(self) -> None:
-        assert sys.platform == "linux"
         self.close()
-        job_fd, self._jobs = os.pipe2(os.O_CLOEXEC)
+        job_fd, self._jobs = os.pipe()
         try:
             self._worker, self._streams = _start_worker(self._starter, self._bytecode, job_fd)
         finally:
@@ -160,11 +159,10 @@ def _start_worker(
     starter: ForkServerClient, bytecode: Path, job_fd: int, stdin: int = -1
 ) -> tuple[int, dict[int, str]]:
     """Start a worker, and return its process id and the name of each pipe that it writes to."""
-    assert sys.platform == "linux"
     parent_fds, child_fds = list[int](), list[int]()
     try:
         for _stream in _STREAMS:
-            read_fd, write_fd = os.pipe2(os.O_CLOEXEC)
+            read_fd, write_fd = os.pipe()
             parent_fds.append(read_fd)
             child_fds.append(write_fd)
         worker = starter.start((job_fd, *child_fds, *(() if stdin < 0 else (stdin,))), bytecode)

@@ -42,14 +42,12 @@ def run(
         kind: The class that runs it, or None for a command.
     """
     kind = kind or (_ComponentGuest if job["component"] else ModuleGuest)
-    memory: Any = _EnginesMemory()
     if kind is ModuleGuest and job["roomy"] and _PreparedGuest.engine is not None:
         kind, api, memory = _PreparedGuest, _PreparedGuest.api, _PreparedGuest.memory
         memory.limit = job["memory_bytes"]
     else:
         api = capi.load(job["library"])
-        if sys.platform == "linux":
-            memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
+        memory = _create_memory(api, job["engine"], job["memory_bytes"])
     guest = kind(api, memory.creator, job)
     problem = guest.load(job["cwasm"])
     if problem is not None:
@@ -76,14 +74,20 @@ def run(
     return report
 
 
+def _create_memory(api: Any, engine: int, limit: int) -> Any:
+    if sys.platform == "linux":
+        return LimitedMemory(api, engine, limit)
+    else:  # noqa: RET505 - mypy skips only an explicit branch on other platforms
+        return _EnginesMemory()
+
+
 def prepare_engine(library: str, version: int) -> None:
     """Create the engine and linker that most modules need, for the workers forked afterwards.
 
     Neither has threads or random state. Each worker still creates its own store and WASI context.
     """
-    assert sys.platform == "linux"
     api = capi.load(library)
-    memory, config = LimitedMemory(api, version, 0), api.wasm_config_new()
+    memory, config = _create_memory(api, version, 0), api.wasm_config_new()
     capi.configure(api, config, roomy=True)
     api.wasmtime_config_host_memory_creator_set(config, ctypes.byref(memory.creator))
     engine = api.wasm_engine_new_with_config(config)
