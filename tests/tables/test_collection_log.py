@@ -209,3 +209,10 @@ def test_log_is_merged_without_a_declaration_but_unchecked_readings_are_not(coll
     assert count_merged_rows(collector.folder, ROWS) == (401 if declaration else 400)
     merge_log(collector.folder)
     assert heats(collector) == [*range(401)]
+
+
+def test_commits_are_synced_again_after_the_unsynced_acceptance(tmp_path):
+    full = 2
+    with closing(Inbox.open(tmp_path / "inbox.db")) as inbox:
+        inbox.accept(1, 0.0)
+        assert inbox.database.execute("PRAGMA synchronous").fetchone() == (full,)

@@ -31,4 +31,4 @@ def test_recorded_inbox_keeps_its_readings_and_gets_small_pages(tmp_path, script
         assert inbox.counts() == counts
         assert inbox.arrivals([43, 45], 0.0) == [1798896000.5 if logged else 0.0, 0.0]
     with closing(sqlite3.connect(tmp_path / "inbox.db")) as db:
-        assert db.execute("PRAGMA page_size").fetchone() == (1024,)
+        assert db.execute("PRAGMA page_size").fetchone() == (512,)

@@ -13,8 +13,8 @@ MAX_PENDING: Final = 500_000
 _MAX_REJECTED: Final = 1000
 _MAX_RECEIPTS: Final = 10_000
 _MAX_BATCH_BYTES: Final = 4 << 20
-_PAGE_BYTES: Final = 1024
-"""A commit writes several whole pages, however small its reading is."""
+_PAGE_BYTES: Final = 512
+"""The smallest that SQLite allows. A commit writes whole pages, however small its reading is."""
 _SCHEMA: Final = """
 PRAGMA journal_mode = WAL;
 PRAGMA synchronous = FULL;
@@ -126,9 +126,17 @@ class Inbox:
         return self._db.execute("SELECT max(id) FROM pending").fetchone()[0] or 0
 
     def accept(self, last_id: int, at: float) -> None:
-        """Record that the readings up to an id had passed the checks at a Unix time."""
-        with self._db as db:
-            db.execute("REPLACE INTO accepted VALUES (?, ?)", [last_id, at])
+        """Record that the readings up to an id had passed the checks at a Unix time.
+
+        The record reaches the disk with the next commit, which saves a write. If a power cut comes
+        first, the readings are still pending, and are checked again.
+        """
+        self._db.execute("PRAGMA synchronous = NORMAL")
+        try:
+            with self._db as db:
+                db.execute("REPLACE INTO accepted VALUES (?, ?)", [last_id, at])
+        finally:
+            self._db.execute("PRAGMA synchronous = FULL")
 
     def log_extent(self) -> LogExtent:
         """Return the extent of the accepted readings that the table does not have yet."""
