@@ -31,6 +31,8 @@ assert sys.platform != "win32"
 _MAX_DESCRIPTORS: Final = 4
 _PR_SET_PDEATHSIG: Final = 1
 _SIGNAL_EXIT_BASE: Final = 128
+_FORKS_BEFORE_COLLAPSE: Final = 32
+"""Collapsing PyTorch's heap takes about half a second, which a short simulation does not regain."""
 
 
 @dataclass(frozen=True)
@@ -62,6 +64,7 @@ class ForkServer:
         self._requests = socket.socket(fileno=descriptor)
         self._project, self._is_preloaded = project, is_preloaded
         self._is_collapsed = self._is_loaded = is_loaded
+        self._ended_forks = 0
         self._children: dict[int, _Child] = {}
         self._signals, self._wakeup = socket.socketpair()
         self._selector = selectors.SelectSelector()  # It has no descriptor for forks to inherit.
@@ -145,8 +148,10 @@ class ForkServer:
                 child.imports.replay()
                 self._is_preloaded = not is_fork_unsafe()
             child.imports.close()
+            self._ended_forks += 1
         # This copies the heap, so wait until the lazy imports are in it and no fork shares it.
-        if self._is_preloaded and not (self._children or self._is_collapsed):
+        is_due = self._ended_forks >= _FORKS_BEFORE_COLLAPSE and not self._is_collapsed
+        if self._is_preloaded and is_due and not self._children:
             self._is_collapsed = True
             collapse_heap()
 
