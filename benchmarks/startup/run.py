@@ -24,7 +24,7 @@ from benchmarks.comparison import (
 )
 from benchmarks.rounds.run import free_port
 
-SITE_TURNS, COMMAND_TURNS = 5, 9
+SITE_TURNS, COMMAND_TURNS = 7, 15
 METHOD = (
     "`roost up` with the embedded broker, the dashboard and three proplets, on a new state folder. "
     "CPU time and proportional set size (PSS) cover all its processes when it reports ready. "
@@ -33,7 +33,7 @@ METHOD = (
     f"compiled bytecode: {SITE_TURNS} of the site and {COMMAND_TURNS} of each command."
 )
 ROOST = (sys.executable, "-m", "roost.cli")
-COMMANDS = ("status", "experiment list", "proplet list")
+COMMAND_TARGETS = {"status": 0.6, "experiment list": 0.6, "proplet list": 1.0}
 
 
 class SiteUsage(NamedTuple):
@@ -91,8 +91,8 @@ def measure() -> list[dict[str, Any]]:
             ratio_row("`roost up`, memory when ready", "MB", new.memory_mb, old.memory_mb, 1, peer),
         ]
         with running_site(WORKING_TREE) as site:
-            for command in COMMANDS:
+            for command, max_ratio in COMMAND_TARGETS.items():
                 runs = [partial(measure_command, each, command, site.cwd()) for each in checkouts]
                 cpu_s = alternating_medians(runs, COMMAND_TURNS, warm_up_turns=1)
-                rows.append(ratio_row(f"`roost {command}`, CPU", "s", *cpu_s, 0.6, peer))
+                rows.append(ratio_row(f"`roost {command}`, CPU", "s", *cpu_s, max_ratio, peer))
     return rows

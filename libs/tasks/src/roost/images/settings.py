@@ -3,9 +3,9 @@
 from pathlib import Path
 from typing import Annotated, Any
 
-from pydantic import BeforeValidator, Field
-from roost.chassis.settings import EnvironmentSettings
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
 from roost.images.registry_options import RegistryOptions
+from roost.wire.message import DEFER_BUILD
 
 
 def _names(value: Any) -> Any:
@@ -13,8 +13,14 @@ def _names(value: Any) -> Any:
     return [part.strip() for part in parts if part.strip()]
 
 
-class RegistrySettings(EnvironmentSettings):
-    """The connection settings and size limits for registries."""
+class RegistrySettings(BaseModel):
+    """The connection settings and size limits for registries.
+
+    These are fields only. A subclass reads them from the environment if it also inherits from
+    `roost.chassis.settings.EnvironmentSettings`.
+    """
+
+    model_config = ConfigDict(frozen=True, validate_default=True, defer_build=DEFER_BUILD)
 
     http_registries: Annotated[tuple[str, ...], BeforeValidator(_names)] = Field(
         default=(),

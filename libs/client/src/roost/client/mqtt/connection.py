@@ -635,7 +635,7 @@ def broker_settings(**said: str) -> BrokerSettings:
         UsageError: If a setting is invalid.
     """
     try:
-        return BrokerSettings(**said)  # type: ignore[arg-type] # pydantic reads texts
+        return BrokerSettings(**said)
     except ValidationError as error:
         raise UsageError(
             f"invalid broker settings (ROOST_…): {summarize_validation_error(error)}"

@@ -9,6 +9,7 @@ from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.request import TaskInput
 from roost.protocol.task.services.rolling_update import UpdateState
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.message import DEFER_BUILD
 
 _COUNTS: Final = ("printed", "error_lines", "warning_lines")
 
@@ -20,7 +21,7 @@ class ServingDevice(BaseModel):
     its owner must allow.
     """
 
-    model_config = ConfigDict(frozen=True)
+    model_config = ConfigDict(frozen=True, defer_build=DEFER_BUILD)
 
     device: str
     task_id: str
