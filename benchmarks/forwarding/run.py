@@ -197,7 +197,7 @@ def broker() -> Iterator[int]:
 
 
 def on_new_broker(contender: str, size: int, count: int) -> float:
-    """Return a contender's rate on a broker of its own, so that no run inherits any state."""
+    """Return a contender's rate on a separate broker, so that no run inherits any state."""
     with broker() as port:
         return once(contender, port, size, count)
 

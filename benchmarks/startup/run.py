@@ -92,7 +92,7 @@ def measure() -> list[dict[str, Any]]:
         ]
         with running_site(WORKING_TREE) as site:
             for command, max_ratio in COMMAND_TARGETS.items():
-                runs = [partial(measure_command, each, command, site.cwd()) for each in checkouts]
+                runs = [partial(measure_command, tree, command, site.cwd()) for tree in checkouts]
                 cpu_s = alternating_medians(runs, COMMAND_TURNS, warm_up_turns=1)
                 rows.append(ratio_row(f"`roost {command}`, CPU", "s", *cpu_s, max_ratio, peer))
     return rows

@@ -101,7 +101,7 @@ def test_nested_option_overrides_only_its_own_field() -> None:
     "start", [rounds.group.commands["start"], experiment.start], ids=["round", "experiment"]
 )
 def test_every_round_policy_field_has_an_option_or_an_exemption(start: click.Command) -> None:
-    names = {each.name for each in start.params}
+    names = {param.name for param in start.params}
     assert set(RoundPolicy.model_fields) - names == set(FIELDS_WITHOUT_OPTION)
 
 
