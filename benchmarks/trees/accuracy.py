@@ -221,7 +221,7 @@ def measure(*names: str) -> list[dict[str, Any]]:
     """Return the rows of the results table, by default for all tables."""
     return [
         row
-        for name in names or (*TABLES, *CLAIM_TABLES)
+        for name in names or (*CLAIM_TABLES, *TABLES)
         for row in (
             compare(name, TABLES[name])
             if name in TABLES

@@ -47,8 +47,12 @@ def read_claim_table(table: ClaimTable) -> pd.DataFrame:
     path = _CACHE / f"{table.source}.rda"
     if not path.exists():
         _CACHE.mkdir(parents=True, exist_ok=True)
-        with urllib.request.urlopen(_URL.format(table.source), timeout=60) as response:
-            path.write_bytes(response.read())
+        url = _URL.format(table.source)
+        try:
+            with urllib.request.urlopen(url, timeout=60) as response:
+                path.write_bytes(response.read())
+        except OSError as error:
+            raise OSError(f"cannot download {url}; save it as {path}") from error
     if hashlib.sha256(path.read_bytes()).hexdigest() != _SHA256[table.source]:
         raise ValueError(f"{path} has an unexpected digest; delete it")
     frame: pd.DataFrame = rdata.read_rda(path, default_encoding="ascii")[table.source]

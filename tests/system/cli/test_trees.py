@@ -78,7 +78,7 @@ def test_a_poisson_fit_predicts_claims_in_proportion_to_the_exposure(clinics):
     pd.DataFrame({"age": [20, 20, 60], "years": [1, 0.5, 1]}).to_csv("new.csv", index=False)
     clinics("roost model predict new.csv --model policies -o claims.csv")
     assert [*pd.read_csv("claims.csv").iloc[:, -1]] == pytest.approx([2, 1, 0.4], rel=0.25)
-    assert "reveals" in clinics("roost model export policies -o m.json --background new.csv")
+    assert "reveals" in clinics("roost model export policies -o m.json --background-data new.csv")
     other = "roost experiment start --dataset policies --set objective=tweedie"
     assert "new --model" in clinics(other, 2)
 

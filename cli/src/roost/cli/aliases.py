@@ -104,7 +104,8 @@ FLAG_ALIASES: Final[dict[tuple[str, str], tuple[str, ...]]] = {
     ("--proplet", "--on"): (
         *_TASKS, *_POLICIES, *_PROGRAMS, "data add", "data fingerprint", "data import", "data list",
         "data history", "data remove",
-        "data show", "model predict", "program approve", "program distrust", "program extend",
+        "data show", "model export", "model predict",
+        "program approve", "program distrust", "program extend",
         "program files", "program review", "program trust",
     ),
     ("--participants", "--on"): (*_TRAINING, "model init", "experiment resume"),

@@ -1,4 +1,4 @@
-"""The options of `roost model predict` that select the dataset whose mapping applies."""
+"""The options that select the dataset whose mapping applies to a local table."""
 
 from dataclasses import dataclass
 from pathlib import Path

@@ -35,8 +35,8 @@ def export_model(
         )
     if file_format == "onnx" and options.background is not None:
         raise UsageError(
-            "an ONNX file has no covers or gains; omit --background, or export boosted trees with "
-            "--format xgboost"
+            "an ONNX file has no covers or gains; omit --background-data, or export boosted "
+            "trees with --format xgboost"
         )
     if exporter := runtime_of(model).exporters.get(file_format):
         return exporter(model, name, options)
@@ -81,7 +81,7 @@ def export_onnx(model: Model, name: str) -> bytes:
     rule = read_decision_rule(model)
     inputs = graph.add_operator("Concat", *encoded, axis=1)
     scores = runtime.add_onnx_scores(graph, inputs, model)
-    exposures = schema.exposure and columns[schema.inputs.index(schema.exposure)]
+    exposures = columns[schema.inputs.index(schema.exposure)] if schema.exposure else None
     output = runtime.onnx_output(schema.output)
     _add_outputs(graph, scores, replace(schema, output=output), rule, exposures)
     metadata = {"schema": schema.to_json()}

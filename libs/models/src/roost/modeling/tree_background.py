@@ -45,11 +45,11 @@ def read_background(
     ) as table:
         blocks = [np.array(block).T for block in table.blocks]
     notes += table.notes
-    x = np.concatenate([np.empty((0, len(features.inputs))), *blocks])
+    x: NDArray[np.float64] = np.concatenate([np.empty((0, len(features.inputs))), *blocks])
     x = x[~np.isinf(x).all(axis=1)]
     if not len(x):
-        reasons = "".join(f"; {note.removeprefix('warning: ')}" for note in table.notes)
-        raise UsageError(f"the background has no row that the model can predict{reasons}")
+        problem = "the background has no row that the model can predict"
+        raise UsageError("\n".join([problem, *table.notes]))
     if schema.exposure is None:
         return x
     return np.insert(x, schema.inputs.index(schema.exposure), np.nan, axis=1)

@@ -51,4 +51,5 @@ def read_header(total: Integers) -> Header:
         sum(values[start + digit] << _DIGIT_BITS * digit for digit in range(_DIGITS))
         for start in (5, 5 + _DIGITS)
     )
-    return Header(*values[:5], training_loss, held_out_loss, values[5 + 2 * _DIGITS])
+    fields = [*values[:5], training_loss, held_out_loss, values[5 + 2 * _DIGITS]]
+    return Header(*fields)

@@ -457,7 +457,8 @@ def _format_serving_device(device: ServingDevice) -> str:
     help="For XGBoost, replace `[`, `]` and `<` in column names, which its DMatrix rejects.",
 )
 @click.option(
-    "--background",
+    "--background-data",
+    "background",
     metavar="FILE",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="For XGBoost, a local table whose rows give the nodes covers and gains, for SHAP values "
