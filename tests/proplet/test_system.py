@@ -218,7 +218,9 @@ def test_task_runs_from_start_request_to_output(
 ) -> None:
     image = running.image("a.wasm", guests.prints('{"n": 1}\n'))
     operator.start("t:1", image=image, outputs=[{"file": "f", "topic": "out/1"}])
+    operator.report("t:1", "accepted")
     operator.presence(lambda card: [task.task_id for task in card.running] == ["t:1"])
+    operator.report("t:1", "running")
     assert operator.report("t:1", "progress").progress == {"n": 1}
     assert operator.output("out/1").payload == b'{"n": 1}\n'
     report = operator.report("t:1", "succeeded")

@@ -254,14 +254,16 @@ def test_pre_commit_effects_run_once_and_in_lane_order(
     shell.store.close()
 
 
-def test_only_leading_messages_are_sent_ahead_of_the_commit(
+def test_messages_are_sent_ahead_of_the_commit_in_order_per_topic(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A message never overtakes an earlier one that waits for the commit."""
+    """A message waits only for earlier messages on its own topic."""
     shell.runner.begin()
     shell.runner.step()
     first, last = (Publish("bell", text, durable=False, ahead=True) for text in (b"1", b"3"))
-    decision = Decision(effects=(Ring("a"), first, Publish("bell", b"2"), last))
+    decision = Decision(
+        effects=(Ring("a"), Publish("other", b"0"), first, Publish("bell", b"2"), last)
+    )
     monkeypatch.setattr(BellCore, "handle", lambda *_: decision)
     at_commit: list[bytes] = []
     monkeypatch.setattr(shell.runner, "commit", lambda _batch: at_commit.extend(shell.said))

@@ -86,3 +86,14 @@ def test_silent_proplets_do_not_block_the_window():
     launch_on(world, "abc", 1)
     world.wait(5)
     assert {name for name, _ in starts(world)} == {*"abc"}
+
+
+@pytest.mark.parametrize(("window", "delayed"), [(0, 25), (20, 2), (5, 0)])
+def test_delayed_reports_occupy_at_most_a_tenth_of_the_window(window, delayed):
+    """Otherwise a large fleet would start one window per delay (TASK-264)."""
+    world, names = make_world(), [f"p{n}" for n in range(25)]
+    launch_on(world, names, window)
+    for name in names:
+        world.report(name, name, 1, "running")
+    permitted = [bool(start.get("may_delay_reports")) for _, start in world.bodies("/start")]
+    assert permitted == [True] * delayed + [False] * (25 - delayed)

@@ -334,3 +334,18 @@ def test_run_time_includes_the_delay_of_the_first_report(
     outcome = report("succeeded", usage=Usage(wall_s=wall_s))
     task = apply_event(task, AttemptReported(AT + 3, "p", outcome)).task
     assert (task.dispatched_s, task.running_s) == (dispatched_s, running_s)
+
+
+@pytest.mark.parametrize("retries", ["request", "launch"])
+def test_run_time_of_a_failed_attempt_includes_the_delay(retries: str) -> None:
+    """A retried or held failure adds its run time to that of earlier attempts (TASK-034)."""
+    task = replace(at_state(TaskStatus.DISPATCHED), running_s=5.0)
+    if retries == "request":
+        task = replace(task, request=task.request.model_copy(update={"retries": 1}))
+    else:
+        pinned = task.request.model_copy(update={"proplet": "p"})
+        task = replace(task, request=pinned, launch=Launch.model_construct(retries=1))
+    task = apply_event(task, AttemptReported(AT + 2, "p", report("running"))).task
+    outcome = report("failed", reason=FailureReason.EXIT_CODE, usage=Usage(wall_s=0.125))
+    task = apply_event(task, AttemptReported(AT + 2, "p", outcome)).task
+    assert (task.status, task.dispatched_s, task.running_s) == (TaskStatus.QUEUED, 1.875, 5.125)

@@ -60,7 +60,7 @@ class World(TaskWorld):
 
 def world(slots: int = 1, *, connected: bool = True) -> World:
     """Return a newly started proplet."""
-    made = World(PropletCore(CARD, slots, report_delay_s=0))
+    made = World(PropletCore(CARD, slots))
     made.do(Started(0.0))
     made.do(DataMountsReported(0.0, ("attic",)))
     if connected:
@@ -270,7 +270,7 @@ def test_stalled_downloads_use_bounded_threads_and_do_not_block_other_tasks() ->
 
 def test_task_prepared_just_before_deferral_runs_once() -> None:
     """TASK-039."""
-    made = World(PropletCore(CARD, 1, max_preparing=0, report_delay_s=0))
+    made = World(PropletCore(CARD, 1, max_preparing=0))
     decisions = [made.do(Started(0.0)), made.do(start("t"))]
     decisions += [made.do(TimerFired(at, "retry/t")) for at in (3.0, 10.0, 20.0)]
     decisions += [made.do(GuestStarted(30.0, "t", 1)), made.do(GuestEnded(31.0, "t", 1, DONE))]

@@ -81,7 +81,7 @@ class Manager:
 @contextlib.contextmanager
 def process(folder: Path, broker: MemoryBroker, device: Device) -> Iterator[None]:
     """Run a proplet's core over its disk; leaving it is as sudden as a kill."""
-    core = PropletCore(CARD, 1, report_delay_s=0)  # Its clock stands still.
+    core = PropletCore(CARD, 1)
     store = Store(folder / "state.sqlite", core.kinds, core.effects)
     session = broker.session()
     kinds = (Execute, StopGuest, SendOutputs, Discard)

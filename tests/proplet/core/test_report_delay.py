@@ -1,20 +1,28 @@
 """A short task sends one status report before its outcome (TASK-034)."""
 
 from roost.agent.effects import SendOutputs
-from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted
+from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted, StartRequested
+from roost.agent.requests import _start as decode_start
 from roost.chassis.core import Connected, Decision, Disconnected, Started, TimerFired
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.proplet.core.events import DrainRequested
 from roost.proplet.core.handle import PropletCore
-from roost.protocol.task.request import Restart
+from roost.protocol.task.proplet_requests import StartTask
+from roost.protocol.task.request import Restart, TaskSpec
 
-from tests.proplet.core.test_core import CARD, DONE, PLAIN, SPEC, World, of, published, start
+from tests.proplet.core.test_core import CARD, DONE, PLAIN, SPEC, World, of, published
 
 TIMER = "report/t1"
 
 
+def start(task_id: str, spec: TaskSpec = PLAIN, *, may_delay: bool | None = True) -> StartRequested:
+    """Return a decoded start request that, by default, permits a delay."""
+    request = StartTask(attempt=1, remaining_s=60, task=spec, may_delay_reports=may_delay)
+    return decode_start(request.encode(), 1.0, task_id, "p1")
+
+
 def connected() -> World:
-    """Return a connected proplet with the default delay."""
+    """Return a connected proplet."""
     proplet = World(PropletCore(CARD, 1))
     proplet.do(Started(0.0))
     proplet.do(Connected(0.0, 1))
@@ -80,12 +88,26 @@ def test_held_report_precedes_a_drain() -> None:
     assert [message.topic.rpartition("/")[2] for message in messages] == ["report", "presence"]
 
 
-def test_held_report_is_dropped_while_offline() -> None:
-    """The manager repeats an unanswered start."""
+def test_held_progress_survives_a_disconnect() -> None:
+    """The session queues the report, which would be dropped later (TASK-034)."""
     proplet = connected()
     proplet.do(start("t1"))
-    proplet.do(Disconnected(1.1))
-    assert statuses(proplet.do(TimerFired(1.25, TIMER))) == []
+    proplet.do(GuestProgressed(1.02, "t1", 1, {"step": 1}))
+    assert statuses(proplet.do(Disconnected(1.1))) == ["progress"]
+
+
+def test_acceptance_waits_for_the_commit() -> None:
+    """A repeated start may be in the same batch as the first one, which is not stored yet."""
+    proplet = connected()
+    proplet.do(start("t1"))
+    repeated = proplet.do(start("t1"))
+    assert statuses(repeated) == ["accepted", "accepted"]
+    assert not any(message.ahead for message in of(repeated, Publish))
+
+
+def test_start_without_permission_is_accepted_at_once() -> None:
+    """The manager may need the answer before it sends the next start (TASK-264)."""
+    assert statuses(connected().do(start("t1", may_delay=None))) == ["accepted"]
 
 
 def test_stale_timer_changes_nothing() -> None:

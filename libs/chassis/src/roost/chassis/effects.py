@@ -31,7 +31,8 @@ class Publish:
         durable: If False, the message is sent once after the commit, and not journaled or retried.
         tell: If set, the core receives ``Published(tell)`` when the broker responds.
         ahead: Whether a message that is not ``durable`` is sent before the commit, so that no
-            other effect that runs ahead overtakes it. It never overtakes an earlier message.
+            other effect that runs ahead overtakes it. It waits for the commit if an earlier
+            message on its topic does.
     """
 
     topic: str

@@ -64,6 +64,7 @@ class StartRequested(AttemptEvent):
 
     remaining_s: float
     spec: TaskSpec
+    may_delay_reports: bool = False
 
 
 @dataclass(frozen=True, slots=True)

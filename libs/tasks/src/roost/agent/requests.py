@@ -12,7 +12,13 @@ from roost.wire.topic import Topic
 def _start(payload: bytes, at: float, task_id: str, device: str) -> StartRequested:
     request = StartTask.decode(payload)
     return StartRequested(
-        at, task_id, request.attempt, request.remaining_s, request.task, device=device
+        at,
+        task_id,
+        request.attempt,
+        request.remaining_s,
+        request.task,
+        bool(request.may_delay_reports),
+        device=device,
     )
 
 

@@ -52,7 +52,6 @@ from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, RunningTask
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.secure_sum.sums import DeviceKeys
-from roost.protocol.task.timeouts import REPORT_DELAY_S
 
 PRESENCE_TIMER: Final = "presence"
 PRESENCE_DELAY_S: Final = 0.5
@@ -77,14 +76,12 @@ class PropletCore:
         slots: The maximum number of tasks that run concurrently.
         max_preparing: The maximum number of additional tasks in prolonged preparation.
         keys: Its public secure sum keys at startup, if it has any.
-        report_delay_s: How long the status reports of a new task may wait for a newer one.
     """
 
     base_presence: Presence
     slots: int
     max_preparing: int = MAX_PREPARING
     keys: DeviceKeys | None = None
-    report_delay_s: float = REPORT_DELAY_S
     kinds: Mapping[str, type[Any]] = field(
         default_factory=lambda: {TASK: HeldTask, DRAINING: Draining}
     )
@@ -115,6 +112,7 @@ class PropletCore:
                 self._publish_presence(event.at, changes)
                 self._resend_reports(event.at, changes)
             case Disconnected():
+                report_delay.release_all_reports(changes)  # The session queues them.
                 changes.link = replace(changes.link, connected=False)
             case MarkedOffline():
                 # Forget the published presence so that it is republished below.
@@ -138,8 +136,7 @@ class PropletCore:
         match event:
             case DrainRequested(at=at, drain=drain):
                 # The manager reclaims the tasks that a draining proplet has not accepted.
-                for task_id in list(changes.all(report_delay.DELAYED_REPORT)):
-                    _emit(changes, report_delay.release_report(changes, task_id))
+                report_delay.release_all_reports(changes)
                 _drain(changes, at, drain=drain)
             case SecureSumKeysChanged(keys=keys):
                 changes.link = replace(changes.link, keys=keys)
@@ -192,7 +189,7 @@ class PropletCore:
             changes.emit(StopGuest(before.task_id, before.attempt))
         if _removes_session(before, event):
             changes.emit(StopGuest(event.task_id, event.attempt, ends_session=True))
-        effects = report_delay.delay_reports(changes, event, step.effects, self.report_delay_s)
+        effects = report_delay.delay_reports(changes, event, step.effects)
         if step.held != before:
             changes.put_task(event.task_id, step.held)
         _emit(changes, effects)

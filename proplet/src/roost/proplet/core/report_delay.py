@@ -11,6 +11,7 @@ from typing import Any, Final
 from roost.agent.events import GuestProgressed, GuestStarted, StartRequested, TaskScheduled
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer
 from roost.proplet.core.state_changes import Changes
+from roost.protocol.task.timeouts import REPORT_DELAY_S
 
 DELAYED_REPORT: Final = "delayed_report"
 """The kind of the unsent reports, by task id. After a restart, the manager repeats the start."""
@@ -25,32 +26,31 @@ class DelayedReport:
     has_progress: bool = False
 
 
-def delay_reports(
-    changes: Changes, event: Any, effects: Sequence[Effect], delay_s: float
-) -> Sequence[Effect]:
+def delay_reports(changes: Changes, event: Any, effects: Sequence[Effect]) -> Sequence[Effect]:
     """Return the effects of a task's event, without a report that can wait.
 
     Args:
         changes: The pending changes, without those of this event.
         event: The event.
         effects: The effects of the event's transition.
-        delay_s: How long after its start an attempt's reports may wait; 0 sends them at once.
     """
     task_id = event.task_id
     reports = [effect for effect in effects if isinstance(effect, Publish)]
     others = [effect for effect in effects if not isinstance(effect, Publish)]
     delayed: DelayedReport | None = changes.get(DELAYED_REPORT, task_id)
     if delayed is None:
-        if not (delay_s and reports and _may_be_short(changes, event)):
+        if not (reports and _may_delay(changes, event)):
             return effects
-        others.append(SetTimer(TIMER_PREFIX + task_id, event.at + delay_s, durable=False))
+        others.append(SetTimer(TIMER_PREFIX + task_id, event.at + REPORT_DELAY_S, durable=False))
     elif isinstance(event, TaskScheduled):
         return effects
     elif delayed.has_progress or not (
         reports and isinstance(event, GuestStarted | GuestProgressed)
     ):
         return (*release_report(changes, task_id), *effects)
-    (report,) = reports
+    # Outputs are sent ahead of the commit, and their consumer needs the progress first. A guest
+    # runs only after its task is committed, whereas `accepted` must wait for that commit.
+    (report,) = (replace(each, ahead=not isinstance(event, StartRequested)) for each in reports)
     changes.put(DELAYED_REPORT, task_id, DelayedReport(report, isinstance(event, GuestProgressed)))
     return others
 
@@ -61,14 +61,21 @@ def release_report(changes: Changes, task_id: str) -> tuple[Effect, ...]:
     if delayed is None:
         return ()
     changes.put(DELAYED_REPORT, task_id, None)
-    # Outputs are sent ahead of the commit, and their consumer needs the progress first.
-    return replace(delayed.message, ahead=True), ClearTimer(TIMER_PREFIX + task_id)
+    return delayed.message, ClearTimer(TIMER_PREFIX + task_id)
 
 
-def _may_be_short(changes: Changes, event: Any) -> bool:
-    """Return whether an event starts a new task that is neither a service nor a stream."""
+def release_all_reports(changes: Changes) -> None:
+    """Send every delayed report."""
+    for task_id in list(changes.all(DELAYED_REPORT)):
+        changes.emit(*release_report(changes, task_id))
+
+
+def _may_delay(changes: Changes, event: Any) -> bool:
+    """Return whether an event starts a new task that may be short, and permits a delay."""
     return (
         isinstance(event, StartRequested)
+        and event.may_delay_reports
+        and changes.link.connected
         and changes.task(event.task_id) is None
         and not (event.spec.is_service or event.spec.stream)
     )

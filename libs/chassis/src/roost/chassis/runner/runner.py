@@ -300,17 +300,19 @@ class Runner:
         return self._finish(batch)
 
     def _publish_ahead(self, batch: CommitBatch) -> None:
-        """Send the batch's first messages now if they need not wait for the commit."""
+        """Send the batch's messages that need not wait for the commit, in order per topic."""
+        waiting_topics = set()
         index = 0
         while index < len(batch.effects):
             effect = batch.effects[index]
             if not isinstance(effect, Publish):
                 index += 1
-            elif effect.ahead and not effect.durable:
+            elif effect.ahead and not effect.durable and effect.topic not in waiting_topics:
                 del batch.effects[index], batch.rows[index]
                 self._publisher.publish(None, effect)
             else:
-                return
+                waiting_topics.add(effect.topic)
+                index += 1
 
     def _gather(self, items: Sequence[Any], batch: CommitBatch) -> None:
         for index, item in enumerate(items):

@@ -35,6 +35,9 @@ class StartTask(Message):
     follow_up: FollowUp | None = Field(
         default=None, description="present if the attempt is already running, and lingers"
     )
+    may_delay_reports: bool | None = Field(
+        default=None, description="true if the first status reports may be combined (TASK-034)"
+    )
 
 
 class StopTask(Message):

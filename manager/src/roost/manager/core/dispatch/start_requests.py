@@ -35,6 +35,8 @@ WAIT_PER_PENDING_S: Final = 0.02
 """Extra wait per pending request, since thousands of acceptances take over 2 s to process."""
 MAX_WAIT_S: Final = 60.0
 _SOON_S: Final = 0.5
+_DELAYED_SHARE: Final = 0.1
+"""The share of the window for requests that may be answered late, and so stay in it longer."""
 
 
 def send_start(
@@ -43,6 +45,11 @@ def send_start(
     """Send or resend a task's start request once the window has room, and return the task."""
     window = _window(changes) | {task.id}
     has_room = not changes.start_window or len(window) <= changes.start_window
+    is_nearly_empty = (
+        not changes.start_window or len(window) <= changes.start_window * _DELAYED_SHARE
+    )
+    if is_nearly_empty and isinstance(event, PropletAssigned):
+        event = replace(event, may_delay_reports=True)
     after = changes.advance_task(task, event, may_start=has_room)
     if not has_room:
         changes.put(DEFERRED_START, task.id, event.at)

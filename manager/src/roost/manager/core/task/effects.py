@@ -6,7 +6,13 @@ from typing import Final
 
 from roost.chassis.effects import ClearTimer, Effect, Level, Note, Publish, SetTimer, note
 from roost.chassis.wall_time import ClockSteps
-from roost.manager.core.task.model import AttemptReported, Task, TaskEvent, TransitionTrigger
+from roost.manager.core.task.model import (
+    AttemptReported,
+    PropletAssigned,
+    Task,
+    TaskEvent,
+    TransitionTrigger,
+)
 from roost.manager.core.task.service_faults import current_message, service_fault
 from roost.manager.core.task.transitions import TransitionResult, apply_event, is_current_attempt
 from roost.protocol.task.cron import format_time
@@ -74,7 +80,7 @@ def advance_task(
     if not result.moved:
         return task, _ignored_event_effects(task, event, result.trigger)
     after = result.task
-    effects: list[Effect] = [*_proplet_requests(task, result, event.at)]
+    effects: list[Effect] = [*_proplet_requests(task, result, event)]
     if _ends_retries(result):
         effects.append(discard_request(after))  # Its device stores a checkpoint for a retry.
     if result.trigger in _PUBLISHED_TRIGGERS or after.message != task.message:
@@ -94,10 +100,13 @@ def _ends_retries(result: TransitionResult) -> bool:
     return is_final and is_retriable and task.proplet is not None
 
 
-def _proplet_requests(before: Task, result: TransitionResult, at: float) -> tuple[Effect, ...]:
+def _proplet_requests(
+    before: Task, result: TransitionResult, event: TaskEvent
+) -> tuple[Effect, ...]:
     after = result.task
     if result.trigger in (TransitionTrigger.ASSIGNED, TransitionTrigger.START_DUE):
-        return (start_request(after, at),)
+        may_delay = isinstance(event, PropletAssigned) and event.may_delay_reports
+        return (start_request(after, event.at, may_delay_reports=may_delay),)
     if result.trigger in _STOPS and before.status is not TaskStatus.QUEUED:
         if before.proplet is None:
             return ()  # a group task; its members are stopped individually
@@ -132,7 +141,9 @@ def _answer(task: Task, proplet: str, report: Report) -> StopReason | None:
     return _STOP_OF.get(task.status)
 
 
-def start_request(task: Task, at: float, follow_up: FollowUp | None = None) -> Publish:
+def start_request(
+    task: Task, at: float, follow_up: FollowUp | None = None, *, may_delay_reports: bool = False
+) -> Publish:
     """Build the start request for the current attempt or its follow-up, with its remaining time."""
     assert task.proplet is not None  # it was assigned
     remaining = min(max(0.0, task.deadline_at - at), MAX_SECONDS)
@@ -144,7 +155,13 @@ def start_request(task: Task, at: float, follow_up: FollowUp | None = None) -> P
         "requested_by": user,
     }
     spec = task.request.spec(task.image).model_copy(update=overrides)
-    message = StartTask(attempt=task.number, remaining_s=remaining, task=spec, follow_up=follow_up)
+    message = StartTask(
+        attempt=task.number,
+        remaining_s=remaining,
+        task=spec,
+        follow_up=follow_up,
+        may_delay_reports=may_delay_reports or None,
+    )
     return Publish(
         START.format(proplet_id=task.proplet, task_id=task.id),
         message.encode(),

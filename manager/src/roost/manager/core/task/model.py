@@ -327,12 +327,14 @@ class PropletAssigned:
         proplet: The proplet's id.
         image: The image to run, chosen from those in the request.
         counted_from: This process's base for attempt numbers.
+        may_delay_reports: Whether the proplet may answer the start request late (TASK-034).
     """
 
     at: float
     proplet: str
     image: str
     counted_from: int = 0
+    may_delay_reports: bool = False
 
 
 @dataclass(frozen=True, slots=True)

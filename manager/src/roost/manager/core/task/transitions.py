@@ -37,7 +37,7 @@ from roost.manager.core.task.retries import (
     retry_held_failure,
 )
 from roost.protocol.task.reason_codes import PROPLET_REMOVED, MessageCode
-from roost.protocol.task.report import FailureReason, ReportStatus
+from roost.protocol.task.report import FailureReason, ReportStatus, Usage
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.services import output_rules
 from roost.protocol.task.services.health import CRASH_LOOP_WINDOW_S, ServiceStatus
@@ -170,17 +170,24 @@ def _apply_transition(
     changed = _CHANGES[trigger](task, event)
     if target is not task.status:
         changed = replace(_with_elapsed_time(changed, event.at), status=target, since=event.at)
+        if isinstance(event, AttemptReported) and event.report.status.final:
+            observed_s = event.at - task.since if task.status is TaskStatus.RUNNING else 0.0
+            changed = _with_reported_run_time(changed, event.report.usage, observed_s)
     if target.final:
         changed = replace(changed, lease_at=None, missing_at=None)
-        if isinstance(event, AttemptReported):
-            changed = _with_reported_run_time(changed)
     return changed
 
 
-def _with_reported_run_time(task: Task) -> Task:
-    """Move the time that a guest ran before its delayed first report into `running_s`."""
-    ran_s = (task.usage and task.usage.wall_s) or 0.0
-    unreported_s = min(ran_s - task.running_s, task.dispatched_s, REPORT_DELAY_S)
+def _with_reported_run_time(task: Task, usage: Usage | None, observed_s: float) -> Task:
+    """Move the time that a guest ran before its delayed first report into `running_s`.
+
+    Args:
+        task: The task, with the time of the ended attempt added to its totals.
+        usage: The usage in the attempt's final report, or None if it has none.
+        observed_s: How long the task was `running` during that attempt.
+    """
+    ran_s = (usage and usage.wall_s) or 0.0
+    unreported_s = min(ran_s - observed_s, task.dispatched_s, REPORT_DELAY_S)
     if unreported_s <= 0:
         return task
     return replace(
