@@ -116,7 +116,7 @@ def test_the_model_stores_its_objective_and_later_fits_inherit_it():
         (schema_json([None], 3), {"objective": "poisson"}, "--replace --predict number"),
         (SCHEMA, {**POISSON, "exposure": "x1"}, "numeric column .* has x0, x2"),
         (schema_json([None], 0), {**POISSON, "exposure": "x0"}, "no input other than"),
-        (SCHEMA, {"exposure": "x2"}, "needs objective=poisson"),
+        (SCHEMA, {"exposure": "x2"}, "add --set objective=poisson"),
         (SCHEMA, {"objective": "gamma"}, "must be poisson, tweedie or regression"),
         (SCHEMA, {**POISSON, "tweedie_variance_power": 1.5}, "needs objective=tweedie"),
         (SCHEMA, {**TWEEDIE, "tweedie_variance_power": 2}, "less than 2"),

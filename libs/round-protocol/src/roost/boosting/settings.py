@@ -96,7 +96,8 @@ class BoostingSettings(BaseModel):
             ) from None
         if settings.exposure is not None and settings.variance_power is None:
             raise BoostingError(
-                "an exposure needs objective=poisson for counts, or objective=tweedie for amounts"
+                "an exposure needs the hyperparameter `objective`; add --set objective=poisson for "
+                "counts, or --set objective=tweedie for amounts"
             )
         if settings.tweedie_variance_power is not None and settings.objective != "tweedie":
             raise BoostingError("tweedie_variance_power needs objective=tweedie")
