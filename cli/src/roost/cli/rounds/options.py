@@ -299,8 +299,8 @@ _EXPERIMENT_OPTIONS: dict[str, OptionSpec | Option] = {
         "--promote/--no-promote",
         default=None,
         help="Start from the version in production, and replace it with the final version (with "
-        "--at, each new one) if that scores no worse. Any --test-on device decides; without one, "
-        "--at tolerates a slightly worse score.",
+        "--at, each new one) if that scores no worse. Any --test-on device decides. A schedule "
+        "on held-out rows tolerates a slightly worse score.",
     ),
     "local_baselines": local_baselines_option,
     "idle": click.option(
