@@ -1,6 +1,7 @@
 #include "scan.h"
 
 #include <math.h>
+#include <stdlib.h>
 #include <string.h>
 
 /* The number of people is not known in advance, so the choice continues as if it were unlimited. */
@@ -9,6 +10,9 @@ static void start_split(scan *s) {
     if (!splits_people(q)) return;
     s->holdout = start_holdout((tally){.people = UINT32_MAX}, true, q->holdout, 0);
     s->holdout_sides[0] = s->holdout_sides[1] = (tally){0};
+    for (size_t at = 0; at < s->held_out_term_count; at++) free(s->held_out_terms[at].cells.derived);
+    free(s->held_out_terms);
+    s->held_out_terms = NULL, s->held_out_term_count = 0;
 }
 
 scan *open_scan(const query *q, const policy *p, table *data) {
@@ -55,6 +59,12 @@ static void check_thresholds(const scan *s) {
     for (size_t g = 0; g < s->query->group_count; g++) {
         check_subset(p, s->group_sizes[g], "a group", "");
     }
+    /* The same sum without a holdout, minus this one, is the sum of the held-out rows. */
+    for (size_t at = 0; at < s->held_out_term_count; at++) {
+        const held_out_term *held = &s->held_out_terms[at];
+        check_subset(p, held->present, "a group's held-out complete rows", "");
+        check_term_cells(p, &held->cells, held->term);
+    }
     /* A query can choose the domain, as in sqrt(x - shift), which makes it a second filter. */
     check_subset(p, s->undefined, "the rows with a value outside its domain", "");
     const derived_list *derived = s->query->derived;
@@ -88,6 +98,7 @@ bool next_block(scan *s) {
     for (size_t row = 0; row < s->table->rows; row++) {
         uint32_t person = s->table->people[row];
         bool is_in_holdout = splits_people(q) && is_held_out(&s->holdout, person);
+        s->held_out_groups[row] = is_in_holdout && is_selected[row] ? s->groups[row] : NO_CELL;
         if (!is_selected[row]) {
             count_row(&s->outside, person);
             s->groups[row] = NO_CELL;
@@ -108,6 +119,29 @@ bool next_block(scan *s) {
 void count_undefined(scan *s, size_t row) {
     count_row(&s->undefined, s->table->people[row]);
     s->groups[row] = NO_CELL;
+}
+
+/* Counts the cells of the block's held-out rows, except for the rows that are `is_skipped`. */
+static void count_held_out(scan *s, term *const *terms, size_t count, const bool *is_skipped) {
+    if (s->held_out_terms == NULL) {
+        s->held_out_term_count = s->query->group_count * count;
+        s->held_out_terms = allocate(s->held_out_term_count, sizeof(held_out_term), "the holdout");
+        for (size_t at = 0; at < s->held_out_term_count; at++) {
+            s->held_out_terms[at].term = terms[at % count];
+        }
+    }
+    for (size_t row = 0; row < s->table->rows; row++) {
+        if (s->held_out_groups[row] == NO_CELL || is_skipped[row]) continue;
+        uint32_t person = s->table->people[row];
+        for (size_t i = 0; i < count; i++) {
+            if (isnan(terms[i]->products[row])) continue;
+            held_out_term *held = &s->held_out_terms[(size_t)s->held_out_groups[row] * count + i];
+            count_row(&held->present, person);
+            if (needs_term_cells(s->policy, terms[i])) {
+                count_term_cells(&held->cells, terms[i], row, person);
+            }
+        }
+    }
 }
 
 void evaluate_terms(scan *s, term *const *terms, size_t count, bool needs_all,
@@ -132,4 +166,11 @@ void evaluate_terms(scan *s, term *const *terms, size_t count, bool needs_all,
             count_undefined(s, row);
         }
     }
+    if (!splits_people(s->query) || s->query->op == CONCORDANCE) return;
+    static bool is_skipped[BLOCK_ROWS];
+    for (size_t row = 0; row < rows; row++) {
+        is_skipped[row] = (needs_all && is_missing[row]) || is_undefined[row] ||
+                          (is_valid != NULL && !is_valid(s->query, row));
+    }
+    count_held_out(s, terms, count, is_skipped);
 }

@@ -4,6 +4,13 @@
 
 #include "held_out.h"
 
+/* One term in the held-out rows of one group. */
+typedef struct {
+    const term *term;
+    tally present;
+    term_cells cells;
+} held_out_term;
+
 typedef struct {
     const query *query;
     const policy *policy;
@@ -12,6 +19,9 @@ typedef struct {
     tally subset, outside, undefined;
     holdout_selector holdout;
     tally holdout_sides[2]; /* the subset's fitted and held-out people */
+    int32_t held_out_groups[BLOCK_ROWS]; /* like `groups`, for the rows that a fit leaves out */
+    held_out_term *held_out_terms; /* (groups, terms); NULL until a fit with a holdout has a block */
+    size_t held_out_term_count;
     tally *group_sizes;
     derived_cells *derived; /* (groups, derived columns) */
     uint32_t rows_of_person; /* the current person's rows in the subset so far */
@@ -30,7 +40,8 @@ void rewind_scan(scan *s);
 void count_undefined(scan *s, size_t row);
 
 /* Evaluates the terms, and skips the block's rows in which one is undefined or, with
- * `needs_all`, missing. `is_valid`, unless NULL, is a further test of each remaining row. */
+ * `needs_all`, missing. `is_valid`, unless NULL, is a further test of each remaining row.
+ * A fit with a holdout must call it once per block, always with the same terms. */
 void evaluate_terms(scan *s, term *const *terms, size_t count, bool needs_all,
                     bool (*is_valid)(const query *q, size_t row));
 

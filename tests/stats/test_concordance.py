@@ -24,10 +24,13 @@ def table():
         frame["held"] = frame.index.isin(held_out(10_000, 0.25)) * 1
     frame = pd.concat(frames, ignore_index=True)
     frame["weeks"] = frame.days // 7 + 1
+    is_lone = frame.index == frame[frame.held == 1].dropna().index[0]
     return frame.assign(
         entry=frame.weeks * (frame.index % 3) // 4,
         lone=frame.died * ((frame.held == 0) | (frame.clinic == 0)),
         rare=frame.died * ((frame.held == 0) | (frame.index % 150 < 3)),
+        unit=np.where(is_lone | ((frame.held == 0) & (frame.index % 2 == 0)), "a", "b"),
+        first=frame.died * (frame.clinic == 0),
         miscoded=np.where(frame.held, -frame.weeks, frame.weeks),
     )
 
@@ -115,3 +118,24 @@ def test_terms_for_the_released_guest_allow_everything_but_a_holdout(fleet):
     with pytest.raises(AnalysisRefusedError, match=r"site-1 would refuse.*--holdout needs"):
         released.cox(DATA, FORMULA, holdout=0.25)
     assert released.queries == []
+
+
+@pytest.mark.parametrize(
+    ("formula", "options"), [(FORMULA, {"by": "unit"}), (f"{FORMULA} + unit", {})]
+)
+def test_no_total_of_the_fitted_rows_leaves_out_one_held_out_person(fleet, formula, options):
+    """STAT-084: the total of all rows, minus that total, would be the person's values."""
+    fleet.settings = {name: {"min_cell": 5} for name in fleet.names}
+    assert fleet.cox(DATA, formula, **options).rows()
+    with pytest.raises(AnalysisRefusedError):
+        fleet.cox(DATA, formula, holdout=0.25, **options)
+    assert [query["op"] for query in fleet.queries if "holdout" in query] == ["moments"]
+
+
+def test_the_largest_share_gets_no_advice_to_raise_it(fleet):
+    result = fleet.cox(DATA, "Surv(weeks, first) ~ age", holdout=0.5)
+    assert result.notes[0].endswith("only one device has held-out pairs.")
+    fleet.settings = {"site-3": {"min_subset": 80}}
+    with pytest.raises(AnalysisRefusedError, match="lower --holdout") as refusal:
+        fleet.cox(DATA, FORMULA, holdout=0.5)
+    assert "raise --holdout" not in str(refusal.value)

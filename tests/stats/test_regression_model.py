@@ -38,6 +38,8 @@ def table():
     return frame.assign(
         stage=random.integers(1, 4, len(frame)),
         day=day,
+        not_east=frame.age.where(frame.ward != "east"),
+        not_west=frame.age.where(frame.ward != "west"),
         enrolled=day.astype("datetime64[D]").astype(str),
         status=np.where(frame.died, "dead", "well"),
         fatal=np.where(frame.died, "yes", "no"),
@@ -267,3 +269,49 @@ def test_other_fits_are_refused_before_they_start(fleet, formula, options, messa
     with pytest.raises(UsageError, match=f"cannot publish the fit as a model: .*{message}"):
         publish(fleet, formula, **options)
     assert "glm" not in [query["op"] for query in fleet.queries]
+
+
+@pytest.mark.parametrize("ward", ["east", "west"])
+@pytest.mark.parametrize("options", [{"drop_aliased": True}, {"ridge": 1}])
+def test_a_category_without_fitted_rows_gets_no_prediction(fleet, ward, options):
+    """STAT-081: `east` is the reference category."""
+    fleet.cox(DATA, f"Surv(days, died) ~ not_{ward} + ward", publish="risk", **options)
+    rows = [{f"not_{ward}": 50, "ward": name} for name in ("east", "north", "west")]
+    answers = zip(rows, serve(fleet.model, rows), strict=True)
+    assert [row["ward"] for row, answer in answers if "error" in answer] == [ward]
+
+
+def test_a_yes_no_column_with_one_fitted_value_is_not_published(fleet):
+    with pytest.raises(UsageError, match="'smoker' has one value in the fitted rows"):
+        publish(fleet, "died ~ age + smoker", where="smoker == no", drop_aliased=True)
+
+
+@pytest.mark.parametrize(
+    ("term", "baseline", "other"),
+    [
+        ("smoker", "no", "yes"),
+        ("I(smoker == 'no')", "yes", "no"),
+        ("relevel(smoker, ref='yes')", "yes", "no"),
+    ],
+)
+def test_a_relative_risk_is_1_at_the_reference_of_a_yes_no_column(fleet, term, baseline, other):
+    """STAT-086."""
+    (row,) = fleet.cox(DATA, f"Surv(days, died) ~ {term}", publish="risk").rows()
+    risks = [predict_one(fleet.model, {"smoker": value}).value for value in (baseline, other)]
+    assert risks == pytest.approx([1, row["hazard_ratio"]], rel=1e-5)
+
+
+def test_the_onnx_exports_of_cox_and_poisson_models_agree_with_predict(fleet):
+    """STAT-086."""
+    runtime, terms = pytest.importorskip("onnxruntime"), "age + ward + I(smoker == 'no')"
+    poisson = publish(fleet, f"visits ~ {terms} + offset(log(years))", "poisson")
+    fleet.cox(DATA, f"Surv(days, died) ~ {terms}", publish="risk")
+    row = {"age": 47, "ward": "west", "smoker": "no", "years": 2.5}
+    arrays = {"age": np.float64([47]), "smoker": np.float64([0]), "years": np.float64([2.5])}
+    arrays["ward"] = np.array(["west"], object)
+    for model in (poisson, fleet.model):
+        session = runtime.InferenceSession(export_onnx(model, "risk"))
+        names = [column.name for column in session.get_inputs()]
+        (exported,) = session.run(None, {name: arrays[name] for name in names})
+        expected = predict_one(model, {name: row[name] for name in names}).value
+        assert exported.item() == pytest.approx(expected, rel=1e-4)

@@ -179,3 +179,37 @@ def test_a_penalty_fits_more_columns_than_rows(tmp_path):
 def test_invalid_penalties_and_tests_of_penalized_fits_are_rejected(fleet, options, message):
     with pytest.raises(UsageError, match=message):
         fleet.cox(DATA, "Surv(days, died) ~ age", **options)
+
+
+@pytest.mark.parametrize("options", [{"drop_aliased": True}, {"ridge": 2}])
+def test_a_text_column_with_one_category_is_dropped(fleet, options):
+    """STAT-082."""
+    options = {**options, "where": "sex == m"}
+    for fit, outcome in ((fleet.glm, "days"), (fleet.cox, "Surv(days, died)")):
+        result = fit(DATA, f"{outcome} ~ age * sex", **options)
+        assert [row["term"] for row in result.rows("aliased")] == ["sex", "age:sex"]
+        plain = fit(DATA, f"{outcome} ~ age", **options)
+        assert estimates(result) == pytest.approx(estimates(plain))
+
+
+def test_only_the_remaining_terms_need_rows(tmp_path):
+    """STAT-082: 12 rows have 14 terms, of which two remain."""
+    random = np.random.default_rng(0)
+    sites = [{f"x{n}": random.normal(size=4).round(2) for n in range(14)} for _ in range(3)]
+    small = LocalFleet(tmp_path, sites)
+    copies = " + ".join(f"I({n} * x1)" for n in range(2, 14))
+    result = small.glm(DATA, f"x0 ~ x1 + {copies}", drop_aliased=True)
+    assert estimates(result, "p") == pytest.approx(estimates(small.glm(DATA, "x0 ~ x1"), "p"))
+    with pytest.raises(FitError, match="too few rows"):
+        small.glm(DATA, "x0 ~ .", drop_aliased=True)
+
+
+def test_the_forest_plot_omits_a_factor_whose_terms_are_all_dropped(fleet, tmp_path):
+    result = fleet.glm(DATA, "days ~ male + sex", drop_aliased=True)
+    result.plot(tmp_path / "forest.svg")
+    assert "reference" not in (tmp_path / "forest.svg").read_text()
+
+
+def test_several_constant_terms_take_a_plural_verb(fleet):
+    with pytest.raises(FitError, match="male, female are constant"):
+        fleet.glm(DATA, "days ~ age + male + female", where="sex == m")

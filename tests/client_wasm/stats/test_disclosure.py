@@ -347,3 +347,12 @@ def test_the_thresholds_apply_to_a_holdout_and_its_pairs(clinic, changes, settin
     """STAT-084, STAT-085."""
     message = refusal(clinic, CONCORDANCE | changes, settings)
     assert message is None if reason is None else reason in message
+
+
+@pytest.mark.parametrize("op", ["moments", "cox"])
+def test_a_sum_of_the_fitted_rows_checks_the_held_out_cells(clinic, op):
+    """STAT-084: ages below 16 have enough fitted people, but not enough held-out ones."""
+    query = {"op": op} if op == "moments" else {**COX, "coefficients": [[0]]}
+    query |= {"terms": [indicator("age", "<", 16)]}
+    assert refusal(clinic, query, {"min_cell": 5}) is None
+    assert "one side of a condition" in refusal(clinic, query | {"holdout": 0.2}, {"min_cell": 5})

@@ -14,6 +14,8 @@ from roost.tables import PublicColumns, TableError, read_sample
 _MAX_ROWS: Final = 1000
 _MAX_COUNT: Final = 10**9
 _EPSILON_RANGE: Final = (0.01, 100.0)
+MAX_HOLDOUT: Final = 0.5
+"""The largest share of people that a Cox model can hold out."""
 
 
 class OptionArguments(TypedDict, total=False):

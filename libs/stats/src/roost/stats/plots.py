@@ -285,7 +285,8 @@ def _forest(figure: Any, result: Fields) -> None:
     rows = [row for row in rows if row["term"] != "Intercept"] or rows
     ratio = next((key for key in rows[0] if key.endswith("_ratio")), None)
     keys = ("coef", "ci_low", "ci_high") if ratio is None else (ratio, "ratio_low", "ratio_high")
-    references, neutral = result["details"].get("references", {}), 0 if ratio is None else 1
+    known, neutral = result["details"].get("references", {}), 0 if ratio is None else 1
+    references = {row["term"]: known[row["term"]] for row in rows if row["term"] in known}
     names = (name for row in rows for name in (references.get(row["term"]), row["term"]) if name)
     terms, groups = [*dict.fromkeys(names)], split_groups(rows)
     printed: dict[float, str] = {terms.index(name): "reference" for name in references.values()}

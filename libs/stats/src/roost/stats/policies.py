@@ -17,7 +17,7 @@ from roost.protocol.task.privacy_budgets import Budget, format_epsilon
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.stats.columns import other_spellings
 from roost.stats.errors import AnalysisRefusedError
-from roost.stats.options import Options
+from roost.stats.options import MAX_HOLDOUT, Options
 from roost.wire.name_lists import abbreviate_names
 
 NOISY_ANALYSES: Final = ("describe", "histogram", "crosstab")
@@ -52,10 +52,17 @@ _MODEL_RULES: Final = {
     "entry": "most events have too few rows at risk",
 }
 """The further reasons for a refusal, by the key of the query that they apply to."""
-_HOLDOUT_RULE: Final = (
-    "its holdout has too few people, events or distinct risks, so raise --holdout, or leave the "
-    "device out with --on"
-)
+
+
+def _holdout_rules(query: Mapping[str, Any]) -> list[str]:
+    """Return the reasons for a refusal that concern either side of a Cox model's holdout."""
+    fix = "raise --holdout, " * (query["holdout"] < MAX_HOLDOUT)
+    held_out = (
+        "its holdout has too few people, events or distinct risks, or too few in a group or "
+        f"category, so {fix}combine rare categories, or leave the device out with --on"
+    )
+    fitted = "too few of its people remain for the fit, so lower --holdout"
+    return [held_out] if query["op"] == "concordance" else [held_out, fitted]
 
 
 @dataclass(frozen=True)
@@ -243,7 +250,7 @@ class Policies:
             if query["op"] in ("glm", "cox"):
                 rules.append("it has too few people for so many terms, so simplify the model")
             if "holdout" in query and query["op"] != "scores":
-                rules.append(_HOLDOUT_RULE)
+                rules += _holdout_rules(query)
             rules += [rule for key, rule in _MODEL_RULES.items() if key in query]
         reason = (message or "its owner's policy forbids it").rstrip(".")
         if not rules:

@@ -167,8 +167,13 @@ def binary_term(study: Study, factor: Factor) -> Term:
     return numeric_term(study, factor)
 
 
-def build_terms(study: Study, formula: Formula, *, has_intercept: bool) -> list[Term]:
+def build_terms(
+    study: Study, formula: Formula, *, has_intercept: bool, may_drop_terms: bool = False
+) -> list[Term]:
     """Expand a formula's right side, without the intercept, coding categories as patsy does.
+
+    With `may_drop_terms`, a factor with one category is not an error. Its contrast is a term that
+    is always 0, which the fit then drops.
 
     Raises:
         UsageError: If there are too many terms, or a reference category does not exist.
@@ -186,7 +191,12 @@ def build_terms(study: Study, formula: Formula, *, has_intercept: bool) -> list[
             raise UsageError(f"the term {name} has a degree above {_MAX_DEGREE}")
         for contrasts in _choose_contrasts(term, categorical, spanned):
             codings = [
-                _code(factor, levels[factor.column], contrasts=contrasts[factor])
+                _code(
+                    factor,
+                    levels[factor.column],
+                    contrasts=contrasts[factor],
+                    may_drop=may_drop_terms,
+                )
                 if factor in contrasts
                 else _numeric_terms(study, factor)
                 for factor in term
@@ -255,14 +265,14 @@ def _is_categorical(study: Study, factor: Factor) -> bool:
     return factor.is_categorical or (factor.is_plain and study.column(factor.column).kind == WORDS)
 
 
-def _code(factor: Factor, levels: Sequence[str], *, contrasts: bool) -> list[Term]:
+def _code(factor: Factor, levels: Sequence[str], *, contrasts: bool, may_drop: bool) -> list[Term]:
     reference = 0 if factor.reference is None else CategoryLookup(levels).index_of(factor.reference)
     if reference is None:
         raise UsageError(
             f"{factor.reference!r} is not a category of {factor.column!r} in the selection; it has "
             f"{', '.join(levels)}"
         )
-    if len(levels) <= 1:
+    if len(levels) < (1 if may_drop else 2):
         raise FitError(
             f"cannot fit the model: {factor.label} has fewer than two categories in the "
             "selection; remove it from the formula",
@@ -270,6 +280,9 @@ def _code(factor: Factor, levels: Sequence[str], *, contrasts: bool) -> list[Ter
             terms=[factor.label],
         )
     label = _short_name(factor)
+    if contrasts and len(levels) == 1:
+        value = level_value(factor, levels[0])
+        return [Term(label, ({"column": factor.column, "op": "!=", "value": value},))]
     return [
         Term(
             f"{label}[{'T.' if contrasts else ''}{level}]",

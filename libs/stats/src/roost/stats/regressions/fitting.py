@@ -56,7 +56,7 @@ def start_groups(
         study: The study.
         terms: All terms that a row needs to be complete.
         size: The number of coefficients.
-        regularization: With a penalty, a group may have fewer rows than coefficients.
+        regularization: If it may drop terms, a group may have fewer rows than coefficients.
         keys: Further keys of the query.
 
     Raises:
@@ -82,10 +82,8 @@ def start_groups(
             for term, moments in zip(terms, group.moments, strict=False)
             if term.is_indicator and 0 < moments.minority < least
         ]
-        if (group.rows or 0) <= (1 if regularization.is_penalized else size):
-            problem = f"too few rows have every value to estimate {size} coefficients"
-            problem += "; remove terms, or use --ridge auto" * ((group.rows or 0) > 1)
-            group.error = FitError(problem, reason="too_few_rows", terms=[])
+        if (group.rows or 0) <= (1 if regularization.may_drop_terms else size):
+            group.error = _too_few_rows(group, size)
         elif rare:
             problem = (
                 f"{', '.join(rare)} singles out fewer than {least} rows; exclude them with "
@@ -95,6 +93,12 @@ def start_groups(
         groups.append(group)
     _require_one_usable(groups)
     return groups
+
+
+def _too_few_rows(group: GroupFit, size: int) -> FitError:
+    problem = f"too few rows have every value to estimate {size} coefficients"
+    problem += "; remove terms, or use --ridge auto" * ((group.rows or 0) > 1)
+    return FitError(problem, reason="too_few_rows", terms=[])
 
 
 def pooled(groups: Sequence[GroupFit]) -> list[Moments]:
@@ -197,6 +201,8 @@ def iterate(
                     fit.update(None if total.has_overflow else evaluate(group))
                 except FitError as error:
                     group.error = error
+                if not fit.penalty and (group.rows or 0) <= len(fit.estimated):
+                    group.error = _too_few_rows(group, len(fit.start))
     _require_one_usable(groups)
     for group in groups:
         if group.error is not None:

@@ -40,6 +40,10 @@ def list_terms(names: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" if "," in name and "(" not in name else name for name in names)
 
 
+def _state_constant(names: Sequence[str]) -> str:
+    return f"{list_terms(names)} {'is' if len(names) == 1 else 'are'} constant"
+
+
 @dataclass(frozen=True)
 class Evaluation:
     """A model's log-likelihood (up to a constant), score and information at some coefficients.
@@ -250,9 +254,9 @@ class NewtonFit:
         absorbed = [name for name in flat if name in self._stratified]
         causes = []
         if constant := [name for name in flat if name not in absorbed]:
-            causes.append(f"{', '.join(constant)} is constant in the rows used")
+            causes.append(f"{_state_constant(constant)} in the rows used")
         if absorbed:
-            causes.append(f"{', '.join(absorbed)} is constant within each device{self._absorption}")
+            causes.append(f"{_state_constant(absorbed)} within each device{self._absorption}")
         if len(aliased) > len(flat):
             collinear = [name for name in terms if name not in flat]
             causes.append(

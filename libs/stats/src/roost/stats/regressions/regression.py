@@ -163,7 +163,12 @@ def glm(
     formula, response, failures = _open_outcome(study, text, family, variance)
     offset = None if formula.offset is None else numeric_term(study, formula.offset)
     terms = [Term(INTERCEPT)] if formula.has_intercept else []
-    terms += build_terms(study, formula, has_intercept=formula.has_intercept)
+    terms += build_terms(
+        study,
+        formula,
+        has_intercept=formula.has_intercept,
+        may_drop_terms=regularization.may_drop_terms,
+    )
     if not terms:
         raise UsageError(f"the formula {text!r} has no terms")
     plan = _plan_model(study, family, terms, response, offset) if on_model else None

@@ -113,12 +113,19 @@ class TableModel:
             description: The fit's formula and options, for the metadata.
             response: The response's moments. None is for a Cox model, whose linear predictor is
                 relative to a row with each number at its rounded mean and no indicator set.
+                A plain yes/no column counts as an indicator of "yes".
             offset: The offset's moments; None without an offset.
+
+        Raises:
+            UsageError: If a yes/no column has only one value in the fitted rows.
         """
-        inputs, bias = dict(self.inputs), 0.0
+        inputs = {name: self._restrict(column, moments) for name, column in self.inputs.items()}
+        bias, is_cox = 0.0, response is None and not self.output.classes
         for term, own in zip(self.terms, moments, strict=True):
             if term.factors and not term.is_indicator:
                 (factor,) = term.factors
+                if is_cox and inputs[factor["column"]].kind == YES_NO:
+                    continue
                 mean, scale = _round_scaling(own.mean + factor.get("shift", 0), own.spread)
                 inputs[factor["column"]] = replace(inputs[factor["column"]], mean=mean, scale=scale)
         if offset is not None and self.output.link and (name := self.output.link.exposure):
@@ -131,14 +138,13 @@ class TableModel:
                 continue
             (factor,) = term.factors
             constant, slopes = _linear_form(factor, inputs[factor["column"]])
-            bias += coefficient * term.multiplier * constant
+            if term.is_indicator or not is_cox:
+                bias += coefficient * term.multiplier * constant
             weights[factor["column"]] += coefficient * term.multiplier * np.array(slopes)
         row, output = np.concatenate([*weights.values()]), self.output
         if output.classes:
             matrix, biases = np.array([np.zeros_like(row), row]), [0.0, bias]
-        elif response is None:
-            matrix, biases = np.array([row]), [0.0]
-        elif output.link:
+        elif response is None or output.link:
             matrix, biases = np.array([row]), [bias]
         else:
             mean, scale = _round_scaling(response.mean, response.spread)
@@ -154,6 +160,30 @@ class TableModel:
         metadata |= {POSITIVE_CLASS_KEY: output.classes[-1]} if output.classes else {}
         metadata |= dictionary_metadata(self.study.labels.dictionary, schema)
         return Model(ModelFormat.SAFETENSORS, tensors, metadata)
+
+    def _restrict(self, column: InputColumn, moments: Sequence[Moments]) -> InputColumn:
+        """Remove the categories that the moments show to have no fitted rows."""
+        effects: dict[str, list[tuple[Mapping[str, Any], Moments]]] = {}
+        for term, own in zip(self.terms, moments, strict=True):
+            if term.factors and term.factors[0]["column"] == column.name:
+                effects.setdefault(term.effect, []).append((term.factors[0], own))
+        if column.kind == YES_NO and any(not m.spread for e in effects.values() for _, m in e):
+            refuse_publishing(
+                f"{column.name!r} has one value in the fitted rows, so the fit cannot predict for "
+                "the other value",
+                "remove the column from the formula",
+            )
+        if column.kind != WORDS:
+            return column
+
+        def is_fitted(word: str, effect: Sequence[tuple[Mapping[str, Any], Moments]]) -> bool:
+            # The indicators of one effect are disjoint, and its reference has the remaining rows.
+            totals = [own.total for factor, own in effect if _holds(factor, word, column.words)]
+            remaining = effect[0][1].rows - sum(own.total for _, own in effect)
+            return round(totals[0] if totals else remaining) > 0
+
+        words = (w for w in column.words if all(is_fitted(w, e) for e in effects.values()))
+        return replace(column, words=tuple(words))
 
 
 def _input_column(study: Study, term: Term) -> InputColumn:

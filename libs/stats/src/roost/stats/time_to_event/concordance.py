@@ -5,14 +5,14 @@ from typing import Any, Final
 
 from roost.client.errors import RoostError
 from roost.client_wasm.stats_vectors import REAL_DIGITS
-from roost.stats.options import check_range
+from roost.stats.options import MAX_HOLDOUT, check_range
 from roost.stats.regressions import fitting
 from roost.stats.regressions.fitting import GroupFit
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import decode_reals, single_cell
 
-_HOLDOUT_RANGE: Final = (0.05, 0.5)
+_HOLDOUT_RANGE: Final = (0.05, MAX_HOLDOUT)
 _PAIRS: Final = ("concordant", "discordant", "tied")
 _SECTIONS: Final = (single_cell(2), single_cell(3 + len(_PAIRS) * REAL_DIGITS))
 _MIN_DEVICES: Final = 2
@@ -55,10 +55,14 @@ def measure_concordance(
         "one stratum; 0.5 is chance."
     )
     indexes = {group.block.index for group in fitted}
-    return [_summarize(study, block) for block in total.blocks if block.index in indexes]
+    return [
+        _summarize(study, block, query["holdout"])
+        for block in total.blocks
+        if block.index in indexes
+    ]
 
 
-def _summarize(study: Study, block: Block) -> Row:
+def _summarize(study: Study, block: Block, holdout: float) -> Row:
     (used,), (compared,) = block.sections
     row: Row = {**block.labels, "n": used.rows, "events": None, "concordance": None}
     row |= {**dict.fromkeys(_PAIRS), "withheld": True}
@@ -70,7 +74,8 @@ def _summarize(study: Study, block: Block) -> Row:
             if devices
             else f"fewer than {study.options.min_count} held-out people had an event with a pair"
         )
-        study.note(f"Warning: {block.prefix}no concordance, because {cause}; raise --holdout.")
+        fix = "; raise --holdout" * (holdout < MAX_HOLDOUT)
+        study.note(f"Warning: {block.prefix}no concordance, because {cause}{fix}.")
         return row
     pairs = dict(zip(_PAIRS, map(round, decode_reals(digits)), strict=True))
     concordance = (pairs["concordant"] + pairs["tied"] / 2) / sum(pairs.values())

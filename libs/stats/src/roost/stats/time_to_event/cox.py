@@ -79,7 +79,9 @@ def cox(  # noqa: PLR0913 - one argument per option of the command
     formula = open_formula(study, text, *times.values(), factor, variance.weights)
     _check_times(study, times)
     event = binary_term(study, _recode_status(study, factor) if formula.survival else factor)
-    terms = build_terms(study, formula, has_intercept=True)
+    terms = build_terms(
+        study, formula, has_intercept=True, may_drop_terms=regularization.may_drop_terms
+    )
     if not terms or formula.offset is not None:
         raise UsageError(f"a Cox formula needs at least one term and no offset, got {text!r}")
     strata = _strata_axes(study, formula.strata)
