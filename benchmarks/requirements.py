@@ -18,7 +18,8 @@ INSTALL_COMMANDS: Final = {
 PACKAGES: Final = {
     "backbone": ("torch", "transformers"),
     "flower": ("torch",),
-    "large": ("torch",),
+    "large-checkpoints": ("torch",),
+    "large-sizes": ("torch",),
     "networks": ("torch",),
     "privacy": ("torch", "opacus"),
     "simulation": ("torch", "lightning"),
@@ -26,12 +27,12 @@ PACKAGES: Final = {
     "training": ("torch",),
     "usecases": ("torch",),
 }
-"""The optional packages that the sections in each folder import."""
+"""The optional packages that each section imports."""
 
 
 def describe_missing_packages(topics: Iterable[str]) -> Iterator[str]:
     """Yield a message with the fix for each package that a section needs and this Python lacks."""
     for topic in topics:
-        for package in PACKAGES.get(topic.partition("-")[0], ()):
+        for package in PACKAGES.get(topic, ()):
             if find_spec(package) is None:
                 yield f"{topic} needs the package {package}; run `{INSTALL_COMMANDS[package]}`"

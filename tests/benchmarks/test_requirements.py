@@ -22,5 +22,9 @@ def test_every_optional_package_that_a_section_imports_is_listed() -> None:
         for file in root.glob("*/**/*.py")
         for package in re.findall(pattern, file.read_text("utf-8"), re.MULTILINE)
     }
-    listed = {(folder, name) for folder, names in requirements.PACKAGES.items() for name in names}
+    listed = {
+        (topic.partition("-")[0], name)
+        for topic, names in requirements.PACKAGES.items()
+        for name in names
+    }
     assert imported - listed == {("large", "transformers")}  # It has its own environment.

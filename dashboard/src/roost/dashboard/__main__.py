@@ -11,7 +11,9 @@ from roost.chassis.server_imports import server_imports
 with server_imports():
     from roost.chassis.background import PeriodicTask
     from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
+    from roost.chassis.import_gc import gc_paused_for_imports
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
+    from roost.chassis.upgrade_guard import is_supervised
     from roost.client.mqtt.connection import reply_topic_client_name
     from roost.client.state.read_model import ReadModel
     from roost.dashboard.adapters.credentials import AccessTokens
@@ -67,7 +69,8 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
 
     def build_web_app() -> ASGIApp:
         # FastAPI and the routes cost a sixth of a site's start, and many sites get no request.
-        from roost.dashboard.adapters.app import create_app  # noqa: PLC0415
+        with gc_paused_for_imports():
+            from roost.dashboard.adapters.app import create_app  # noqa: PLC0415
 
         build_app = partial(
             create_app,
@@ -84,7 +87,8 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
             return restrict_to_socket(app, listening, otherwise=build_app(None))
         return app
 
-    web = build_on_first_request(build_web_app)
+    # Only the supervisor protects a later import from a package upgrade in the meantime.
+    web = build_on_first_request(build_web_app) if is_supervised() else build_web_app()
     servers = SilentServers(HeartbeatWatcher(context, NAME), context.clock)
     return ServiceComponents(
         core=NoOpCore(),

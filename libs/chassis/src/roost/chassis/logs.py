@@ -75,8 +75,11 @@ def log_only_errors() -> None:
 
 def is_configured() -> bool:
     """Return whether Roost or the program that uses Roost has configured logging."""
-    structlog = sys.modules.get("structlog")
-    return _is_quiet or (structlog is not None and structlog.is_configured())
+    if _is_quiet or "structlog" not in sys.modules:
+        return _is_quiet
+    import structlog  # noqa: PLC0415 - waits if another thread is still importing it
+
+    return structlog.is_configured()
 
 
 class _StandardError:
