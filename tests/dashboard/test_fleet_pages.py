@@ -14,8 +14,8 @@ from roost.protocol.task.fleet import FleetDirectory, FleetEntry, FleetPage, Fle
 
 
 def test_each_connection_lists_the_fleet() -> None:
-    session, model = Mock(), ReadModel()
-    LiveReadModel(session, lambda: 0.0, model)
+    session = Mock()
+    live = LiveReadModel(session, lambda: 0.0, ReadModel())
     receive = session.subscribe.call_args_list[0].args[1]
     directory = FleetDirectory(boot_id="m", sequence=1, total=2)
     for generation, name in enumerate("ab", 1):
@@ -26,8 +26,9 @@ def test_each_connection_lists_the_fleet() -> None:
         entries = (FleetEntry(proplet_id=name, presence=presence, telemetry='{"period_s":20}'),)
         page = FleetPage(query_id=query.query_id, boot_id="m", sequence=1, entries=entries)
         receive(ReceivedMessage("replies/dashboard/fleet", page.encode()), None)
-    assert model.names(EntityKind.PROPLET) == ["a", "b"]
-    assert model.retained["proplets/a/telemetry"].until == 240
+    with live.lock_for_reading() as model:
+        assert model.names(EntityKind.PROPLET) == ["a", "b"]
+        assert model.retained["proplets/a/telemetry"].until == 240
 
 
 def test_the_device_list_is_complete_or_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

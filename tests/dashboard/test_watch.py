@@ -3,10 +3,12 @@
 import logging
 import socket
 from dataclasses import replace
+from functools import partial
 
 import httpx
 import pytest
 from roost.chassis.received_message import ReceivedMessage
+from roost.dashboard.adapters.deferring_lock import MAX_DEFERRED, DeferringLock
 from roost.dashboard.adapters.http_server import WebServer
 
 from tests.support.waiting import DEADLINE_S
@@ -55,6 +57,34 @@ def test_topics_omitted_from_a_wildcard_are_requested_by_name(harness: Dashboard
     sweep(harness, 1)
     assert harness.get("proplets")["total"] == 1
     assert [each["round_id"] for each in harness.get("rounds")["items"]] == ["e:0002", "e:0001"]
+
+
+def test_deferred_message_keeps_its_arrival_time(harness: DashboardHarness) -> None:
+    """Without a listener, a message is applied only before the next read."""
+    arrived_at = harness.time
+    harness.publish(task("t"))
+    harness.time += 5.0
+    with harness.watch.lock_for_reading() as site:
+        assert site.retained["tasks/t/state"].at == arrived_at
+
+
+def test_deferred_writes_are_bounded_and_run_in_order() -> None:
+    """A dashboard that nobody reads must not accumulate messages."""
+    lock, written = DeferringLock(), []
+    for number in range(MAX_DEFERRED + 1):
+        lock.defer(partial(written.append, number))
+    assert written == list(range(MAX_DEFERRED))
+
+
+def test_failed_deferred_write_releases_the_lock() -> None:
+    """The later writes still run."""
+    lock, written = DeferringLock(), []
+    lock.defer(written.pop)
+    lock.defer(partial(written.append, 1))
+    with pytest.raises(IndexError):
+        lock.run_deferred()
+    with lock:
+        assert written == [1]
 
 
 def test_listeners_are_notified_once_per_disconnect_and_reconnect(

@@ -1,7 +1,6 @@
 """A live, thread-safe read model of the retained topics."""
 
 import queue
-import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
@@ -25,6 +24,7 @@ from roost.client.state.read_model import (
     ReadModel,
     redact,
 )
+from roost.dashboard.adapters.deferring_lock import DeferringLock
 from roost.dashboard.adapters.fleet_pages import FleetPages
 from roost.dashboard.core.change_feed import ChangeFeed
 from roost.protocol.task.topics import PRESENCE
@@ -63,7 +63,7 @@ class LiveReadModel:
         Args:
             session: The broker connection.
             clock: Returns the Unix time in seconds.
-            site: The read model to update.
+            site: The read model to update. It is current only within `lock_for_reading`.
             url: The broker's URL.
             user: The dashboard's name at the broker.
         """
@@ -74,7 +74,7 @@ class LiveReadModel:
         self.sharing = self.share_with_cache(self)
         self._session, self._clock, self._site = session, clock, site
         self._marker = RetainedMarker(session, user)
-        self._lock = threading.Lock()
+        self._lock = DeferringLock()
         self._generation = self._age = 0
         self._swept_at = self._before = -inf
         self._requested_topics: list[str] = []
@@ -204,7 +204,8 @@ class LiveReadModel:
 
     def add_change_listener(self, listener: Callable[[], None]) -> Callable[[], None]:
         """Call `listener` after each change, on any thread. Return a function that removes it."""
-        self._listeners.add(listener)
+        with self._lock:  # The deferred changes precede the listener.
+            self._listeners.add(listener)
         return lambda: self._listeners.discard(listener)
 
     def _on_message(self, received: ReceivedMessage, token: AckToken) -> None:
@@ -214,12 +215,16 @@ class LiveReadModel:
         self._apply(received)
 
     def _apply(self, received: ReceivedMessage) -> None:
-        with self._lock:
-            now = self._clock()
-            if self._redacted is not None:
-                self._redacted.apply(redact(received), now)
-            self._record_changes(self._site.apply(received, now))
+        """Apply a message at once if a client is listening, and otherwise before the next read."""
+        self._lock.defer(partial(self._update, received, self._clock()))
+        if self._listeners:
+            self._lock.run_deferred()
         self.sharing.deliver(received)
+
+    def _update(self, received: ReceivedMessage, at: float) -> None:
+        if self._redacted is not None:
+            self._redacted.apply(redact(received), at)
+        self._record_changes(self._site.apply(received, at))
 
     def _record_changes(self, changes: Iterable[EntityChange]) -> None:
         before = self.feed.last
