@@ -173,7 +173,7 @@ def test_pending_effects_wait_for_the_startup_commit(
 
 def test_each_step_processes_events_timers_or_completed_effects(shell: Shell) -> None:
     shell.runner.begin()
-    assert shell.runner.waiting == 2, "connected, and the start's publish is acknowledged"
+    assert shell.runner.waiting == 1, "connected; the broker's acknowledgement needs no step"
     assert shell.runner.step()
     assert len(shell.store.outbox()) == 1, "done, but not written down"
     assert shell.runner.next_step_in_s == 0.2, "soon"

@@ -1,5 +1,6 @@
 """Atomic commits of a batch's states, timers, outbox entries, dead letters and completions."""
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -86,13 +87,25 @@ class BatchCommitter:
         self._store, self._clock, self._metrics = store, clock, metrics
         self._before_commit, self._disk = before_commit, disk
         self._done: list[int] = []
+        self._delivered: deque[int] = deque()
         self._deleted_timers: set[str] = set()
         self.poison = PoisonMessageGuard(store, clock)
 
     @property
     def is_idle(self) -> bool:
         """Whether no deletion of an effect, a timer or a crash record is waiting to be written."""
-        return not (self._done or self._deleted_timers or self.poison.has_pending_deletions)
+        has_done = self._done or self._delivered
+        return not (has_done or self._deleted_timers or self.poison.has_pending_deletions)
+
+    def mark_delivered(self, entry: int) -> None:
+        """Remove an acknowledged message from the outbox with the next write. Thread-safe."""
+        self._delivered.append(entry)
+
+    def _collect_done(self) -> list[int]:
+        """Return the outbox entries that have finished since the last write."""
+        while self._delivered:
+            self._done.append(self._delivered.popleft())
+        return self._done
 
     def commit(self, batch: CommitBatch) -> None:
         """Write a batch's states, timers and effects to the store in one transaction.
@@ -121,7 +134,7 @@ class BatchCommitter:
                 store.forget_cleared(topic)
             for entry, effect, row in zip(batch.entries, batch.effects, batch.rows, strict=True):
                 self._journal(store, entry, effect, row)
-            store.mark_done([*self._done, *batch.done])
+            store.mark_done([*self._collect_done(), *batch.done])
             store.deaths.mark_finished(batch.noted)
             self.poison.delete_handled_records(is_begin=batch.begins)
         self._done.clear()
@@ -166,7 +179,7 @@ class BatchCommitter:
         """
         try:
             with self._store as store:
-                store.mark_done(self._done)
+                store.mark_done(self._collect_done())
                 self._delete_timers(store)
                 self.poison.delete_handled_records(is_end=is_end)
         except STORE_ERRORS as error:

@@ -37,6 +37,7 @@ from roost.chassis.runner.effect_execution import (
 from roost.chassis.runner.event_intake import Decode, EventIntake
 from roost.chassis.runner.queue import (
     MAX_BATCH_SIZE,
+    EffectResult,
     EventQueue,
     Inbox,
     InternalEvent,
@@ -124,7 +125,7 @@ class Runner:
         self._performer = EffectPerformer(
             performers, self._executor, self._queue.put, pause, self._disk
         )
-        self._publisher = Publisher(session, self._queue.put, clock)
+        self._publisher = Publisher(session, self._on_published, clock)
         session.on_connected = lambda generation: self.post(Connected(clock(), generation))
         session.on_disconnected = lambda: self.post(Disconnected(clock()))
 
@@ -179,6 +180,13 @@ class Runner:
         """Queue an incoming message. Thread-safe."""
         if not self._queue.admit(QueuedMessage(received, token)):
             self._metrics.messages.labels("dropped").inc()
+
+    def _on_published(self, result: EffectResult) -> None:
+        """Take the broker's response, and wake the event loop only if it has something to do."""
+        if result.entry is None or result.events or result.problem is not None:
+            self._queue.put(result)
+        else:
+            self._committer.mark_delivered(result.entry)
 
     def run(self) -> None:
         """Load the state, resume unfinished effects, and process events until ``stop``.
