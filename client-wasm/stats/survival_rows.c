@@ -27,6 +27,9 @@ void evaluate_survival_rows(scan *s, term *const *terms, size_t count, int32_t *
     const axis_list *axes = &s->query->strata;
     int32_t strata_per_group = (int32_t)count_cells(axes);
     evaluate_axes(axes->items, axes->count, s->table, strata);
+    for (size_t row = 0; row < s->table->rows; row++) {
+        if (strata[row] == NO_CELL) s->held_out_groups[row] = NO_CELL;
+    }
     FOR_EACH_ROW(row, s) {
         if (strata[row] == NO_CELL) s->groups[row] = NO_CELL;
         else strata[row] += s->groups[row] * strata_per_group;

@@ -52,6 +52,7 @@ def clinic(tmp_path_factory):
         "dose": np.where(person < 4, person + 1, 0),
         "sparse": np.where(person < 4, person, np.nan),
         "gappy": np.where(person < 1, np.nan, person),
+        "unit": np.where(person % 3, np.nan, 1),
     }
     return write_table(tmp_path_factory.mktemp("clinic"), columns, person)
 
@@ -356,3 +357,11 @@ def test_a_sum_of_the_fitted_rows_checks_the_held_out_cells(clinic, op):
     query |= {"terms": [indicator("age", "<", 16)]}
     assert refusal(clinic, query, {"min_cell": 5}) is None
     assert "one side of a condition" in refusal(clinic, query | {"holdout": 0.2}, {"min_cell": 5})
+
+
+def test_held_out_rows_without_a_stratum_do_not_fill_a_cell(clinic):
+    """STAT-084: ages below 48 have enough held-out people, but too few of them have a unit."""
+    query = {**COX, "coefficients": [[0]], "terms": [indicator("age", "<", 48)], "holdout": 0.2}
+    strata = {"strata": [{"column": "unit", "levels": ["1"]}]}
+    assert refusal(clinic, query, {"min_cell": 5}) is None
+    assert refusal(clinic, query | strata, {"min_cell": 5})
