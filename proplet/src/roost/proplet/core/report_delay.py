@@ -50,7 +50,8 @@ def delay_reports(changes: Changes, event: Any, effects: Sequence[Effect]) -> Se
         return (*release_report(changes, task_id), *effects)
     # Outputs are sent ahead of the commit, and their consumer needs the progress first. A guest
     # runs only after its task is committed, whereas `accepted` must wait for that commit.
-    (report,) = (replace(each, ahead=not isinstance(event, StartRequested)) for each in reports)
+    (report,) = reports
+    report = replace(report, ahead=not isinstance(event, StartRequested))
     changes.put(DELAYED_REPORT, task_id, DelayedReport(report, isinstance(event, GuestProgressed)))
     return others
 
