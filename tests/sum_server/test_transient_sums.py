@@ -2,11 +2,17 @@
 
 import pytest
 from roost.chassis.effects import Publish
-from roost.sum_server.core.events import KeysPublished, SumRequestCleared, TotalDiscarded
+from roost.protocol.task.secure_sum.sums import ABANDON_SUM
+from roost.sum_server.core.events import (
+    KeysPublished,
+    SumRequestCleared,
+    TaskFinished,
+    TotalDiscarded,
+)
 
 from tests.sums.devices import cached_keys, device_name
 
-from .core_harness import CoreHarness
+from .core_harness import SUM, CoreHarness
 
 
 @pytest.mark.parametrize(
@@ -49,16 +55,37 @@ def test_committee_signs_unless_all_devices_are_required_and_current(current, at
     assert sum("/agree/" in getattr(effect, "topic", "") for effect in core.done) == signs
 
 
-@pytest.mark.parametrize(("transient", "total"), [(True, None), (None, [3, 6])])
-def test_discard_abandons_a_transient_sum_that_still_collects(transient, total):
-    """SUM-114."""
+def following_up():
+    """Return a core whose sum `next` continues the tasks of `SUM`, and lacks device 2's input."""
     core = CoreHarness(3)
-    core.request_sum(transient=transient)
+    core.request_sum(transient=True)
+    for number in range(3):
+        core.submit(number)
+    core.total = None
+    core.request_sum(id_="next", transient=True, continues=SUM)
     core.submit(0)
-    core.handle(TotalDiscarded(core.now, core.id))
     core.submit(1)
+    return core
+
+
+def test_discard_does_not_end_a_sum():
+    """SUM-114: any analyst may publish a discard, whoever owns the sum."""
+    core = following_up()
+    core.handle(TotalDiscarded(core.now, core.id))
     core.submit(2)
-    assert (core.total, core.last.reason) == (total, transient and "cancelled")
+    assert core.total == [3, 6]
+
+
+@pytest.mark.parametrize(
+    ("outcome", "reason"), [((False, ABANDON_SUM, True), "cancelled"), ((True,), "too_few_devices")]
+)
+def test_end_of_a_lingering_task_ends_its_latest_sum_which_stays_masked(outcome, reason):
+    """SUM-114."""
+    core = following_up()
+    core.restart()
+    core.handle(TaskFinished(core.now, f"{SUM}:{device_name(2)}", *outcome))
+    core.submit(2)
+    assert (core.total, core.last.reason) == (None, reason)
 
 
 def test_unknown_sum_is_ignored():

@@ -2,6 +2,8 @@
 
 import pytest
 from roost.coordinator.core.events import RoundStartsRejected
+from roost.coordinator.core.round.fit.lingering import count_remaining_losses
+from roost.coordinator.core.round.fit.state import FitRun
 from roost.protocol.task.runtimes import FOLLOW_UPS
 from roost.protocol.task.state import TaskStatus
 
@@ -69,6 +71,51 @@ def test_task_that_has_ended_gets_no_follow_up(fleet):
     fleet.report("b", TaskStatus.SUCCEEDED, sum_id=host)
     fleet.deliver(*results.popitem())
     assert fleet.requests[-1].continues is None
+
+
+def test_follow_up_is_retried_without_its_timeout_when_a_task_ends(fleet):
+    """FIT-052."""
+    host = following_up(fleet)
+    fleet.report("b", TaskStatus.SUCCEEDED, sum_id=host)
+    assert fleet.topics("/cancel") == [f"tasks/{host}:{name}/cancel" for name in "ac"]
+    fleet.advance_time(2.5)
+    assert fleet.requests[-1].continues is None
+    assert fleet.finish() == EXPECTED
+
+
+def test_rejected_follow_up_ends_lingering(fleet):
+    """FIT-052."""
+    following_up(fleet)
+    sent, digest = len(fleet.requests), fleet.states.get("fit_sum", "e:0001").sha256
+    fleet.handle(RoundStartsRejected(fleet.now, {digest: "no"}))
+    fleet.advance_time(5.5)
+    assert fleet.finish() == EXPECTED
+    assert {request.linger_s for request in fleet.requests[sent:]} == {None}
+
+
+def test_tasks_do_not_linger_while_a_device_is_draining(fleet):
+    """FIT-050."""
+    following_up(fleet)
+    fleet.bring_online("b", runtimes=fleet.runtimes, draining=True)
+    assert fleet.run_sums().requests[-1].linger_s is None
+
+
+def test_completed_follow_ups_do_not_cancel_out_lost_ones(fleet):
+    """FIT-052: the same level may be too slow in every tree."""
+    following_up(fleet, hyperparams={**HYPERPARAMS, "trees": 12})
+    while not fleet.round("e:0001").status.final:
+        if all(request.continues for request in fleet.requests[-2:]):
+            fleet.advance_time(9)
+        fleet.run_sums()
+    assert len(fleet.requests) - fleet.experiment("e").fit.sums == 3
+
+
+@pytest.mark.parametrize(("attempts", "remaining"), [(99, 3), (100, 2)])
+def test_one_loss_is_forgiven_per_hundred_sums(attempts, remaining):
+    """FIT-052."""
+    assert (
+        count_remaining_losses(FitRun((), 0.0, attempts=attempts, lost_follow_ups=3)) == remaining
+    )
 
 
 def test_lost_follow_ups_are_retried_and_then_given_up_without_failing(fleet):

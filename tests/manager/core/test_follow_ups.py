@@ -1,9 +1,15 @@
 """Launches that the lingering tasks of an earlier launch run."""
 
+import json
+
 import pytest
+from roost.chassis.received_message import ReceivedMessage
+from roost.manager.adapters.audit import audit
+from roost.manager.adapters.message_decoding import decode
+from roost.manager.core.events import ImageResolved
 from roost.wire.requester import Requester, RequesterRole
 
-from .test_secure_sums import rooms
+from .test_secure_sums import ABLE, rooms
 from .test_transient_launches import DEVICES, stored
 
 BINDING = """
@@ -17,6 +23,7 @@ defaults = { continues = "", image = "file:x", linger = "5", source = "" }
 proplet = "{each}"
 image = "{image}"
 linger_s = "{linger}"
+mounts = ["attic?"]
 continues = "{continues}"
 [[launch.task.inputs]]
 name = "query"
@@ -53,6 +60,7 @@ def test_follow_up_gets_its_own_sum_but_no_tasks(world):
     launch(world, "a:2", continues="a:1")
     (topic, order), *starts = world.bodies()
     assert (topic, order["devices"], order["transient"]) == ("tasks/sums/a:2/order", DEVICES, True)
+    assert order["continues"] == "a:1"
     for device, (topic, start) in zip(DEVICES, starts, strict=True):
         assert topic == f"proplets/{device}/tasks/a:1:{device}/start"
         assert start["follow_up"] == {"run_id": f"a:2:{device}"}
@@ -112,3 +120,34 @@ def test_discard_lets_a_lingering_task_end(world):
     world.receive("tasks/a:1:room-0/discard")
     [(topic, start)] = world.bodies()
     assert (topic, start["follow_up"]) == ("proplets/room-0/tasks/a:1:room-0/start", {})
+
+
+def test_nothing_runs_if_a_device_is_draining(world):
+    """BIND-041."""
+    world.presence(
+        "room-1", runtimes=ABLE, draining=True, running=[{"task_id": "a:1:room-1", "attempt": 1}]
+    )
+    launch(world, "a:2", continues="a:1")
+    assert (world.take(), stored(world)) == ([], ["a:1"])
+
+
+@pytest.mark.parametrize(("tag", "starts"), [("v1", 3), ("v2", 0)])
+def test_follow_up_must_name_the_tag_that_its_task_has_resolved(tag, starts):
+    """BIND-041."""
+    world, pinned = rooms(BINDING), f"oci://registry/stats@sha256:{'a' * 64}"
+    launch(world, "a:1", image="oci://registry/stats:v1")
+    for lookup in list(world.all("resolving")):
+        world.handle(ImageResolved(world.at, lookup, pinned))
+    launch(world, "a:2", continues="a:1", image=f"oci://registry/stats:{tag}")
+    images = [body["task"]["image"] for topic, body in world.bodies() if topic.endswith("/start")]
+    assert images == [pinned] * starts
+
+
+def test_follow_up_is_audited_with_its_dataset_and_devices(world):
+    """FIT-022."""
+    payload = json.dumps({"id": "a:2", "devices": DEVICES, "continues": "a:1"}).encode()
+    received = ReceivedMessage("warm/start", payload)
+    event = decode(received, world.at)
+    entry, *runs = audit(event, received, world.core.handle(event, world), world)
+    assert (entry.subject, entry.mounts) == ("a:2", "attic")
+    assert [(run.key, run.device) for run in runs] == [(entry.key, name) for name in DEVICES]

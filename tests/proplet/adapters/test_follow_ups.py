@@ -2,14 +2,16 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from hashlib import sha256
 
 import pytest
 from roost.agent.effects import SendOutputs
 from roost.chassis.received_message import ReceivedMessage
+from roost.proplet.adapters import follow_ups
 from roost.proplet.adapters.follow_ups import FollowUpRunner
 from roost.proplet.adapters.message_decoding import decode
-from roost.proplet.core.effects import StopGuest
+from roost.proplet.core.effects import EndLingering, StopGuest
 from roost.protocol.task.proplet_requests import FollowUp, StartTask
 from roost.protocol.task.request import TaskSpec
 from roost.protocol.task.secure_sum.sums import SummingDevice
@@ -27,13 +29,17 @@ IMAGE = f"sha256:{sha256(GUEST).hexdigest()}"
 class LingeringDevice(Device):
     """A device whose task `t:1` has submitted its input to the sum `s`, and lingers."""
 
-    def start(self, pool, linger_s=60):
+    def start(self, pool, linger_s=60, *, may_linger=True):
         """Run the task, and wait until it has submitted its first input."""
         self.rule("sum_of = 3", (IMAGE,))
-        self.runner = FollowUpRunner(self.executor, self.outputs, self.executor.stop)
+        self.events = []
+        executor = replace(self.executor, post=self.events.append)
+        self.runner = FollowUpRunner(executor, self.outputs, self.executor.stop)
         run = self.run_effect(GUEST, mounts=["attic"], outputs=[NUMBERS], linger_s=linger_s)
         [ended] = self.executor.execute(run)
         self.effect = SendOutputs(run.task_id, run.attempt, run.spec, run.until, ended.access)
+        if not may_linger:
+            self.runner.end_lingering(EndLingering(run.task_id, run.attempt))
         self.sending = pool.submit(self.runner.send, self.effect)
         self.wait_for_inputs(1)
         return self
@@ -61,11 +67,13 @@ class LingeringDevice(Device):
         )
         topic = f"proplets/p1/tasks/{self.effect.task_id}/start"
         message = ReceivedMessage(topic, request.encode())
-        assert decode(message, 0.0, self.runner.offer) is None
+        if (event := decode(message, 0.0, self.runner.offer)) is not None:
+            self.events.append(event)
 
     def failure(self):
         """Wait for the task to end, and return the outcome of the run that failed, if any."""
         [sent] = self.sending.result(DEADLINE_S)
+        assert sent.has_lingered or sent.refused is None
         return sent.refused
 
     @property
@@ -121,6 +129,7 @@ def test_follow_up_for_a_used_sum_or_a_plain_output_is_ignored(device, sum_id, c
     device.follow_up(sum_id, **changes)
     device.follow_up()
     assert (device.failure(), len(device.transport.sent)) == (None, 1)
+    assert [event.reason for event in device.events] == ["not_summed" if changes else "repeated"]
 
 
 def test_stopped_task_runs_no_follow_up_and_does_not_linger_again(device):
@@ -136,3 +145,24 @@ def test_stopped_task_runs_no_follow_up_and_does_not_linger_again(device):
 def test_task_succeeds_when_no_follow_up_comes(tmp_path, modules, pool):
     """SUM-112."""
     assert LingeringDevice(tmp_path, modules).start(pool, linger_s=0.01).failure() is None
+
+
+@pytest.mark.parametrize("cause", ["effect", "early effect", "cap"])
+def test_device_ends_lingering_whatever_the_task_requests(
+    tmp_path, modules, pool, monkeypatch, cause
+):
+    """SUM-115."""
+    if cause == "cap":
+        monkeypatch.setattr(follow_ups, "_MAX_STAY_S", 0.0)
+    device = LingeringDevice(tmp_path, modules).start(
+        pool, 3600, may_linger=cause != "early effect"
+    )
+    try:
+        if cause == "effect":
+            device.runner.end_lingering(EndLingering(device.effect.task_id, device.effect.attempt))
+        assert device.failure() is None
+    finally:
+        device.runner.stop()
+    device.follow_up("s2")
+    device.follow_up()
+    assert [(event.run_id, event.reason) for event in device.events] == [("s2:p1", "task_ended")]

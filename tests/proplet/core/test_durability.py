@@ -16,7 +16,7 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.runner import Runner
 from roost.chassis.storage.store import Store
 from roost.proplet.adapters.message_decoding import decode, subscriptions
-from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
+from roost.proplet.core.effects import EndLingering, Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import DataMountsReported
 from roost.proplet.core.handle import PropletCore
 from roost.protocol.task.outcome import AttemptOutcome
@@ -86,7 +86,7 @@ def process(folder: Path, broker: MemoryBroker, device: Device) -> Iterator[None
     session = broker.session()
     kinds = (Execute, StopGuest, SendOutputs, Discard)
     performers: dict[type[Any], Any] = dict.fromkeys(kinds, device.perform)
-    performers |= dict.fromkeys((Sweep, PutOff), lambda _effect: ())
+    performers |= dict.fromkeys((Sweep, PutOff, EndLingering), lambda _effect: ())
     runner = Runner(
         core, store, session, decode, performers, lambda: 1000.0,
         Metrics(), pause=lambda _seconds: None,

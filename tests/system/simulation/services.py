@@ -30,7 +30,7 @@ from roost.model_server import __main__ as model_server
 from roost.model_server.settings import ModelServerSettings
 from roost.proplet.adapters.last_will import offline_presence
 from roost.proplet.adapters.message_decoding import decode, subscriptions
-from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
+from roost.proplet.core.effects import EndLingering, Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import DataMountsReported
 from roost.proplet.core.handle import PropletCore
 from roost.protocol.task import topics
@@ -212,6 +212,7 @@ def proplet_factory(
             performers={
                 Execute: executor.execute,
                 StopGuest: executor.stop,
+                EndLingering: lambda _effect: None,  # No simulated task lingers.
                 PutOff: executor.defer,
                 SendOutputs: outputs.send,
                 Discard: outputs.discard,

@@ -91,7 +91,7 @@ with gc_paused_for_imports():
         release_free_memory,
         use_single_malloc_arena,
     )
-    from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
+    from roost.proplet.core.effects import EndLingering, Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import SecureSumKeysChanged, SharedStreamsChanged
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
     from roost.proplet.file_names import PROGRAMS_FILE_NAME, RULES_FILE_NAME
@@ -351,6 +351,7 @@ def build(
         performers={
             Execute: executor.execute,
             StopGuest: follow_ups.stop_guest,
+            EndLingering: follow_ups.end_lingering,
             PutOff: executor.defer,
             SendOutputs: follow_ups.send,
             Discard: outputs.discard,

@@ -25,6 +25,8 @@ _SERVICES: Final = ("manager", "coordinator", "model-server", "sum-server")
 _ROUND_TOPICS: Final = (ROUND_START.template, ROUND_EVALUATE.template)
 _UNFINISHED: Final = "unfinished"
 _SUCCEEDED: Final = "succeeded"
+_WITHOUT_FAILURE: Final = (_SUCCEEDED, ACCEPTED)
+"""A follow-up run stays `accepted`, because only its task reports an outcome."""
 SUCCESSES: Final = (_SUCCEEDED, "completed")
 OUTCOMES: Final = (
     *SUCCESSES, "failed", "rejected", "cancelled", "expired", "stopped", "replaced", "accepted",
@@ -114,7 +116,7 @@ def _merge_failed_sums(rows: Iterable[AuditRow]) -> list[AuditRow]:
             merged.append(row)
         elif row.subject in launches:
             index = launches[row.subject]
-            if merged[index].outcome == _SUCCEEDED:
+            if merged[index].outcome in _WITHOUT_FAILURE:
                 merged[index] = replace(merged[index], outcome=row.outcome, detail=row.detail)
     return merged
 
@@ -175,7 +177,9 @@ def _to_row(item: RecordedEntry) -> AuditRow:
 def _summarize_tasks(tasks: Sequence[RecordedTask]) -> tuple[str, str]:
     """Return the joint outcome of a launch's tasks, and the reasons of those that failed."""
     outcomes = {task.outcome for task in tasks}
-    reasons = Counter(task.reason or task.outcome for task in tasks if task.outcome != _SUCCEEDED)
+    reasons = Counter(
+        task.reason or task.outcome for task in tasks if task.outcome not in _WITHOUT_FAILURE
+    )
     detail = ", ".join(f"{reason} ({n} of {len(tasks)})" for reason, n in reasons.most_common(5))
     if _UNFINISHED in outcomes:
         return _UNFINISHED, detail

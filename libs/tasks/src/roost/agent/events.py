@@ -129,9 +129,11 @@ class OutputsSent(AttemptEvent):
 
     Attributes:
         refused: The reason the outputs can never be sent, or None if they were sent.
+        has_lingered: Whether `refused` is the outcome of a follow-up run.
     """
 
     refused: AttemptOutcome | None = None
+    has_lingered: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -201,6 +201,8 @@ def _sent(held: HeldTask, event: OutputsSent, me: AgentIdentity) -> TransitionRe
 def _refused(held: HeldTask, event: OutputsSent, me: AgentIdentity) -> TransitionResult:
     assert held.outcome is not None
     assert event.refused is not None
+    if event.has_lingered:  # The stored outcome describes the first run, which succeeded.
+        return _end(held, replace(event.refused, usage=held.outcome.usage), event.at, me)
     outcome = replace(held.outcome, reason=event.refused.reason, message=event.refused.message)
     return _end(held, outcome, event.at, me)
 

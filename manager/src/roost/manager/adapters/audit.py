@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.audit import (
+    ACCEPTED,
     ANONYMOUS,
     BINDING_FILE,
     AuditEntry,
@@ -70,7 +71,12 @@ def audit(
         if kind in (TASK, ENDED):
             tasks += _task_records(before.get(TASK, id_), state)
         elif kind == LAUNCH:
-            entries.append(_launch_entry(request, id_.rpartition(" ")[2], state.sha256, decision))
+            entry = _launch_entry(request, id_.rpartition(" ")[2], state.sha256, decision)
+            if hosts := _continued_tasks(decision, before):
+                entry = replace(entry, mounts=_mounts(host.request for host in hosts))
+                key = _key(entry.subject, state.sha256)
+                tasks += (AuditTask(key, host.id, host.proplet or "", ACCEPTED) for host in hosts)
+            entries.append(entry)
         elif kind == SCHEDULE:
             entries += _run_entries(before.get(SCHEDULE, id_), state)
     if request is not None and not entries and (key := _accepted_key(decision)) is not None:
@@ -86,6 +92,13 @@ def _accepted_key(decision: Decision) -> str | None:
     """Return the key of the launch that a decision accepts, or None if it accepts none."""
     notes = (effect for effect in decision.effects if isinstance(effect, Note))
     return next((dict(n.fields)["key"] for n in notes if n.event == "launch.accepted"), None)
+
+
+def _continued_tasks(decision: Decision, before: StateView) -> list[Task]:
+    """Return the lingering tasks that run the launch which a decision accepts, if any."""
+    notes = (effect for effect in decision.effects if isinstance(effect, Note))
+    fields = next((dict(n.fields) for n in notes if n.event == "launch.accepted"), {})
+    return [before.get(TASK, task_id) for task_id in fields.get("continues", ())]
 
 
 def _is_routine_reading(received: ReceivedMessage, entry: AuditEntry, before: StateView) -> bool:

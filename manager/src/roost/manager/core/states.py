@@ -110,6 +110,7 @@ class LaunchRecord:
         tasks: The number of tasks launched.
         stays_up: Whether it launched a service, whose id can be reused after it ends.
         topic: The message's topic if the rule's templates use it, and otherwise None.
+        image: The image that its lingering tasks requested, before a tag was resolved, or None.
     """
 
     sha256: str
@@ -117,6 +118,7 @@ class LaunchRecord:
     tasks: int
     stays_up: bool = False
     topic: str | None = None
+    image: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

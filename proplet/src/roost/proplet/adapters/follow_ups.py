@@ -8,7 +8,7 @@ and a run that a restart interrupts is not repeated. Its requester then starts a
 import queue
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -19,14 +19,17 @@ from roost.proplet.adapters.executor import Executor
 from roost.proplet.adapters.output_publisher import OutputPublisher
 from roost.proplet.adapters.run_outcome import UnsyncedOutputs
 from roost.proplet.adapters.task_folders import AttemptFolder
-from roost.proplet.core.effects import Execute, StopGuest
+from roost.proplet.core.effects import EndLingering, Execute, StopGuest
+from roost.proplet.core.events import FollowUpIgnored
 from roost.proplet.runtimes.wasm import WasmRuntime
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StartTask
 from roost.protocol.task.request import TaskSpec
 
 _LINGERED: Final = "lingered"
-"""The file that marks an attempt that has lingered. A resend or a restart does not wait again."""
+"""The file that marks an attempt that has lingered or may not, so that it does not wait again."""
+_MAX_STAY_S: Final = 60.0
+"""How long after its first input a task accepts follow-up runs, whatever it requests."""
 _MAX_WAITING: Final = 2
 """The number of requests that may wait during a run. A requester sends one at a time."""
 
@@ -61,15 +64,29 @@ class FollowUpRunner(BackgroundComponent):
     ) -> None:
         """Create a runner. `stop_guest` stops a task's own run."""
         self._executor = replace(executor, post=lambda _event: None, unsynced=_TransientOutputs())
-        self._outputs, self._stop_guest = outputs, stop_guest
+        self._outputs, self._stop_guest, self._post = outputs, stop_guest, executor.post
         self._tasks: dict[tuple[str, int], _LingeringTask] = {}
         self._lock = threading.Lock()
 
-    def offer(self, task_id: str, request: StartTask) -> None:
-        """Pass a follow-up to its task. It is dropped unless that attempt lingers."""
+    def offer(self, task_id: str, request: StartTask) -> FollowUpIgnored | None:
+        """Pass a follow-up to its task, or return the event that reports why it was dropped."""
         task = self._tasks.get((task_id, request.attempt))
         if task is not None and task.requests.qsize() < _MAX_WAITING:
             task.requests.put(request)
+            return None
+        if request.follow_up is None or request.follow_up.run_id is None:
+            return None  # It only asks the task to end.
+        reason = "task_ended" if task is None else "full"
+        return FollowUpIgnored(self._outputs.clock(), task_id, request.follow_up.run_id, reason)
+
+    def end_lingering(self, effect: EndLingering) -> None:
+        """Let an attempt end after its current run, even if it has not begun to linger yet."""
+        key = effect.task_id, effect.attempt
+        with suppress(OSError):  # `send` then cannot create the marker either, and does not wait.
+            (self._outputs.folders.attempt(*key).root / _LINGERED).touch()
+        if (task := self._tasks.get(key)) is not None:
+            task.is_stopped = True
+            task.requests.put(None)
 
     def stop_guest(self, effect: StopGuest) -> Any:
         """Stop an attempt, including its follow-up run."""
@@ -93,7 +110,7 @@ class FollowUpRunner(BackgroundComponent):
         """Publish an attempt's outputs. If the task lingers, return only once it has ended."""
         key = effect.task_id, effect.attempt
         marker = self._outputs.folders.attempt(*key).root / _LINGERED
-        if not effect.spec.lingers or marker.exists():
+        if not effect.spec.lingers:
             return self._outputs.send(effect)
         task = self._tasks[key] = _LingeringTask()  # A follow-up can overtake the broker's PUBACK.
         try:
@@ -101,12 +118,12 @@ class FollowUpRunner(BackgroundComponent):
             if not isinstance(sent, OutputsSent) or sent.refused is not None:
                 return (sent,)
             try:
-                marker.touch()
-            except OSError:  # The disk is full, or the attempt was removed.
+                marker.touch(exist_ok=False)
+            except OSError:  # It may not linger, the disk is full, or the attempt was removed.
                 return (sent,)
             with self._reusing_worker() as executor:
                 failure = self._linger(effect, task, executor)
-            return (OutputsSent(self._outputs.clock(), *key, refused=failure),)
+            return (OutputsSent(self._outputs.clock(), *key, refused=failure, has_lingered=True),)
         finally:
             del self._tasks[key]
             self._discard(task.run_id)
@@ -126,7 +143,8 @@ class FollowUpRunner(BackgroundComponent):
         self, effect: SendOutputs, task: _LingeringTask, executor: Executor
     ) -> AttemptOutcome | None:
         """Perform follow-up runs until none comes, and return the outcome of one that failed."""
-        while (left_s := effect.until - self._outputs.clock()) > 0:
+        until = min(effect.until, self._outputs.clock() + _MAX_STAY_S)
+        while (left_s := until - self._outputs.clock()) > 0:
             try:
                 request = task.requests.get(timeout=min(left_s, effect.spec.linger_s or 0))
             except queue.Empty:
@@ -136,7 +154,9 @@ class FollowUpRunner(BackgroundComponent):
             files = {"inputs": request.task.inputs, "outputs": request.task.outputs}
             spec = effect.spec.model_copy(update=files)
             run = Execute(request.follow_up.run_id, 1, spec, effect.until)
-            if not self._is_new(run, task):
+            if (reason := self._find_reason_to_ignore(run, task)) is not None:
+                now = self._outputs.clock()
+                self._post(FollowUpIgnored(now, effect.task_id, run.task_id, reason))
                 continue
             with self._lock:
                 if task.is_stopped:
@@ -147,14 +167,16 @@ class FollowUpRunner(BackgroundComponent):
                 return failure
         return None
 
-    def _is_new(self, run: Execute, task: _LingeringTask) -> bool:
-        """Return whether a run has a single summed output, and is not a redelivered request."""
-        return (
-            run.spec.lingers
-            and run.task_id != task.run_id
-            and not any(self._outputs.folders.attempts(run.task_id))  # That is another task's id.
-            and not any(self._outputs.sums.has_contributed(output) for output in run.spec.outputs)
+    def _find_reason_to_ignore(self, run: Execute, task: _LingeringTask) -> str | None:
+        """Return a reason code, or None if a run is new and has a single summed output."""
+        if not run.spec.lingers:
+            return "not_summed"
+        is_repeat = (
+            run.task_id == task.run_id
+            or any(self._outputs.folders.attempts(run.task_id))  # That is another task's id.
+            or any(self._outputs.sums.has_contributed(output) for output in run.spec.outputs)
         )
+        return "repeated" if is_repeat else None
 
     def _perform(self, run: Execute, executor: Executor) -> AttemptOutcome | None:
         """Run the program and submit its masked output. Return the outcome if either failed."""

@@ -26,11 +26,11 @@ def own_presence_topic(proplet_id: str) -> str:
 def decode(
     received: ReceivedMessage,
     at: float,
-    offer_follow_up: Callable[[str, StartTask], None] = lambda _task_id, _request: None,
+    offer_follow_up: Callable[[str, StartTask], Any] = lambda _task_id, _request: None,
 ) -> Any:
     """Decode a request, or a message on this proplet's presence topic, into an event.
 
-    A follow-up is no event. It is passed to `offer_follow_up`, with the id of its task.
+    A follow-up is passed to `offer_follow_up` with the id of its task, which returns any event.
 
     Raises:
         RejectedError: If the request is retained, is malformed, or has an invalid id in its topic.

@@ -41,6 +41,16 @@ class StopGuest:
 
 
 @dataclass(frozen=True, slots=True)
+class EndLingering:
+    """An effect that lets an attempt finish its current run, but start no follow-up run."""
+
+    task_id: str
+    attempt: int
+
+    lane = "stop"  # must not queue behind the wait that it ends
+
+
+@dataclass(frozen=True, slots=True)
 class PutOff:
     """An effect that postpones a task whose image and inputs are still being fetched.
 

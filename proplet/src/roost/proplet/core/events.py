@@ -162,3 +162,13 @@ class HealthChecked(AttemptEvent):
     problem: str | None = None
 
     trigger = Trigger.PROGRESSED
+
+
+@dataclass(frozen=True, slots=True)
+class FollowUpIgnored:
+    """A request for a follow-up run was dropped, for the reason with this code."""
+
+    at: float
+    task_id: str
+    run_id: str
+    reason: str

@@ -31,11 +31,12 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer, note
 from roost.proplet.core import report_delay
-from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
+from roost.proplet.core.effects import EndLingering, Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import (
     AllowedProgramsReported,
     DataMountsReported,
     DrainRequested,
+    FollowUpIgnored,
     MarkedOffline,
     PrivacyBudgetsReported,
     SecureSumKeysChanged,
@@ -90,7 +91,15 @@ class PropletCore:
         default_factory=lambda: {TASK: is_finished}
     )
     migrations: tuple[Migration, ...] = MIGRATIONS
-    effects: tuple[type[Any], ...] = (Execute, StopGuest, PutOff, SendOutputs, Discard, Sweep)
+    effects: tuple[type[Any], ...] = (
+        Execute,
+        StopGuest,
+        EndLingering,
+        PutOff,
+        SendOutputs,
+        Discard,
+        Sweep,
+    )
 
     @property
     def identity(self) -> AgentIdentity:
@@ -144,6 +153,8 @@ class PropletCore:
                     self._publish_keys(changes)
             case UnreadOutputsChanged(tasks=tasks):
                 changes.link = replace(changes.link, serving=tasks)
+            case FollowUpIgnored(task_id=task_id, run_id=run_id, reason=reason):
+                changes.emit(note("follow_up.ignored", "info", reason, task=task_id, run=run_id))
             case StartRequested():
                 self._start(event, changes)
             case GuestStarted():
@@ -245,7 +256,8 @@ class PropletCore:
     def _fill_slots(self, at: float, changes: Changes) -> None:
         """Start queued tasks in arrival order, up to the limit on concurrently running tasks.
 
-        Services (long-running tasks) do not count toward the limit.
+        Services (long-running tasks) do not count toward the limit. Lingering tasks give up their
+        slots if a task has to wait, or if the proplet is draining (SUM-115).
         """
         tasks = changes.open_tasks().values()
         phases = [held.phase for held in tasks if not is_service(held)]
@@ -262,6 +274,9 @@ class PropletCore:
         # A deferred task may hang again, so tasks with fewer tries go first.
         others = [held for held in queued if not is_service(held)]
         others.sort(key=lambda held: held.tries)
+        if changes.draining or len(others) > max(0, free_slots):
+            lingering = filter(_is_lingering, tasks)
+            changes.emit(*(EndLingering(held.task_id, held.attempt) for held in lingering))
         for held in (*services, *others[: max(0, free_slots)]):
             # Release the slot sooner when many tasks are slow, since they may all be hanging.
             slot_timeout_s = PREPARE_SLOT_TIMEOUT_S / (1 + preparing + held.tries)
@@ -339,10 +354,13 @@ def _is_new(event: StartRequested, changes: Changes) -> bool:
     return held is None or event.attempt > held.attempt
 
 
+def _is_lingering(held: HeldTask) -> bool:
+    return held.phase is Phase.SENDING and held.spec is not None and held.spec.lingers
+
+
 def _ends_lingering(before: HeldTask, after: HeldTask | None) -> bool:
     """Return whether an attempt that may be performing follow-up runs was stopped (SUM-112)."""
-    is_lingering = before.phase is Phase.SENDING and before.spec is not None and before.spec.lingers
-    return is_lingering and (
+    return _is_lingering(before) and (
         after is None or after.attempt != before.attempt or after.phase is Phase.STOPPED
     )
 

@@ -190,6 +190,8 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
     if get_sum_plan(state).requires_all_devices:
         state = replace(state, skips_agreement=all(own.skips_agreement for own in known.values()))
     store_sum(changes, state)
+    if request.continues and (first := load_sum(changes.get, request.continues)) is not None:
+        store_sum(changes, replace(first, latest_follow_up=state.id))
     changes.emit(
         plan_message(state, request.within_s + PLAN_RETENTION_S),
         state_message(state),
@@ -251,6 +253,17 @@ def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
             _end(changes, parent, event.at, ("cancelled", event.why or "its task was cancelled"))
         return
     sum_id, _, device = event.task_id.rpartition(DERIVED_SEPARATOR)
+    _apply_task_outcome(changes, sum_id, device, event)
+    if (first := changes.get(SUM, sum_id)) is not None and first.latest_follow_up is not None:
+        # Even a task that succeeded cannot resend the input of a follow-up run.
+        ended = replace(event, succeeded=False, why=event.why or "its task has ended")
+        _apply_task_outcome(changes, first.latest_follow_up, device, ended)
+
+
+def _apply_task_outcome(
+    changes: PendingChanges, sum_id: str, device: str, event: TaskFinished
+) -> None:
+    """Update a sum that lacks the masked input of a device whose task has finished."""
     pending = _collecting(changes, sum_id, device)
     if pending is None:
         return
@@ -566,7 +579,7 @@ def _forget_parts(changes: PendingChanges, ended: Sum) -> None:
     for index in ended.here:
         changes.put(PART, masked_input_id(ended.id, index), None)
     bare = Sum(ended.id, "", ended.topic, ended.keep_s, ended.until, phase=Phase.ENDED)
-    bare = replace(bare, is_transient=ended.is_transient)
+    bare = replace(bare, is_transient=ended.is_transient, latest_follow_up=ended.latest_follow_up)
     store_sum(changes, replace(bare, kept=ended.kept, on_demand=ended.on_demand))
 
 
@@ -595,15 +608,6 @@ def _total_discarded(changes: PendingChanges, event: TotalDiscarded) -> None:
     if state is not None and state.kept:
         store_sum(changes, replace(state, kept=False))
         changes.emit(ClearTimer(_total_timer(state)), DropTotal(state.id))
-
-
-def _discard_requested(changes: PendingChanges, event: TotalDiscarded) -> None:
-    """Delete a total. A transient sum that still collects inputs is abandoned, and stays masked."""
-    state = load_sum(changes.get, event.sum_id)
-    if state is not None and state.is_transient and state.phase is Phase.COLLECTING:
-        _cancel_fetches(changes, state)
-        _end(changes, state, event.at, ("cancelled", "its total is no longer needed"))
-    _total_discarded(changes, event)
 
 
 def _started(changes: PendingChanges, event: Started) -> None:
@@ -676,5 +680,5 @@ _HANDLERS: Final[_Handlers] = {
     SharesReceived: _opened,
     TotalComputed: _added,
     TotalResendRequested: _total_missed,
-    TotalDiscarded: _discard_requested,
+    TotalDiscarded: _total_discarded,
 }

@@ -56,6 +56,7 @@ class Sum:
         awaits_committee: Whether committee members may respond until the deadline for parts.
         is_transient: Whether it is deleted when its request is cleared.
         skips_agreement: Whether its committee is asked for shares without signing the device list.
+        latest_follow_up: The id of the latest further sum that its tasks run, or None.
     """
 
     id: str
@@ -86,6 +87,7 @@ class Sum:
     awaits_committee: bool = False
     is_transient: bool = False
     skips_agreement: bool = False
+    latest_follow_up: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -176,6 +176,7 @@ def build_sum_order(
         within_s=max(0.0, left_s),
         on_demand=output.on_demand,
         transient=transient,
+        continues=request.continues or None,
         thresholds=output.sum.thresholds,
         await_committee=output.sum.await_committee or None,
         type=output.sum.type,

@@ -8,6 +8,7 @@ from roost.chassis.effects import note
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.dispatch import secure_sums
 from roost.manager.core.handlers import transient_launches
+from roost.manager.core.states import LAUNCH, LaunchRecord
 from roost.manager.core.task.effects import start_request
 from roost.manager.core.task.model import Task
 from roost.protocol.task.proplet_requests import FollowUp
@@ -31,7 +32,7 @@ def launch(
     """Request a launch's secure sum, and pass each request to the task that it continues.
 
     Returns:
-        False if one of those tasks no longer lingers. Nothing is then run.
+        False if one of those tasks has ended, or its device is draining. Nothing then runs.
 
     Raises:
         RejectedError: If the launch may not continue those tasks (launch_task).
@@ -45,8 +46,16 @@ def launch(
     if len(hosts) < len(requests):
         changes.emit(note("launch.skipped", "info", "task_ended", topic=cause.topic, key=cause.key))
         return False
+    if any((proplet := changes.proplet(name)) and proplet.draining for name in devices):
+        changes.emit(note("launch.skipped", "info", "draining", topic=cause.topic, key=cause.key))
+        return False
+    continued: LaunchRecord | None = changes.get(
+        LAUNCH, f"{record.rpartition(' ')[0]} {first.continues}"
+    )
     for host, request in zip(hosts, requests, strict=True):
-        if not _may_continue(host, request, cause):
+        is_same_tag = continued is not None and continued.image == request.image
+        resolved = {"image": host.request.image} if is_same_tag else {}
+        if not _may_continue(host, request.model_copy(update=resolved), cause):
             raise RejectedError(
                 LAUNCH_TASK,
                 f"'{cause.key}' cannot continue task '{host.id}': a follow-up needs the same user "
@@ -62,7 +71,8 @@ def launch(
         files = {"inputs": request.inputs, "outputs": outputs}
         run = replace(host, request=host.request.model_copy(update=files))
         changes.emit(start_request(run, at, FollowUp(run_id=request.task_id)))
-    changes.emit(note("launch.accepted", "debug", topic=cause.topic, key=cause.key, tasks=0))
+    fields = {"topic": cause.topic, "key": cause.key, "continues": [host.id for host in hosts]}
+    changes.emit(note("launch.accepted", "debug", None, tasks=0, **fields))
     transient_launches.add_launch(changes, record, requests)
     return True
 

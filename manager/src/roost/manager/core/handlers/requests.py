@@ -412,7 +412,8 @@ def launch(
     elif not follow_ups.launch(changes, record, requests, cause, order.at):
         return
     stays_up = requests[0].is_service and requests[0].task_id == key
-    launched = LaunchRecord(digest, order.at, len(requests), stays_up, used_topic)
+    image = requests[0].image if requests[0].lingers else None
+    launched = LaunchRecord(digest, order.at, len(requests), stays_up, used_topic, image)
     changes.put(LAUNCH_KIND, record, launched)
 
 

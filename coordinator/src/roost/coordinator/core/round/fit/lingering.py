@@ -19,7 +19,8 @@ _MAX_STAY_S: Final = 4.0
 """The age at which tasks get no more sums. They hold a slot, for which other tasks may wait."""
 _MIN_TIMEOUT_S: Final = 60.0
 """The shortest deadline of tasks that linger, since all their sums share it."""
-_MAX_LOST_FOLLOW_UPS: Final = 3
+MAX_LOST_FOLLOW_UPS: Final = 3
+_SUMS_PER_FORGIVEN_LOSS: Final = 100
 
 
 def choose_tasks(
@@ -41,10 +42,21 @@ def _may_linger(context: RoundContext, run: FitRun) -> bool:
     return (
         policy.is_summed
         and min(policy.timeout_s, policy.deadline_s or policy.timeout_s) >= _MIN_TIMEOUT_S
-        and run.lost_follow_ups < _MAX_LOST_FOLLOW_UPS
+        and run.lost_follow_ups < MAX_LOST_FOLLOW_UPS
         and not changes.get(kinds.UNBOUND, CONTINUES)
-        and all(info and FOLLOW_UPS in info.capabilities.runtimes for info in devices)
+        and all(
+            info and FOLLOW_UPS in info.capabilities.runtimes and not info.capabilities.draining
+            for info in devices
+        )
     )
+
+
+def count_remaining_losses(run: FitRun) -> int:
+    """Return the lost follow-ups that still count once `run`'s current sum has completed.
+
+    One success forgives none, because the same level may be too slow in every tree.
+    """
+    return max(0, run.lost_follow_ups - (run.attempts % _SUMS_PER_FORGIVEN_LOSS == 0))
 
 
 def release_tasks(context: RoundContext, run: FitRun) -> None:

@@ -70,7 +70,7 @@ class FitRun:
         upload_bytes: The size of one device's answers in all completed sums.
         has_summed: Whether all devices have submitted to some sum, which may then be unmasked.
         lingering: The tasks that stay for further sums, or None if the current sum's tasks end.
-        lost_follow_ups: The number of consecutive follow-ups that gave no total in time.
+        lost_follow_ups: The number of recent follow-ups that gave no total in time.
         failure: Why the fit has failed, or None.
     """
 

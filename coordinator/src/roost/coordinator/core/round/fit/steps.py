@@ -10,7 +10,7 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropSpools
 from roost.coordinator.core.events import PropletPresenceCleared
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.fit import attempts, supervision
+from roost.coordinator.core.round.fit import attempts, lingering, supervision
 from roost.coordinator.core.round.fit.effects import (
     AnswerArrived,
     AnswerOffered,
@@ -138,7 +138,7 @@ def _advanced(context: RoundContext, event: FitAdvanced) -> None:
         attempts=before.attempts,
         attempted_at=before.attempted_at,
         lingering=before.lingering,
-        lost_follow_ups=0 if before.is_follow_up else before.lost_follow_ups,
+        lost_follow_ups=lingering.count_remaining_losses(before),
         cache_misses=before.cache_misses if before.is_full else 0,
         restarts=before.restarts,
         upload_bytes=before.upload_bytes + _answer_bytes(before),
@@ -213,6 +213,8 @@ def _task_changed(context: RoundContext, event: SumTaskChanged) -> None:
     elif task.status.final and task.status is not TaskStatus.SUCCEEDED:
         is_exit = task.reason == FailureReason.EXIT_CODE
         attempts.retry(context, f"{name}: {task.failure_text}", may_be_cache_miss=is_exit)
+    elif task.status.final and run.is_follow_up:
+        attempts.retry(context, f"{name}: its task ended before the sum did", is_lost=True)
 
 
 def _device_removed(context: RoundContext, event: PropletPresenceCleared) -> None:

@@ -8,7 +8,7 @@ from roost.coordinator.core.planning.device_readiness import has_all_device_stat
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit import attempts
 from roost.coordinator.core.round.fit.effects import AdvanceFit
-from roost.coordinator.core.round.fit.lingering import LINGER_S
+from roost.coordinator.core.round.fit.lingering import LINGER_S, MAX_LOST_FOLLOW_UPS
 from roost.coordinator.core.round.task_tracking import FIRST_CHECK_S, MAX_CHECK_INTERVAL_S
 from roost.coordinator.core.round.waiting import REPORT_AFTER_S
 from roost.protocol.round.topics import FIT_START
@@ -69,7 +69,10 @@ def _check_attempt(context: RoundContext) -> None:
     run, reports = attempts.get_run(context), attempts.get_reports(context)
     rejection = context.changes.get(kinds.REJECTED_START, reports.sha256)
     ends_at = run.attempted_at + attempts.attempt_timeout_s(context) + _MARGIN_S
-    if run.is_follow_up:
+    if run.is_follow_up and rejection is not None:
+        attempts.retry(context, f"the manager rejected it: {rejection.reason}", is_lost=True)
+        attempts.update_run(context, lost_follow_ups=MAX_LOST_FOLLOW_UPS)
+    elif run.is_follow_up:
         _request_answers(context)
         if context.at >= run.attempted_at + LINGER_S:
             attempts.retry(context, f"no total came within {LINGER_S:g} s", is_lost=True)

@@ -118,6 +118,9 @@ class OrderSum(Message):
     transient: bool | None = Field(
         default=None, description="true if clearing this request deletes the sum, once it has ended"
     )
+    continues: DerivedId | None = Field(
+        default=None, description="id of the earlier sum whose lingering tasks run this one"
+    )
 
 
 class Card(MessagePart):
