@@ -1,6 +1,5 @@
 """The covers and gains of boosted trees, counted in a local background table (MODEL-135)."""
 
-from dataclasses import replace
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -39,7 +38,7 @@ def read_background(
         TableError: If the file is not a table, or lacks one of the model's inputs.
         UsageError: If the model cannot predict any of its rows.
     """
-    features = replace(schema, inputs=tuple(c for c in schema.inputs if not c.is_exposure))
+    features = schema.without_exposure()
     with open_prediction_input(
         background.file, features, model.metadata, background.options, background.mapping, {}
     ) as table:

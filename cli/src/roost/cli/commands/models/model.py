@@ -496,7 +496,7 @@ def export(
                 return
             with convert_table_errors(background):
                 table, notes = Background(background, build_parse_options(options)), list[str]()
-                schema, name = require_schema(loaded), model_name(version.topic)
+                schema, name = require_schema(loaded).without_exposure(), model_name(version.topic)
                 if dataset := site.find(background, schema, table.options, name, notes):
                     mapping = load_site_mapping(connection, dataset, call.timeout_s)
                     table = replace(table, mapping=mapping)

@@ -130,6 +130,10 @@ class Schema:
         name = self.output.link and self.output.link.exposure
         return next((column for column in self.inputs if column.name == name), None)
 
+    def without_exposure(self) -> "Schema":
+        """Return the schema for reading a table that needs no exposure column."""
+        return replace(self, inputs=tuple(c for c in self.inputs if not c.is_exposure))
+
     def for_trees(self) -> "Schema":
         """Return the schema with the raw encoding that boosted trees take."""
         return replace(self, inputs=tuple(replace(c, is_raw=True) for c in self.inputs))
