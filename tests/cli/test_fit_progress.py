@@ -50,7 +50,7 @@ def test_a_finished_fit_has_a_stopping_reason(grown, kept, reason):
     [
         ({"held_out_loss": 0.3}, "held-out Poisson deviance 0.3, 25.00% below that of a constant"),
         ({"training_loss": 0.4, "variance_power": 1.5}, "Tweedie deviance 0.4, no better than a"),
-        ({"training_loss": 0.4, "skipped_rows": 2}, "left out 2 rows whose exposure is blank"),
+        ({"training_loss": 0.4, "skipped_rows": 2}, "Poisson deviance 0.4, no better than a"),
     ],
 )
 def test_a_fit_of_rates_is_compared_with_a_constant_rate(fields, text):

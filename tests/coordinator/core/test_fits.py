@@ -474,6 +474,15 @@ def test_skipped_rows_get_a_notice(fleet):
     assert "`roost model extend global_model --class CLASS`" in notice
 
 
+def test_rows_skipped_for_their_exposure_get_their_own_notice(fleet, monkeypatch):
+    """FIT-032."""
+    build, rates = fits._build_status, {"variance_power": 1.0, "skipped_rows": 1}
+    monkeypatch.setattr(fits, "_build_status", lambda fit: build(fit).model_copy(update=rates))
+    fleet.start_fit().finish()
+    expected = "the fit skipped 1 row whose exposure is blank, zero or negative"
+    assert notices(fleet, "skipped_rows") == [expected]
+
+
 def test_sums_are_requested_in_the_name_of_the_experiments_user(fleet):
     """FIT-006."""
     fleet.requester = Requester(RequesterRole.ANALYST, "ann")

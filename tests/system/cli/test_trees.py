@@ -72,7 +72,7 @@ def test_a_poisson_fit_predicts_claims_in_proportion_to_the_exposure(clinics):
     output = clinics(f"{GUIDE['poisson']} --set trees=3 --set depth=1 --set lr=0.8")
     assert "policies predicts claims from age\n" in output
     assert "below that of a constant rate" in output
-    assert "whose exposure is blank, zero or negative" in output
+    assert output.count("whose exposure is blank, zero or negative") == 1
     deviances = re.search(r"Poisson deviance (\S+), \d.*loss ([\d.]+)", output, re.DOTALL).groups()
     assert float(deviances[0]) == pytest.approx(float(deviances[1]), rel=2e-3)
     pd.DataFrame({"age": [20, 20, 60], "years": [1, 0.5, 1]}).to_csv("new.csv", index=False)

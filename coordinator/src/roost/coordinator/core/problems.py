@@ -136,11 +136,9 @@ def _failing_devices(state: TypedChanges, experiment: Experiment) -> Fault | Non
 
 def _skipped_rows(experiment: Experiment) -> Fault | None:
     """Return the fault of a private fit of trees, which skips an unknown class without failing."""
-    advice, rows = (
-        experiment.diagnostics.class_advice,
-        experiment.fit and experiment.fit.skipped_rows,
-    )
-    if advice is None or (rows or 0) < _MIN_SKIPPED_ROWS or experiment.status.final:
+    advice, fit = experiment.diagnostics.class_advice, experiment.fit
+    rows = fit.skipped_rows if fit and fit.variance_power is None else 0  # A rate has no classes.
+    if advice is None or rows < _MIN_SKIPPED_ROWS or experiment.status.final:
         return None
     return Fault(
         ExperimentProblemCode.CLASS_UNKNOWN,

@@ -76,7 +76,13 @@ class NoticePrinter:
 
         The announcement of a retry is outdated once the round has ended.
         """
-        separate = (NoticeCode.PREPARATION, NoticeCode.OMITTED, NoticeCode.METRICS, *_PER_DEVICE)
+        separate = (
+            NoticeCode.PREPARATION,
+            NoticeCode.OMITTED,
+            NoticeCode.METRICS,
+            NoticeCode.SKIPPED_ROWS,
+            *_PER_DEVICE,
+        )
         self.skip(
             notice
             for notice in complete.notices

@@ -42,6 +42,7 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.quantities import format_count
 
 MAX_RESTARTS: Final = 3
 _REFUSED_TOPIC: Final = "may not publish to fl/fits/"
@@ -167,10 +168,14 @@ def _finish(context: RoundContext, status: FitStatus) -> None:
     accepted = AcceptedUpdate("", 0, {}, size=attempts.get_run(context).upload_bytes)
     for name in context.invited:
         context.update_participant(name, accepted=accepted)
-    if status.skipped_rows:
+    skipped = f"the fit skipped {format_count(status.skipped_rows, 'row')}"
+    if status.skipped_rows and status.variance_power is not None:
+        text = f"{skipped} whose exposure is blank, zero or negative"
+        _notify(context, NoticeCode.SKIPPED_ROWS, text, WARNING)
+    elif status.skipped_rows:
         model = model_name(unquantized_topic(context.round.model_uri))
         text = (
-            f"the fit skipped {status.skipped_rows} rows whose class the model lacks; to include "
+            f"{skipped} whose class the model lacks; to include "
             f"them in the next fit, add the class with `roost model extend {model} --class CLASS`"
         )
         _notify(context, NoticeCode.SKIPPED_ROWS, text, WARNING)

@@ -35,18 +35,14 @@ def name_fit_error(fit: FitStatus) -> str:
 
 
 def describe_rate_result(fit: FitStatus) -> list[str]:
-    """Compare a Poisson or Tweedie fit with a constant rate, and count its skipped rows."""
+    """Compare a Poisson or Tweedie fit with a constant rate; empty for any other fit."""
     if fit.constant_loss is None:
         return []
     constant, loss = _format_error(fit.constant_loss), _latest_loss(fit)
     verdict = f"no better than a constant rate ({constant})"
     if loss < fit.constant_loss:
         verdict = f"{1 - loss / fit.constant_loss:.2%} below that of a constant rate ({constant})"
-    skipped = (
-        f"warning: left out {format_count(fit.skipped_rows, 'row')} whose exposure is blank, zero "
-        "or negative"
-    )
-    return [f"{describe_fit_error(fit)}, {verdict}", *[skipped] * bool(fit.skipped_rows)]
+    return [f"{describe_fit_error(fit)}, {verdict}"]
 
 
 def _latest_loss(fit: FitStatus) -> float:
