@@ -79,6 +79,15 @@ def test_both_exports_of_trees_give_the_same_amounts(tmp_path, monkeypatch):
         example = run_guide(tmp_path, monkeypatch, model, rows=ROWS)
         assert "years" not in example.booster.feature_names
         np.testing.assert_allclose(example.predictions, YEARS * RATES, rtol=1e-5, atol=1e-20)
+    doubled = example.booster.inplace_predict(example.rows, base_margin=np.log(np.full(300, 2.0)))
+    np.testing.assert_allclose(doubled, 2 * RATES, rtol=1e-5)
+
+
+def test_the_guide_reads_an_exposure_as_roost_does(tmp_path, monkeypatch):
+    """The heading's case is ignored, and a negative or blank exposure gives no prediction."""
+    rows = [{**random_rows()[0], "Years": years} for years in (2, 0, -1, None)]
+    example = run_guide(tmp_path, monkeypatch, TREES, rows=rows)
+    np.testing.assert_allclose(example.predictions, [2 * RATES[0], 0, np.nan, np.nan], rtol=1e-5)
 
 
 @pytest.mark.parametrize("model", [TREES, linear_model()], ids=["trees", "linear"])
