@@ -3,6 +3,7 @@
 import numpy as np
 import pytest
 from roost.boosting.checkpoint import decode_fit, encode_fit
+from roost.boosting.constraints import inherit_constraints
 from roost.boosting.errors import BoostingError
 from roost.boosting.fit import advance, start_fit
 from roost.boosting.settings import BoostingSettings
@@ -61,3 +62,9 @@ def test_an_invalid_constraint_is_refused(classes, constraints, message):
     schema = schema_json([None, None, 3], classes)
     with pytest.raises(BoostingError, match=message):
         run_fit([], schema, monotone_constraints=constraints)
+
+
+def test_malformed_stored_constraints_name_the_way_to_remove_them():
+    """BOOST-012."""
+    with pytest.raises(BoostingError, match="monotone_constraints=none"):
+        inherit_constraints({}, {"monotone_constraints": "[1]"}, {})

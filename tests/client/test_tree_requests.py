@@ -18,6 +18,7 @@ from roost.client.requests.privacy_notices import preview_disclosures
 from roost.client.tabular import model_builder, model_extension
 from roost.client.tabular.model_builder import model_from_schema
 from roost.client.training_requests import complete_fields
+from roost.client.trees.objective import describe_objective
 from roost.dashboard.core.data_egress import experiment_egress
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelIndex, ModelLine
@@ -209,7 +210,7 @@ POISSON = {"objective": "poisson", "exposure": "years"}
     ("link", "hyperparams", "code", "evidence"),
     [
         (None, POISSON, 0, "years is the exposure and not an input"),
-        (None, {"objective": "tweedie"}, 0, "unless you add --set exposure=COLUMN"),
+        (None, {"objective": "tweedie"}, 0, "every row has the same exposure"),
         (None, {**POISSON, "exposure": "Years"}, 2, "the model has age, years"),
         (None, {"monotone_constraints": "age:-1"}, 0, "claims never rises when only age rises"),
         (None, {"monotone_constraints": {"agee": 1}}, 2, "is not a numeric input"),
@@ -226,6 +227,65 @@ def test_an_objective_is_checked_against_the_model(
     flags = "".join(f" --set '{name}={json.dumps(value)}'" for name, value in hyperparams.items())
     options = {"data": "t", "hyperparams": hyperparams}
     assert_same(start(f"--dataset t{flags}", options), code, evidence)
+
+
+@pytest.fixture
+def add_version(monkeypatch):
+    """Give the model `t` a version 1, with a publish id and metadata."""
+
+    def add(publish_id, schema, **metadata):
+        first, build_index = first_version("t", "trees"), model_index
+        own = {"version": 1, "topic": "fl/models/t_v1", "parent": 0, "digest": "1" * 64}
+        versions = first, first.model_copy(update={**own, "publish_id": publish_id})
+        index = ModelIndex(models={"t": ModelLine(latest=1, versions=versions)})
+        message = messages.retained_message(MODEL_INDEX, index)
+        monkeypatch.setitem(
+            globals(),
+            "model_index",
+            lambda **names: message if "t" in names else build_index(**names),
+        )
+        headers = [ModelHeader({}, {"schema": schema.to_json(), **more}) for more in ({}, metadata)]
+        monkeypatch.setattr(
+            "roost.client.requests.draft.fetch_header", lambda _, v, *__: headers[v.version]
+        )
+        monkeypatch.setattr("roost.client.trees.request.model_schema", lambda *_: schema)
+
+    return add
+
+
+def test_a_constraint_is_described_with_the_class_of_the_base_version(start, add_version):
+    """BOOST-011."""
+    add_version("configure-1", SCHEMA, positive_class="no")
+    options = {"data": "t", "fresh": True, "hyperparams": {"monotone_constraints": "age:1"}}
+    outcomes = start("--dataset t --fresh --set monotone_constraints=age:1", options)
+    assert_same(outcomes, 0, "died = yes never falls")
+
+
+def test_inherited_constraints_are_described(start, add_version):
+    """BOOST-012. The stored text is the format of 0.6.0."""
+    stored = '{"directions": {"age": 1}, "positive_class": "no"}'
+    add_version("e:0001", SCHEMA, monotone_constraints=stored)
+    assert_same(start("--dataset t", {"data": "t"}), 0, "died = yes never rises")
+
+
+@pytest.mark.parametrize(
+    ("publish_id", "code", "evidence"),
+    [("extend-1", 0, "years is the exposure"), ("e:0001", 2, "train with a new --model")],
+)
+def test_only_a_fit_fixes_the_objective(start, add_version, publish_id, code, evidence):
+    """BOOST-009."""
+    add_version(publish_id, CLAIMS)
+    flags = "--dataset t --set objective=poisson --set exposure=years"
+    assert_same(start(flags, {"data": "t", "hyperparams": POISSON}), code, evidence)
+
+
+def test_the_advice_to_use_an_exposure_works_after_a_fit_without_one(start, add_version):
+    schema = replace(CLAIMS, output=replace(CLAIMS.output, link=LogLink(None, 1)))
+    [note] = describe_objective(BoostingSettings(objective="poisson"), schema, {})
+    flags = note[note.index("--") :].replace("COLUMN", "years").replace("NEW_NAME", "rates")
+    add_version("e:0001", CLAIMS)
+    options = {"data": "t", "model": "rates", "arch": "trees", "hyperparams": POISSON}
+    assert_same(start(f"--dataset t {flags}", options), 0, "'exposure': 'years'")
 
 
 def test_a_device_with_only_an_earlier_guest_is_named_before_a_fit_of_rates(start, built):
@@ -301,6 +361,11 @@ def test_a_repeated_id_matches_only_the_same_architecture():
     check_repeated_request({"experiment_id": "x", "architecture": "mlp"}, finished(rounds=1))
     inherited = finished(architecture="trees", hyperparams={"trees": 2, **POISSON})
     check_repeated_request({"experiment_id": "x", "hyperparams": {"trees": 2}}, inherited)
+    repeated = {"experiment_id": "x", "hyperparams": {"trees": 2, "objective": "poisson"}}
+    check_repeated_request(repeated, inherited)
+    repeated["hyperparams"]["exposure"] = "days"
+    with pytest.raises(RoostError, match="hyperparams was"):
+        check_repeated_request(repeated, inherited)
     with pytest.raises(RoostError, match="architecture was trees"):
         check_repeated_request({"experiment_id": "x", "architecture": "mlp"}, trees)
 

@@ -10,11 +10,12 @@ from typing import Any, Final
 
 import numpy as np
 from roost.boosting.checkpoint import decode_fit, encode_fit
+from roost.boosting.constraints import inherit_constraints, store_constraints
 from roost.boosting.errors import BoostingError, TableChangedError
 from roost.boosting.fit import Fit, advance, start_fit
 from roost.boosting.layout import read_layout
 from roost.boosting.model import is_tree_model
-from roost.boosting.objective import inherit_objective
+from roost.boosting.objective import settle_objective
 from roost.boosting.settings import BoostingSettings
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError, ChassisError
@@ -45,7 +46,7 @@ from roost.coordinator.core.round.fit.effects import (
 from roost.coordinator.core.round.fit.state import TOTAL, Checkpoint, round_id_of_sum
 from roost.coordinator.ports import RetainedContentFetcher
 from roost.protocol.round.fit_progress import FitStatus
-from roost.protocol.round.formats.model import parse_model
+from roost.protocol.round.formats.model import Model, parse_model
 from roost.protocol.round.formats.model_label import without_label
 from roost.protocol.round.refusals import FIT_FAILED
 from roost.protocol.round.topics import COORDINATOR, FIT_START
@@ -95,27 +96,37 @@ class FitHandlers:
         }
 
     def start(self, effect: StartFit) -> Iterable[Any]:
-        """Create the first checkpoint from the base model's schema."""
+        """Create the first checkpoint from the base model's schema and the last fit's settings."""
+        topic = effect.model_uri
         try:
-            with self._temporary_file() as path:
-                self._fetcher.fetch_payload(effect.model_uri, _TIMEOUT_S, path, link=True)
-                base = parse_model(path.read_bytes())
+            base = last_fit = self._fetch_model(topic)
+            if effect.last_fit_uri and effect.last_fit_uri != topic:
+                last_fit = self._fetch_model(topic := effect.last_fit_uri)
         except (ChassisError, RejectedError) as error:
-            detail = f"cannot fetch {effect.model_uri}: {error}"
+            detail = f"cannot fetch {topic}: {error}"
             return [SumFailed(self._clock(), effect.step_id, detail)]
         if not is_tree_model(base.tensors) or _SCHEMA not in base.metadata:
             detail = f"{effect.model_uri} is not a tree model; train a model with a new name"
             return [FitStepFailed(self._clock(), effect.step_id, detail)]
         try:
             read_layout(schema := base.metadata[_SCHEMA])
-            hyperparams = inherit_objective(effect.hyperparams, schema)
+            read_layout(last_schema := last_fit.metadata.get(_SCHEMA, schema))
+            is_trained = effect.last_fit_uri is not None
+            hyperparams = settle_objective(effect.hyperparams, last_schema, is_trained=is_trained)
+            hyperparams = inherit_constraints(hyperparams, last_fit.metadata, base.metadata)
             settings = BoostingSettings.from_hyperparams(hyperparams)
             fit = start_fit(effect.step_id, schema, settings, base.metadata.get("positive_class"))
         except BoostingError as error:
             return [FitStepFailed(self._clock(), effect.step_id, str(error))]
-        metadata = json.dumps({**without_label(base.metadata), _SCHEMA: fit.schema_json}).encode()
+        fitted = {**without_label(base.metadata), _SCHEMA: fit.schema_json}
+        metadata = json.dumps(store_constraints(fitted, settings)).encode()
         stored = self._spool.store_file(effect.round_id, "metadata", metadata)
         return [self._store(effect, effect.step_id, fit, stored)]
+
+    def _fetch_model(self, topic: str) -> Model:
+        with self._temporary_file() as path:
+            self._fetcher.fetch_payload(topic, _TIMEOUT_S, path, link=True)
+            return parse_model(path.read_bytes())
 
     def launch_sum(self, effect: LaunchSum) -> Iterable[Any]:
         """Send a sum's request. The core repeats the effect if no task appears."""

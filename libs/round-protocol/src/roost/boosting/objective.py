@@ -26,6 +26,24 @@ def inherit_objective(hyperparams: Mapping[str, Any], schema_json: str) -> dict[
     return {**own, **hyperparams}
 
 
+def settle_objective(
+    hyperparams: Mapping[str, Any], schema_json: str, *, is_trained: bool
+) -> dict[str, Any]:
+    """Return a fit's hyperparameters with the objective that its model requires.
+
+    Args:
+        hyperparams: The request's hyperparameters.
+        schema_json: The schema of the model's last fit, or else of its first version.
+        is_trained: Whether the model has been fitted.
+
+    Raises:
+        BoostingError: If a hyperparameter is invalid, or changes a fitted model's objective.
+    """
+    settled = inherit_objective(hyperparams, schema_json)
+    apply_objective(schema_json, BoostingSettings.from_hyperparams(settled), is_trained=is_trained)
+    return settled
+
+
 def apply_objective(schema_json: str, settings: BoostingSettings, *, is_trained: bool) -> str:
     """Return the schema of the model that a fit produces.
 

@@ -29,7 +29,8 @@ class BoostingSettings(BaseModel):
         depth: The maximum depth of a tree. Each level takes one sum. None follows the label.
         lr: The learning rate (shrinkage).
         bins: The maximum number of bins per numeric column; None depends on the table's width.
-        min_rows: The smallest leaf. For classes, rows are estimated from the sum of Hessians.
+        min_rows: The smallest leaf. Except with squared error, rows are estimated from the sum of
+            Hessians, so a leaf can hold a single row. It is not a privacy threshold.
         l2: The L2 penalty on leaf values.
         patience: The number of trees without a lower held-out loss that ends the fit; 0: never.
         auc: Whether evaluations report the AUC; None leaves it to the guest. A fit ignores it.
@@ -37,6 +38,7 @@ class BoostingSettings(BaseModel):
         tweedie_variance_power: The power of the mean in a Tweedie label's variance; None: 1.5.
         exposure: The column that multiplies a Poisson or Tweedie prediction, or None.
         monotone_constraints: By column, whether predictions must rise (1) or fall (-1) with it.
+            Empty removes the constraints of the model's last fit.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True, allow_inf_nan=False)
@@ -116,9 +118,11 @@ def _parse_objective(value: object) -> str | None:
 
 
 def _parse_constraints(value: object) -> dict[str, int] | None:
-    """Parse an object as XGBoost takes it, or text such as `age:1,income:-1`."""
+    """Parse an object as XGBoost takes it, or text such as `age:1,income:-1` or `none`."""
     if value is None:
         return None
+    if value == "none":
+        return {}
     pairs: list[tuple[str, object]] = [*value.items()] if isinstance(value, Mapping) else [("", 0)]
     if isinstance(value, str):
         parts = (part.rpartition(":") for part in value.split(","))
@@ -126,6 +130,6 @@ def _parse_constraints(value: object) -> dict[str, int] | None:
     if not all(name and str(sign) in ("1", "0", "-1") for name, sign in pairs):
         raise BoostingError(
             "the hyperparameter 'monotone_constraints' must name each column with 1 (rising) or -1 "
-            f"(falling), as in age:1,income:-1, got {value!r}"
+            f"(falling), as in age:1,income:-1, or be none, got {value!r}"
         )
     return {name: int(str(sign)) for name, sign in pairs}

@@ -44,7 +44,7 @@ class SplitRules:
     """The regularization of a tree.
 
     Attributes:
-        min_rows: The smallest number of rows in a leaf.
+        min_rows: The smallest number of rows in a leaf, as estimated from its sum of Hessians.
         row_hessian: The mean Hessian of a row, from which a leaf's rows are estimated.
         l2: The penalty that is added to a leaf's Hessian.
         noise: The variance of a gradient, per unit of Hessian.

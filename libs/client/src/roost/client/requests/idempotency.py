@@ -194,7 +194,7 @@ def _without_additions(
     """Drop the first request's hyperparameters that its objective or its recipe added."""
     added = set() if order.get("recipe") is None else {*OPTIMIZATION_SETTINGS}
     added |= {AUC} if metric_of(str(order.get("objective"))) == AUC else set()
-    if find_model_type(order.get("architecture")).is_fitted and "objective" not in now:
+    if find_model_type(order.get("architecture")).is_fitted:
         added |= OBJECTIVE_HYPERPARAMS  # They may be the model's own.
     return {name: value for name, value in first.items() if name in now or name not in added}
 

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from roost.boosting.constraints import read_directions
+from roost.boosting.constraints import inherit_constraints, read_directions
 from roost.boosting.errors import BoostingError
-from roost.boosting.objective import apply_objective
+from roost.boosting.objective import apply_objective, settle_objective
 from roost.boosting.settings import BoostingSettings
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection, list_retained
@@ -27,18 +27,49 @@ def read_settings(hyperparams: Mapping[str, Any]) -> BoostingSettings:
         raise UsageError(str(error)) from None
 
 
-def check_objective(settings: BoostingSettings, schema: Schema, *, is_trained: bool) -> Schema:
+def check_objective(settings: BoostingSettings, schema: Schema) -> Schema:
     """Return the schema of the model that a fit produces.
 
     Raises:
         UsageError: If the fit's objective, exposure or constraints do not suit its model.
     """
     try:
-        fitted = apply_objective(schema.to_json(), settings, is_trained=is_trained)
+        fitted = apply_objective(schema.to_json(), settings, is_trained=False)
         read_directions(fitted, settings)
     except BoostingError as error:
         raise UsageError(str(error)) from None
     return schema_from_json(fitted)
+
+
+def preview_objective(
+    hyperparams: Mapping[str, Any], schema: Schema, *, is_trained: bool
+) -> dict[str, Any]:
+    """Return a request's hyperparameters with its model's objective; see `settle_objective`.
+
+    Raises:
+        UsageError: If the coordinator would fail the fit.
+    """
+    try:
+        own = settle_objective(
+            fit_hyperparams(hyperparams), schema.to_json(), is_trained=is_trained
+        )
+    except BoostingError as error:
+        raise UsageError(str(error)) from None
+    return {**own, **hyperparams}
+
+
+def preview_settings(
+    hyperparams: Mapping[str, Any], last_fit: Mapping[str, Any], base: Mapping[str, Any]
+) -> BoostingSettings:
+    """Return a fit's settings with the constraints that it inherits; see `inherit_constraints`.
+
+    Raises:
+        UsageError: If the coordinator would fail the fit.
+    """
+    try:
+        return read_settings(inherit_constraints(hyperparams, last_fit, base))
+    except BoostingError as error:
+        raise UsageError(str(error)) from None
 
 
 def check_guests_support_rates(
@@ -70,11 +101,13 @@ def describe_objective(
     if rule := DecisionRule.of(schema.output.classes, metadata):
         subject = f"the {rule.column(schema.output.name)}"
     if settings.variance_power is not None:
-        loss = "Poisson loss"
+        loss, flags = "Poisson loss", f"--arch trees --set objective={settings.objective}"
         if settings.variance_power != 1:
             loss = f"Tweedie loss with power {settings.variance_power:g}"
+            flags += f" --set tweedie_variance_power={settings.variance_power:g}"
         yield f"{loss}; " + (
-            "every row has the same exposure, unless you add --set exposure=COLUMN"
+            "every row has the same exposure. To use an exposure column, train a new model with "
+            f"--model NEW_NAME {flags} --set exposure=COLUMN"
             if settings.exposure is None
             else f"{settings.exposure} is the exposure and not an input: it multiplies {subject}"
         )

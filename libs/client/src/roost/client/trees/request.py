@@ -6,7 +6,6 @@ from typing import Any, Final
 
 from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
-from roost.boosting.objective import inherit_objective
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import check_model_name, find_newest_trusted_version, find_version
@@ -52,14 +51,17 @@ from roost.client.trees.objective import (
     check_guests_support_rates,
     check_objective,
     describe_objective,
+    preview_objective,
+    preview_settings,
     read_settings,
 )
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ExperimentStart, ModelVersion, UpdateType
 from roost.protocol.round.model_types.trees import TREES, find_hyperparams_error
+from roost.protocol.round.planning.base_version import find_last_fit
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
-from roost.protocol.round.topics import model_name
+from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
@@ -127,7 +129,6 @@ class FitDraft(Draft):
         if (schema := self.read_schema()) is not None:
             columns = [*(column.name for column in schema.inputs), schema.output.name]
             check_owner_terms(context.wire, str(self.dataset), devices, size, columns)
-            self._report_objective(schema)
         is_reduced = len(devices) < self.candidates
         if (is_reduced or size < MIN_SUM_DEVICES) and fields.pop(AMONG_FIELD, None) is not None:
             reason = "a device is left out" if is_reduced else "histograms are unmasked"
@@ -136,6 +137,8 @@ class FitDraft(Draft):
         if size == MIN_SUM_DEVICES and own_size is None:
             del filled["sum_of"]  # The default; see `Trees.asks_for_secure_aggregation`.
         _check_request(context, filled)
+        if schema is not None:
+            self._report_objective(schema, filled["model_uri"])
         NoticeReporter.of(context.tell).report(histogram_notice(filled))
         for notice in evaluation_notices(filled, schema):
             context.tell(notice)
@@ -144,28 +147,38 @@ class FitDraft(Draft):
 
     def preview_schema(self, schema: Schema) -> Schema:
         """Return the schema with the fit's objective; see `check_objective`."""
-        return check_objective(read_settings(self.options["hyperparams"]), schema, is_trained=False)
+        return check_objective(read_settings(self.options["hyperparams"]), schema)
 
     def settle_objective(self) -> None:
         """Make an existing model's objective and exposure the defaults, and check the result.
 
-        The newest version decides, because the first one has no objective yet.
+        The coordinator applies the same rule, but the choice of guests depends on the result.
         """
         context, hyperparams = self.context, self.options["hyperparams"]
-        if not self.is_new:
-            name = model_name(self.model) if "/" in self.model else self.model
-            newest = find_newest_trusted_version(context.wire, name)
-            schema = _require_schema(context, newest)
-            hyperparams = inherit_objective(hyperparams, schema.to_json())
-            check_objective(read_settings(hyperparams), schema, is_trained=newest.version > 0)
+        if (last_fit := self._find_last_fit()) is not None:
+            schema = _require_schema(context, last_fit)
+            hyperparams = preview_objective(hyperparams, schema, is_trained=last_fit.version > 0)
+            check_objective(read_settings(hyperparams), schema)
             self.options = {**self.options, "hyperparams": hyperparams}
         if read_settings(hyperparams).variance_power is not None:
             check_guests_support_rates(context.wire, str(self.dataset), self.participants or ())
 
-    def _report_objective(self, schema: Schema) -> None:
-        settings = read_settings(self.options["hyperparams"])
-        base = _find_model(self.context, self.model) if settings.monotone_constraints else None
-        for note in describe_objective(settings, schema, self.read_metadata(base) if base else {}):
+    def _find_last_fit(self) -> ModelVersion | None:
+        """Return the version whose settings the fit inherits; None for a new model."""
+        wire = self.context.wire
+        name = model_name(unquantized_topic(self.model)) if "/" in self.model else self.model
+        index = None if self.is_new else model_index(wire)
+        line = index.models.get(name) if index else None
+        return find_last_fit(line, wire.requester) if line and line.versions else None
+
+    def _report_objective(self, schema: Schema, base_topic: str) -> None:
+        """Check and report the objective and constraints that a fit from this version gets."""
+        base, last_fit = find_base_version(self.context.wire, base_topic), self._find_last_fit()
+        metadata = self.read_metadata(base) if base else {"schema": schema.to_json()}
+        inherited = self.read_metadata(last_fit) if last_fit else {}
+        settings = preview_settings(self.options["hyperparams"], inherited, metadata)
+        check_objective(settings, schema)
+        for note in describe_objective(settings, schema, metadata):
             self.context.tell(note)
 
     def _choose_sum_size(self) -> int:

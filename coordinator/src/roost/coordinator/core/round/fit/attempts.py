@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.effects import Publish, SetTimer, note
+from roost.coordinator.core import kinds
 from roost.coordinator.core.effects import DropSpools
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit import lingering
@@ -18,6 +19,8 @@ from roost.coordinator.core.round.task_tracking import (
 from roost.protocol.round.fit_sums import FitSumStart
 from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.round.model_types.trees import fit_hyperparams
+from roost.protocol.round.planning.base_version import find_last_fit
+from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.topics import SUM_DISCARD, SUM_RESEND
 from roost.wire.backoff import backoff
@@ -98,12 +101,20 @@ def begin_attempt(context: RoundContext) -> None:
     check_at(context, context.at + FIRST_CHECK_S)
 
 
+def _last_fit_topic(context: RoundContext) -> str | None:
+    """Return the topic of the model's last fitted version, or None if it has none."""
+    index, round_ = context.changes.require(kinds.MODEL_INDEX, ""), context.round
+    line = index.models.get(model_name(unquantized_topic(round_.model_uri)))
+    last_fit = find_last_fit(line, round_.origin.requester) if line and line.versions else None
+    return last_fit.topic if last_fit and last_fit.version else None
+
+
 def send_attempt(context: RoundContext) -> None:
     """Send the current attempt's request. A repeat has the same bytes, so it launches nothing."""
     round_, run, request = context.round, get_run(context), request_of(context)
     if run.checkpoint is None:
-        hyperparams = fit_hyperparams(request.hyperparams)
-        context.emit(StartFit(round_.round_id, run.sum_id, round_.model_uri, hyperparams))
+        hyperparams, last_fit = fit_hyperparams(request.hyperparams), _last_fit_topic(context)
+        context.emit(StartFit(round_.round_id, run.sum_id, round_.model_uri, hyperparams, last_fit))
         return
     start = FitSumStart(
         round_id=round_.round_id,

@@ -28,11 +28,17 @@ class FitEffect:
 
 @dataclass(frozen=True, slots=True)
 class StartFit(FitEffect):
-    """Create a fit's first checkpoint. Results in `FitAdvanced` or `FitStepFailed`."""
+    """Create a fit's first checkpoint. Results in `FitAdvanced` or `FitStepFailed`.
+
+    Attributes:
+        last_fit_uri: The version whose objective and constraints the fit inherits; None if the
+            model has not been fitted.
+    """
 
     step_id: str
     model_uri: str
     hyperparams: Mapping[str, AnyJson]
+    last_fit_uri: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

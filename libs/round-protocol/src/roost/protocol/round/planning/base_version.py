@@ -5,11 +5,11 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from roost.protocol.round.messages import ModelIndex, ModelLine
+from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.preparation import BaseRule, changed_model_name
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.protection import list_trusted_versions
-from roost.protocol.round.publish_ids import is_extension_publish_id
+from roost.protocol.round.publish_ids import is_configure_publish_id, is_extension_publish_id
 from roost.protocol.round.refit import find_incumbent
 from roost.protocol.round.topics import MODEL, model_name, unquantized_topic
 from roost.wire.requester import Requester
@@ -69,6 +69,25 @@ def select_base_topic(
     trusted = list_trusted_versions(line, requester) if line.protected else ()
     newest = trusted[-1].version if trusted else line.latest
     return MODEL.format(name=name, version=0 if is_fresh else newest)
+
+
+def find_last_fit(line: ModelLine, requester: Requester | None) -> ModelVersion:
+    """Return the trusted version whose settings a fit of trees inherits (BOOST-009).
+
+    This is the newest version, except for those that only extend or configure another version,
+    or that restore version 0. If the model was never fitted, it is therefore version 0.
+    """
+    trusted = list_trusted_versions(line, requester) if line.protected else ()
+    versions = trusted or line.versions
+    untrained = {version.digest for version in versions if version.version == 0}
+    fitted = [
+        version
+        for version in versions
+        if version.digest not in untrained
+        and not is_extension_publish_id(version.publish_id)
+        and not is_configure_publish_id(version.publish_id)
+    ]
+    return fitted[-1] if fitted else versions[0]
 
 
 def follow_extensions(index: ModelIndex, topic: str, requester: Requester | None) -> str:
