@@ -8,11 +8,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, closing
 from functools import partial
 from itertools import count, islice
+from multiprocessing import get_context
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from paho.mqtt.client import Client
 from roost.chassis.settings import BrokerSettings
@@ -41,21 +43,21 @@ from benchmarks.report import EMPTY
 
 METHOD: Final = (
     "A table has nine columns and 100,000 rows, the default limit, so each new row removes one. "
-    "The collector's process receives 1,440 readings at QoS 1 from Mosquitto, and appends each "
-    "one before the next is sent, with and without a declaration of samples. "
-    "The log is then merged once, as it is after a day. Bytes are "
-    "`write_bytes` in `/proc/PID/io`, which includes the inbox and the status file but not the "
-    "file system's journal. They also include the session of a service that answers the readings, "
-    "scaled from 48 of them, but not its output. In the row with five messages, four sensors and a "
-    "label have a topic each, and each message is on disk before the next is sent; that row is "
-    "scaled from 240 readings, and includes the merge but no service. It also flushes SQLite's "
-    "shared-memory file after each reading, as the kernel does between readings a minute apart. "
+    "The collector's process receives 360 readings at QoS 1 from Mosquitto, and appends each one "
+    "before the next is sent, with and without a declaration of samples. Its writes are scaled to "
+    "1,440 readings. The log is then merged once, as it is after a day. Bytes are `write_bytes` in "
+    "`/proc/PID/io`, which includes the inbox and the status file but not the file system's "
+    "journal. SQLite's shared-memory file is flushed after each reading, because Linux by default "
+    "writes a changed page back after 30 s, and so at least once between readings a minute apart. "
+    "The first two rows also include the session of a service that answers the readings, scaled "
+    "from 48 of them, but not its output. In the row with five messages, four sensors and a label "
+    "have a topic each, and each message is on disk before the next is sent. "
     "CPU time covers storing, checking and merging a day's readings, compared with a table of 30 "
     "rows, the fewest that create one; it is the median of three alternating runs."
 )
 READINGS: Final = 1440
 SESSION_READINGS: Final = 48
-SEPARATE_READINGS: Final = 240
+SENT_READINGS: Final = 360
 REPEATS: Final = 3
 MB_BUDGET, CPU_BUDGET = 50.0, 1.5
 _TIMEOUT_S: Final = 60.0
@@ -75,6 +77,13 @@ _SEPARATE_SAMPLES: Final = {
     "time": "time",
     "label": {"name": "state", "topic": "pumps/state", "path": "value", "time": "time"},
 }
+
+
+class DailyWrites(NamedTuple):
+    """The megabytes that the collector's process and one merge write in a day."""
+
+    collector_mb: float
+    merge_mb: float
 
 
 def generate_readings(sensors: int = 8) -> Iterator[bytes]:
@@ -140,50 +149,59 @@ def start_collector(
     return sidecar.pid, sensor
 
 
-def measure_merge_mb(files: CollectionFiles) -> float:
-    """Merge a collection's log into its table, and return the megabytes written."""
+def measure_day(
+    files: CollectionFiles, pid: int, inbox: Inbox, send_reading: Callable[[int], object]
+) -> DailyWrites:
+    """Send numbered readings to the collector with process id `pid`, and then merge its log."""
+
+    def has_stored(readings: int) -> bool:
+        return inbox.counts()["stored"] == readings
+
+    first, before = inbox.counts()["stored"] + 1, written_mb(pid)
+    for number in range(first, first + SENT_READINGS):
+        send_reading(number)
+        wait_until(partial(has_stored, number))
+        # Closing the file in this process would release the locks of `inbox`.
+        subprocess.run(["sync", f"{files.inbox}-shm"], check=True)
+    collector_mb = (written_mb(pid) - before) * READINGS / SENT_READINGS
     before = written_mb(os.getpid())
     merge_log(files.folder)
-    return written_mb(os.getpid()) - before
+    return DailyWrites(collector_mb, written_mb(os.getpid()) - before)
 
 
-def measure_separate_writes(checkout: Checkout) -> float:
-    """Return the megabytes written in a day if each reading arrives in five separate messages."""
+def measure_separate_writes(checkout: Checkout) -> DailyWrites:
+    """Return the writes of a day if each reading arrives in five separate messages."""
     with ExitStack() as stack:
         files = create_collection(stack, DEFAULT_MAX_ROWS, sensors=4)
         save_declaration(files.folder, SampleDeclaration.from_json(_SEPARATE_SAMPLES))
         pid, sensor = start_collector(stack, files, checkout)
-        database = stack.enter_context(open_readonly(files.inbox))
-        inbox = Inbox(database)
+        database, readings = stack.enter_context(open_readonly(files.inbox)), generate_readings(4)
 
-        def send(topic: str, number: int, value: object) -> None:
+        def send_message(topic: str, number: int, value: object) -> None:
             version = database.execute("PRAGMA data_version").fetchall()
             payload = json.dumps({"time": 1_800_000_000 + 60 * number, "value": value})
             sensor.publish(f"pumps/{topic}", payload, qos=1)
             wait_until(lambda: database.execute("PRAGMA data_version").fetchall() != version)
 
-        before, readings = written_mb(pid), islice(generate_readings(4), SEPARATE_READINGS)
-        for stored, reading in enumerate(readings, inbox.counts()["stored"] + 1):
-            for name, value in json.loads(reading).items():
-                send(name.removeprefix("sensor_"), stored, value)
-            wait_until(lambda stored=stored: inbox.counts()["stored"] == stored)
-            # Closing the file in this process would release the locks of `database`.
-            subprocess.run(["sync", f"{files.inbox}-shm"], check=True)
-        return (written_mb(pid) - before) * READINGS / SEPARATE_READINGS + measure_merge_mb(files)
+        def send_reading(number: int) -> None:
+            for name, value in json.loads(next(readings)).items():
+                send_message(name.removeprefix("sensor_"), number, value)
+
+        return measure_day(files, pid, Inbox(database), send_reading)
 
 
-def measure_writes(stack: ExitStack, *, has_samples: bool) -> tuple[float, float]:
-    """Return the megabytes that the collector and the merge write in a day."""
-    files = create_collection(stack, DEFAULT_MAX_ROWS)
-    if has_samples:
-        save_declaration(files.folder, SampleDeclaration.from_json(_SAMPLES))
-    pid, sensor = start_collector(stack, files)
-    inbox = Inbox(stack.enter_context(open_readonly(files.inbox)))
-    before, readings = written_mb(pid), islice(generate_readings(), READINGS)
-    for stored, payload in enumerate(readings, inbox.counts()["stored"] + 1):
-        sensor.publish("pumps", payload, qos=1)
-        wait_until(lambda stored=stored: inbox.counts()["stored"] == stored)
-    return written_mb(pid) - before, measure_merge_mb(files)
+def measure_writes(*, has_samples: bool) -> DailyWrites:
+    """Return the writes of a day if each reading arrives in one message."""
+    with ExitStack() as stack:
+        files = create_collection(stack, DEFAULT_MAX_ROWS)
+        if has_samples:
+            save_declaration(files.folder, SampleDeclaration.from_json(_SAMPLES))
+        pid, sensor = start_collector(stack, files)
+        inbox = Inbox(stack.enter_context(open_readonly(files.inbox)))
+        readings = generate_readings()
+        return measure_day(
+            files, pid, inbox, lambda _: sensor.publish("pumps", next(readings), qos=1)
+        )
 
 
 def measure_session_writes(stack: ExitStack) -> float:
@@ -227,16 +245,17 @@ def measure() -> list[dict[str, Any]]:
     """Return the benchmark's rows."""
     if sys.platform != "linux":
         raise RuntimeError("this benchmark needs Linux")
-    with ExitStack() as stack:
-        session_mb, rows = measure_session_writes(stack), []
-    for name, has_samples in (("declared samples", True), ("whole messages", False)):
+    # Byte counts do not depend on the load, so they are measured in parallel processes.
+    with released_checkout() as release, ProcessPoolExecutor(4, get_context("spawn")) as pool:
+        separate = pool.map(measure_separate_writes, (WORKING_TREE, release))
+        declared, whole = (pool.submit(measure_writes, has_samples=has) for has in (True, False))
         with ExitStack() as stack:
-            collector_mb, merge_mb = measure_writes(stack, has_samples=has_samples)
-        total_mb = collector_mb + merge_mb + session_mb
+            session_mb, rows = measure_session_writes(stack), []
+        new_mb, old_mb = map(sum, separate)
+    for name, writes in (("declared samples", declared), ("whole messages", whole)):
+        total_mb = sum(writes.result()) + session_mb
         row = _row(f"writes in a day, {name}", total_mb, "MB")
         rows.append(row | {"budget": MB_BUDGET, "met": total_mb <= MB_BUDGET})
-    with released_checkout() as release:
-        new_mb, old_mb = map(measure_separate_writes, (WORKING_TREE, release))
     row = ratio_row("writes in a day, five messages", "MB", new_mb, old_mb, None, release.name)
     rows.append(row | {"budget": MB_BUDGET, "met": new_mb <= MB_BUDGET})
     sizes = (DEFAULT_MAX_ROWS, MIN_FIRST_READINGS)
@@ -244,7 +263,7 @@ def measure() -> list[dict[str, Any]]:
     ratio = round(full_ms / empty_ms, 3)
     return [
         *rows,
-        _row("writes of one merge", merge_mb, "MB"),
+        _row("writes of one merge", whole.result().merge_mb, "MB"),
         _row("writes of a service's session", session_mb, "MB"),
         _row("CPU time of an append", full_ms, "ms")
         | {"peer": "a table of 30 rows, same run", "peer_value": round(empty_ms, 2)}
