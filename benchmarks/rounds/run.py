@@ -172,10 +172,14 @@ def roost_up(
 ) -> Iterator[str]:
     """Run `roost up` on the given broker or a free port, and yield the broker's URL."""
     port = free_port()
-    command = [str(BIN / "roost"), "up", "--state", str(state), "--proplets", str(proplets)]
+    command = [str(BIN / "roost"), "up", "--state", str(state.resolve())]
+    command += ["--proplets", str(proplets)]
     with (state / "up.log").open("wb") as log:
         argv = [*command, *(["--broker", broker] if broker else ["--port", str(port)])]
-        process = subprocess.Popen(argv, stdout=log, stderr=log, env={**os.environ, **env})
+        # In the repository, a release would load the working tree's workload bindings.
+        process = subprocess.Popen(
+            argv, stdout=log, stderr=log, env={**os.environ, **env}, cwd=state
+        )
     try:
         yield broker or f"mqtt://127.0.0.1:{port}"
     finally:
