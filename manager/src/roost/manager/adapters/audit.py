@@ -74,8 +74,8 @@ def audit(
             entry = _launch_entry(request, id_.rpartition(" ")[2], state.sha256, decision)
             if hosts := _continued_tasks(decision, before):
                 entry = replace(entry, mounts=_mounts(host.request for host in hosts))
-                key = _key(entry.subject, state.sha256)
-                tasks += (AuditTask(key, host.id, host.proplet or "", ACCEPTED) for host in hosts)
+                launch = _key(entry.subject, state.sha256)
+                tasks += (AuditTask(launch, one.id, one.proplet or "", ACCEPTED) for one in hosts)
             entries.append(entry)
         elif kind == SCHEDULE:
             entries += _run_entries(before.get(SCHEDULE, id_), state)

@@ -12,6 +12,7 @@ from roost.site.accounts import role_acl
 from roost.site.accounts.cluster_access.accounts import AccountFile
 from roost.site.accounts.users import REQUESTERS, BrokerUsers, Role
 from roost.site.paths import SitePaths
+from roost.site.service_registry import BRIDGE
 from roost.site.settings import SiteSettings
 
 MAX_BRIDGE_DENIALS = 150_000
@@ -134,9 +135,7 @@ class AuthFiles:
     ) -> tuple[role_acl.DeviceRole, dict[str, acl.Permissions]]:
         """Return the device role, and the permissions of the site's other users."""
         users = self._permissions(devices=[])
-        users[acl.BRIDGE] = acl.compact_bridge_permissions(
-            self.workloads, devices, self.site.phones
-        )
+        users[BRIDGE] = acl.compact_bridge_permissions(self.workloads, devices, self.site.phones)
         device = acl.proplet_permissions(self.workloads)
         return role_acl.plan_device_role(device, users, self.site.prefix), users
 
