@@ -283,7 +283,8 @@ class Process:
     def _sleep(self) -> None:
         """Come back when the runner has something to do although nothing comes."""
         patience, due = self.runner.next_step_in_s, self.runner.due_at
-        if patience >= 1.0:
+        # The real loop takes a turn every second, which records the messages acknowledged since.
+        if patience >= 1.0 and not self.store.outbox_size():
             if due is None:
                 return
             patience = due - self.clock()
