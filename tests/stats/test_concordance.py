@@ -25,11 +25,13 @@ def table():
     frame = pd.concat(frames, ignore_index=True)
     frame["weeks"] = frame.days // 7 + 1
     is_lone = frame.index == frame[frame.held == 1].dropna().index[0]
+    is_rarely_held = is_lone | ((frame.held == 0) & (frame.index % 2 == 0))
     return frame.assign(
+        stage=np.where(is_rarely_held, "a", np.where(frame.index % 4 < 2, "b", "c")),
         entry=frame.weeks * (frame.index % 3) // 4,
         lone=frame.died * ((frame.held == 0) | (frame.clinic == 0)),
         rare=frame.died * ((frame.held == 0) | (frame.index % 150 < 3)),
-        unit=np.where(is_lone | ((frame.held == 0) & (frame.index % 2 == 0)), "a", "b"),
+        unit=np.where(is_rarely_held, "a", "b"),
         first=frame.died * (frame.clinic == 0),
         miscoded=np.where(frame.held, -frame.weeks, frame.weeks),
     )
@@ -121,7 +123,8 @@ def test_terms_for_the_released_guest_allow_everything_but_a_holdout(fleet):
 
 
 @pytest.mark.parametrize(
-    ("formula", "options"), [(FORMULA, {"by": "unit"}), (f"{FORMULA} + unit", {})]
+    ("formula", "options"),
+    [(FORMULA, {"by": "unit"}), (f"{FORMULA} + unit", {}), (f"{FORMULA} + stage", {})],
 )
 def test_no_total_of_the_fitted_rows_leaves_out_one_held_out_person(fleet, formula, options):
     """STAT-084: the total of all rows, minus that total, would be the person's values."""
@@ -139,3 +142,8 @@ def test_the_largest_share_gets_no_advice_to_raise_it(fleet):
     with pytest.raises(AnalysisRefusedError, match="lower --holdout") as refusal:
         fleet.cox(DATA, FORMULA, holdout=0.5)
     assert "raise --holdout" not in str(refusal.value)
+
+
+def test_a_holdout_takes_intervals_and_their_reference(fleet):
+    result = fleet.cox(DATA, "Surv(weeks, died) ~ cut(age, c(-Inf, 50, 60, Inf))", holdout=0.25)
+    assert len(result.rows()) == 2
