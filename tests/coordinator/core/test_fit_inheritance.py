@@ -78,3 +78,10 @@ def test_cleared_constraints_are_neither_applied_nor_stored(tmp_path, started):
     fit_from_first_version(fleet, last, last, monotone_constraints="none")
     model = parse_model(fleet.adapters.models.path(fleet.finish("f:0001")).read_bytes())
     assert (started[-1].directions, "monotone_constraints" in model.metadata) == ((), False)
+
+
+def test_an_unconstrained_comparison_does_not_change_a_fit_from_production(tmp_path, started):
+    """BOOST-012."""
+    fleet, production = fit_once(tmp_path, monotone_constraints={FIRST: 1})
+    fit_from_first_version(fleet, production, {"schema": SCHEMA})
+    assert started[-1].directions == (1, 0)

@@ -55,10 +55,11 @@ def store_constraints(metadata: Mapping[str, Any], settings: BoostingSettings) -
 def inherit_constraints(
     hyperparams: Mapping[str, Any], last_fit: Mapping[str, Any], base: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return a fit's hyperparameters, with the last fit's constraints as the default (BOOST-012).
+    """Return a fit's hyperparameters, with the inherited constraints as the default (BOOST-012).
 
-    The directions are reversed if the base version has the other positive class, so that they
-    keep their meaning.
+    The base version's own constraints come before the last fit's, so that a rejected fit does not
+    change what a schedule promotes. The directions are reversed if the base version has the other
+    positive class, so that they keep their meaning.
 
     Args:
         hyperparams: The request's hyperparameters.
@@ -68,10 +69,11 @@ def inherit_constraints(
     Raises:
         BoostingError: If the stored constraints are malformed.
     """
-    if _KEY in hyperparams or _KEY not in last_fit:
+    source = base if _KEY in base else last_fit
+    if _KEY in hyperparams or _KEY not in source:
         return {**hyperparams}
     try:
-        stored = json.loads(last_fit[_KEY])
+        stored = json.loads(source[_KEY])
         sign = 1 if stored["positive_class"] == _positive(base) else -1
         directions = {name: sign * value for name, value in stored["directions"].items()}
     except (ValueError, TypeError, KeyError, AttributeError):
