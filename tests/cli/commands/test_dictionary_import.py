@@ -242,3 +242,12 @@ def test_a_few_whole_numbers_stay_classes_with_a_warning(load):
     outcome = load({"name": "y", "type": "integer"}, "y" + "|0|1" * 10, "--label", "y", "--yes")
     assert json.loads((DATA / "trial/table.json").read_text())["output"]["kind"] == "classes"
     assert "--replace --predict number" in outcome.err
+
+
+def test_a_column_that_is_included_again_is_not_reported_as_left_out(load):
+    load(WEIGHT, "Weight|70|80", "--leave-out", "weight")
+    result = load(
+        WEIGHT, "Weight|70|80", "--rename", "Weight=weight", "--unit", "weight=kg", "--yes"
+    )
+    assert stored() == [70, 80]
+    assert "as requested" not in result.out + result.err

@@ -91,6 +91,8 @@ class TableMapper:
         for name, column in columns.items():
             if name in expected or self._sources[name]:  # Only some REDCap projects have visits.
                 self._match(column)
+        included = {rules.source for rules in self.mapping.columns.values()} - columns.keys()
+        self.mapping.left_out = [name for name in self.mapping.left_out if name not in included]
         visits = visit_columns(dictionary)
         self.untyped = {
             name
