@@ -332,11 +332,13 @@ def test_an_old_guests_looser_terms_do_not_replace_the_stricter_ones(clinic, roo
     """OWNER-016."""
     loose, strict = map(file_sha256, list(released_guests())[:2])
     (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
-    add_grant(proplet.rules, "scans", [f"sha256:{loose}"], ["fl/#"], reports=True)
+    add_grant(proplet.rules, "scans", [f"sha256:{loose}"], ["fl/#", "lab/#"], reports=True)
     add_grant(proplet.rules, "scans", [f"sha256:{strict}"], ["fl/#"], reports=False, sum_of=5)
     digest = clinic.send(READS_SCANS)
     roost("program", "approve", digest, "--training-terms")
-    assert 5 in {entry.sum_of for entry in terms_of(clinic, digest)}
+    terms = terms_of(clinic, digest)
+    assert 5 in {entry.sum_of for entry in terms}
+    assert {(entry.topics, entry.reports) for entry in terms} == {(("fl/#",), False)}
 
 
 def test_advice_admits_nobody_by_default_if_the_terms_admit_nobody(clinic, roost):

@@ -5,7 +5,7 @@ import json
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
 from roost.chassis.transfer.blobs import file_sha256
@@ -16,6 +16,7 @@ from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_m
 from roost.protocol.task.projects import SHORT_DIGITS
 from roost.site.device.mount_rules import copy_grants, read_rules
 from roost.site.device.project_approvals import Version
+from roost.wire.topic_syntax import covers
 
 
 @dataclass(frozen=True)
@@ -173,10 +174,33 @@ def _select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAcces
     """
     own = [entry for entry in entries if guest_digest() in entry.images]
     if not own:
-        released = set(map(file_sha256, released_guests()))
-        own = [entry for entry in entries if entry.images & released]
+        own = _narrow_to_common_terms(entries, set(map(file_sha256, released_guests())))
     is_usable = any(e.topics for e in own) and not any(e.settings_json for e in own)
     return own if is_usable else []
+
+
+def _narrow_to_common_terms(
+    entries: Sequence[DataAccessGrant], guests: set[str]
+) -> list[DataAccessGrant]:
+    """Return the guests' entries with only the topics and reports that each named guest has.
+
+    A proplet combines the topics and reports of a program's entries, unlike their other terms.
+    """
+    named = [own for guest in guests if (own := [e for e in entries if guest in e.images])]
+    allows_reports = all(any(entry.reports for entry in own) for own in named)
+
+    def is_common(topic: str) -> bool:
+        return all(any(covers(wide, topic) for e in own for wide in e.topics) for own in named)
+
+    return [
+        replace(
+            entry,
+            topics=tuple(filter(is_common, entry.topics)),
+            reports=entry.reports and allows_reports,
+        )
+        for entry in entries
+        if entry.images & guests
+    ]
 
 
 def is_covered_by_another_decision(version: Version) -> bool:
