@@ -6,6 +6,7 @@ import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.manager.adapters.audit import audit
 from roost.manager.adapters.message_decoding import decode
+from roost.manager.core.dispatch.secure_sums import build_sum_order
 from roost.manager.core.events import ImageResolved
 from roost.wire.requester import Requester, RequesterRole
 
@@ -151,3 +152,9 @@ def test_follow_up_is_audited_with_its_dataset_and_devices(world):
     entry, *runs = audit(event, received, world.core.handle(event, world), world)
     assert (entry.subject, entry.mounts) == ("a:2", "attic")
     assert [(run.key, run.device) for run in runs] == [(entry.key, name) for name in DEVICES]
+
+
+def test_only_a_checked_follow_up_names_the_sum_that_it_continues(world):
+    """SUM-114: otherwise a scheduled task could keep another user's sum from being abandoned."""
+    request = world.all("task")["a:1:room-0"].request.model_copy(update={"continues": "a:1"})
+    assert json.loads(build_sum_order("b", request, DEVICES, 60).payload).get("continues") is None

@@ -166,3 +166,17 @@ def test_device_ends_lingering_whatever_the_task_requests(
     device.follow_up("s2")
     device.follow_up()
     assert [(event.run_id, event.reason) for event in device.events] == [("s2:p1", "task_ended")]
+
+
+def test_ending_task_keeps_its_last_input_until_the_next_request(device):
+    """SUM-115: the sum server may still be downloading that input."""
+    device.follow_up("s2")
+    device.wait_for_inputs(2)
+    device.runner.end_lingering(EndLingering(device.effect.task_id, device.effect.attempt))
+    [task] = device.runner._tasks.values()
+    assert task.requests.empty()
+    assert list(device.folders.attempts("s2:p1"))
+    device.follow_up("s3")
+    assert device.failure() is None
+    assert [sum_id for sum_id, _ in device.parts] == ["s", "s2"]
+    assert [(event.run_id, event.reason) for event in device.events] == [("s3:p1", "task_ended")]

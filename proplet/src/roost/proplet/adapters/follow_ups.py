@@ -80,13 +80,19 @@ class FollowUpRunner(BackgroundComponent):
         return FollowUpIgnored(self._outputs.clock(), task_id, request.follow_up.run_id, reason)
 
     def end_lingering(self, effect: EndLingering) -> None:
-        """Let an attempt end after its current run, even if it has not begun to linger yet."""
+        """Let an attempt end after its current run, even if it has not begun to linger yet.
+
+        Ending withdraws a run's masked input if that is a blob. After a run, the task therefore
+        still waits for the next request, which shows that the sum has completed.
+        """
         key = effect.task_id, effect.attempt
         with suppress(OSError):  # `send` then cannot create the marker either, and does not wait.
             (self._outputs.folders.attempt(*key).root / _LINGERED).touch()
         if (task := self._tasks.get(key)) is not None:
-            task.is_stopped = True
-            task.requests.put(None)
+            with self._lock:
+                task.is_stopped, has_run = True, task.run_id is not None
+            if not has_run:
+                task.requests.put(None)
 
     def stop_guest(self, effect: StopGuest) -> Any:
         """Stop an attempt, including its follow-up run."""
@@ -127,6 +133,12 @@ class FollowUpRunner(BackgroundComponent):
         finally:
             del self._tasks[key]
             self._discard(task.run_id)
+            while not task.requests.empty():
+                self._report_dropped(effect, task.requests.get())
+
+    def _report_dropped(self, effect: SendOutputs, request: StartTask | None) -> None:
+        if request and request.follow_up and (run_id := request.follow_up.run_id):
+            self._post(FollowUpIgnored(self._outputs.clock(), effect.task_id, run_id, "task_ended"))
 
     @contextmanager
     def _reusing_worker(self) -> Iterator[Executor]:
@@ -160,6 +172,7 @@ class FollowUpRunner(BackgroundComponent):
                 continue
             with self._lock:
                 if task.is_stopped:
+                    self._report_dropped(effect, request)
                     break
                 previous, task.run_id = task.run_id, run.task_id
             self._discard(previous)

@@ -134,6 +134,7 @@ def request_sum(
     left_s: float,
     *,
     transient: bool | None = None,
+    is_follow_up: bool = False,
 ) -> None:
     """Request a secure sum from the sum server if the task has a summed output.
 
@@ -144,10 +145,12 @@ def request_sum(
         devices: The names of the devices.
         left_s: Seconds until the tasks' deadline.
         transient: Whether the launch is forgotten soon after it has ended.
+        is_follow_up: Whether the launch was checked as a follow-up of `request.continues`.
     """
-    if (
-        order := build_sum_order(sum_id, request, devices, left_s, transient=transient)
-    ) is not None:
+    order = build_sum_order(
+        sum_id, request, devices, left_s, transient=transient, is_follow_up=is_follow_up
+    )
+    if order is not None:
         changes.emit(order)
 
 
@@ -158,6 +161,7 @@ def build_sum_order(
     left_s: float,
     *,
     transient: bool | None = None,
+    is_follow_up: bool = False,
 ) -> Publish | None:
     """Return the message of `request_sum`, or None if the task has no summed output."""
     output = _summed(request)
@@ -176,7 +180,7 @@ def build_sum_order(
         within_s=max(0.0, left_s),
         on_demand=output.on_demand,
         transient=transient,
-        continues=request.continues or None,
+        continues=request.continues if is_follow_up else None,
         thresholds=output.sum.thresholds,
         await_committee=output.sum.await_committee or None,
         type=output.sum.type,

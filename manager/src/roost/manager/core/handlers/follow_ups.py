@@ -65,7 +65,9 @@ def launch(
     secure_sums.check_device_count(requests)
     secure_sums.check_total_topic(changes, cause.key, first)
     left_s = min(host.deadline_at for host in hosts) - at
-    secure_sums.request_sum(changes, cause.key, first, devices, left_s, transient=True)
+    secure_sums.request_sum(
+        changes, cause.key, first, devices, left_s, transient=True, is_follow_up=True
+    )
     for host, request in zip(hosts, requests, strict=True):
         outputs = secure_sums.with_sum_id(request, cause.key).outputs
         files = {"inputs": request.inputs, "outputs": outputs}
