@@ -124,14 +124,14 @@ def test_a_poisson_model_predicts_the_fitted_counts(fleet, table, tmp_path, term
 
 
 def test_a_cox_model_predicts_hazard_ratios_without_the_outcome(fleet, table, tmp_path):
-    """STAT-086: the reference has the rounded mean age and the first ward."""
+    """STAT-086: the reference has the mean age and the first ward."""
     formula = "Surv(days, died) ~ age + I(age / 12) + ward + strata(sex)"
     result = fleet.cox(DATA, formula, drop_aliased=True, publish="risk")
     age, north, west = (row["coef"] for row in result.rows())
     table[["age", "ward"]].to_csv(tmp_path / "new.csv", index=False)
     predictions = predict(fleet.model, tmp_path / "new.csv", ReadOptions())
     wards = table.ward.map({"east": 0, "north": north, "west": west})
-    expected = np.exp(age * (table.age - 60) + wards)
+    expected = np.exp(age * (table.age - table.age.mean()) + wards)
     np.testing.assert_allclose([p.value for p in predictions], expected, rtol=1e-4)
     (served,) = serve(fleet.model, [{"age": 60, "ward": "east"}])
     assert served["predicted relative risk of died"] == pytest.approx(1)

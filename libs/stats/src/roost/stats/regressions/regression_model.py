@@ -112,7 +112,7 @@ class TableModel:
             moments: Each term's moments.
             description: The fit's formula and options, for the metadata.
             response: The response's moments. None is for a Cox model, whose linear predictor is
-                relative to a row with each number at its rounded mean and no indicator set.
+                relative to a row with each number at its mean and no indicator set.
                 A plain yes/no column counts as an indicator of "yes".
             offset: The offset's moments; None without an offset.
 
@@ -132,7 +132,7 @@ class TableModel:
             typical = float(f"{math.exp(offset.mean):.1g}")
             inputs[name] = replace(inputs[name], mean=0.0, scale=typical)
         weights = {name: np.zeros(column.width) for name, column in inputs.items()}
-        for term, coefficient in zip(self.terms, coefficients, strict=True):
+        for term, coefficient, own in zip(self.terms, coefficients, moments, strict=True):
             if not term.factors:
                 bias += coefficient
                 continue
@@ -140,6 +140,8 @@ class TableModel:
             constant, slopes = _linear_form(factor, inputs[factor["column"]])
             if term.is_indicator or not is_cox:
                 bias += coefficient * term.multiplier * constant
+            elif inputs[factor["column"]].kind != YES_NO:
+                bias += coefficient * term.multiplier * (constant - own.mean)
             weights[factor["column"]] += coefficient * term.multiplier * np.array(slopes)
         row, output = np.concatenate([*weights.values()]), self.output
         if output.classes:
