@@ -54,6 +54,14 @@ _MODEL_RULES: Final = {
 """The further reasons for a refusal, by the key of the query that they apply to."""
 
 
+def _term_rules(query: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the reasons for a refusal that concern the values of a model's terms."""
+    if query["op"] in ("glm", "cox") and any(map(any, query.get("coefficients", ()))):
+        yield "a few outliers have most of the model's weight, so use log(x) for a skewed column"
+    if any("transform" in factor for term in query.get("terms", ()) for factor in term["factors"]):
+        yield "a few rows have an undefined term, such as log(0), so shift it, as in log(x + 1)"
+
+
 def _holdout_rules(query: Mapping[str, Any]) -> list[str]:
     """Return the reasons for a refusal that concern either side of a Cox model's holdout."""
     fix = "raise --holdout, " * (query["holdout"] < MAX_HOLDOUT)
@@ -249,6 +257,7 @@ class Policies:
             )
             if query["op"] in ("glm", "cox"):
                 rules.append("it has too few people for so many terms, so simplify the model")
+            rules += _term_rules(query)
             if "holdout" in query and query["op"] != "scores":
                 rules += _holdout_rules(query)
             rules += [rule for key, rule in _MODEL_RULES.items() if key in query]

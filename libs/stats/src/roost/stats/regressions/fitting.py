@@ -1,7 +1,7 @@
 """Fitting one model per group, with all groups advancing in the same secure sums."""
 
 import math
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -12,13 +12,14 @@ from roost.stats.errors import AnalysisRefusedError, FitError
 from roost.stats.inference import Array
 from roost.stats.moments import Moments, block_moments, sum_moments
 from roost.stats.regressions.design import Scaling, Term
-from roost.stats.regressions.newton import Evaluation, NewtonFit, list_terms
+from roost.stats.regressions.newton import MAX_STEPS, Evaluation, NewtonFit, list_terms
 from roost.stats.regressions.regularization import AUTO, UNREGULARIZED, Regularization
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals
 
 _MAX_EXPONENT: Final = 700.0
+_MAX_REFUSED_STEPS: Final = 4
 
 
 @dataclass
@@ -176,7 +177,7 @@ def iterate(
     Raises:
         FitError: If no group's model can be estimated.
     """
-    zeros = [0.0] * len(query["terms"])
+    zeros, refusals = [0.0] * len(query["terms"]), 0
     while active := {
         group.block.index: (group, group.newton)
         for group in groups
@@ -189,7 +190,8 @@ def iterate(
         try:
             total = study.sum({**query, "coefficients": coefficients}, sections)
         except AnalysisRefusedError as refusal:
-            _stop_diverging(active.values(), refusal)
+            refusals += 1
+            _handle_refusal([*active.values()], refusal, may_halve=refusals <= _MAX_REFUSED_STEPS)
             continue
         if total.has_undefined:
             raise RoostError(f"cannot fit the model: {undefined}")
@@ -210,13 +212,19 @@ def iterate(
     return [group for group in groups if group.error is None]
 
 
-def _stop_diverging(
-    active: Iterable[tuple[GroupFit, NewtonFit]], refusal: AnalysisRefusedError
+def _handle_refusal(
+    active: Sequence[tuple[GroupFit, NewtonFit]], refusal: AnalysisRefusedError, *, may_halve: bool
 ) -> None:
-    """Fail the fits whose extreme coefficients explain a refusal (STAT-046), or else raise it."""
+    """Fail the diverging fits, or else halve the refused steps, or else raise (STAT-046).
+
+    A step that overshoots can put the weight on one outlier, although the estimate does not.
+    """
     diverging = [(group, error) for group, fit in active if (error := fit.divergence())]
     if not diverging:
-        raise refusal
+        if not (may_halve and all(0 < fit.steps < MAX_STEPS - 1 for _, fit in active)):
+            raise refusal
+        for _, fit in active:
+            fit.update(None)
     for group, error in diverging:
         message = f"{error} (a device refused further steps, so the separation may be incomplete)"
         group.error = FitError(message, **error.details)
