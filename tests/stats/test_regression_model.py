@@ -133,7 +133,7 @@ def test_a_cox_model_predicts_hazard_ratios_without_the_outcome(fleet, table, tm
     wards = table.ward.map({"east": 0, "north": north, "west": west})
     expected = np.exp(age * (table.age - table.age.mean()) + wards)
     np.testing.assert_allclose([p.value for p in predictions], expected, rtol=1e-4)
-    (served,) = serve(fleet.model, [{"age": 60, "ward": "east"}])
+    (served,) = serve(fleet.model, [{"age": table.age.mean(), "ward": "east"}])
     assert served["predicted relative risk of died"] == pytest.approx(1)
     assert "not a probability" in " ".join(result.notes)
     with pytest.raises(UsageError, match="several fits"):

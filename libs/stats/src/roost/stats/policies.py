@@ -58,7 +58,8 @@ def _term_rules(query: Mapping[str, Any]) -> Iterator[str]:
     """Yield the reasons for a refusal that concern the values of a model's terms."""
     if query["op"] in ("glm", "cox") and any(map(any, query.get("coefficients", ()))):
         yield "a few outliers have most of the model's weight, so use log(x) for a skewed column"
-    if any("transform" in factor for term in query.get("terms", ()) for factor in term["factors"]):
+    factors = (factor for term in query.get("terms", ()) for factor in term.get("factors", [term]))
+    if any("transform" in factor for factor in factors):
         yield "a few rows have an undefined term, such as log(0), so shift it, as in log(x + 1)"
 
 

@@ -44,10 +44,10 @@ NO_SUM: Final = Refusal(
 MODEL_TOO_LARGE: Final = Refusal(
     312, "model_too_large", "Raise that limit or invite other devices."
 )
-CANCELLED: Final = Refusal(313, "cancelled", "`roost experiment resume` repeats it.")
+CANCELLED: Final = Refusal(313, "cancelled", "`roost experiment resume ID` repeats it.")
 NOT_RESUMABLE: Final = Refusal(314, "not_resumable", "Change the request, or start an experiment.")
 FIT_FAILED: Final = Refusal(
-    315, "fit_failed", "After a fix, `roost experiment resume` continues the fit."
+    315, "fit_failed", "After a fix, `roost experiment resume ID` continues the fit."
 )
 
 # Updates

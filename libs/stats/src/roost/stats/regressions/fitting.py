@@ -87,8 +87,8 @@ def start_groups(
             group.error = _too_few_rows(group, size)
         elif rare:
             problem = (
-                f"{', '.join(rare)} singles out fewer than {least} rows; exclude them with "
-                "--where, or lower --min-count"
+                f"{', '.join(rare)} singles out fewer than {least} rows; remove the term, combine "
+                "rare categories, or lower --min-count"
             )
             group.error = FitError(problem, reason="too_few_rows", terms=rare)
         groups.append(group)

@@ -138,10 +138,9 @@ class TableModel:
                 continue
             (factor,) = term.factors
             constant, slopes = _linear_form(factor, inputs[factor["column"]])
-            if term.is_indicator or not is_cox:
-                bias += coefficient * term.multiplier * constant
-            elif inputs[factor["column"]].kind != YES_NO:
-                bias += coefficient * term.multiplier * (constant - own.mean)
+            if is_cox and not term.is_indicator:
+                constant -= constant if inputs[factor["column"]].kind == YES_NO else own.mean
+            bias += coefficient * term.multiplier * constant
             weights[factor["column"]] += coefficient * term.multiplier * np.array(slopes)
         row, output = np.concatenate([*weights.values()]), self.output
         if output.classes:
