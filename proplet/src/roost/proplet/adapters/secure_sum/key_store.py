@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 ROTATION_INTERVAL_S: Final = 7 * 86_400 + 3_600
 """The key rotation interval. Tasks last at most a week, so a rotation drops no key still in use."""
 _LIBRARY: Final = "cryptography.hazmat.primitives.asymmetric.ec"
+_CAPABILITIES: Final = {"plan_version": SumPlan.VERSION, "skips_agreement": True}
 _PRIVATE: Final = 0o600
 _GENERATE_TIMEOUT_S: Final = 60.0
 
@@ -59,12 +60,7 @@ class SumKeys:
     def public(self) -> DeviceKeys:
         """The public keys, stored separately because loading private keys takes much memory."""
         public_keys = self._read_public("public") or self._make()
-        current = {
-            "card": self.certificate,
-            "plan_version": SumPlan.VERSION,
-            "skips_agreement": True,
-        }
-        return public_keys.model_copy(update=current)
+        return public_keys.model_copy(update={"card": self.certificate, **_CAPABILITIES})
 
     @property
     def signing_key_if_generated(self) -> str | None:
@@ -120,7 +116,9 @@ class SumKeys:
         Otherwise return the current public keys.
         """
         previous = self._read_public("before")
-        return previous if previous is not None and previous.agree == agree else self.public
+        if previous is None or previous.agree != agree:
+            return self.public
+        return previous.model_copy(update=_CAPABILITIES)
 
     @property
     def signing(self) -> "EllipticCurvePrivateKey":
