@@ -69,3 +69,11 @@ def test_the_dashboard_shows_the_result_of_a_finished_fit():
         experiment_id="e", state=ExperimentStatus.COMPLETED, rounds=1, rounds_completed=1, fit=fit
     )
     assert _progress_text(state, None) == describe_fit_result(fit)
+
+
+def test_a_fit_that_is_stopping_is_not_called_stopped():
+    state = ExperimentState(
+        experiment_id="e", state=ExperimentStatus.STOPPING, rounds=1, rounds_completed=0
+    )
+    text = format_experiment(state.model_copy(update={"message": "stopped"}))
+    assert text == "experiment e: stopping, 0 of 1 rounds"

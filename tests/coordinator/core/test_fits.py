@@ -252,10 +252,16 @@ def test_repeated_failure_ends_the_fit_with_the_devices_error(fleet):
     assert "a sum failed 5 times; the last error: c: memory_limit: details" in failure(fleet)
 
 
-def test_withdrawn_consent_names_the_command_that_restores_it(fleet):
+@pytest.mark.parametrize(
+    "detail",
+    [
+        "a program that reads dataset 'train' may not publish to fl/fits/s/total",
+        "dataset 'train' may not be read by the program sha256:dc81",
+    ],
+)
+def test_withdrawn_consent_names_the_command_that_restores_it(fleet, detail):
     """FIT-015."""
     sum_id = fleet.start_fit().sum_id
-    detail = f"a program that reads dataset 'train' may not publish to fl/fits/{sum_id}/total"
     task = TaskInfo(f"{sum_id}:b", TaskStatus.FAILED, "sha", "data_refused", detail)
     fleet.handle(SumTaskChanged(fleet.now, sum_id, "b", task))
     assert "`roost data allow --dataset train --trees`" in failure(fleet)

@@ -249,7 +249,8 @@ def format_experiment(state: ExperimentState) -> str:
         text += f", {progress}"
     elif state.current_round is not None and not (state.state.final or state.waits):
         text += f", now {state.current_round}"
-    return f"{text}, {state.message}" if state.message else text
+    is_default_reason = state.state is ExperimentStatus.STOPPING and state.message == "stopped"
+    return f"{text}, {state.message}" if state.message and not is_default_reason else text
 
 
 def format_experiment_transfers(

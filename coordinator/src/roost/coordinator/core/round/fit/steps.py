@@ -45,7 +45,7 @@ from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.quantities import format_count
 
 MAX_RESTARTS: Final = 3
-_REFUSED_TOPIC: Final = "may not publish to fl/fits/"
+_MISSING_CONSENT: Final = ("may not publish to fl/fits/", "may not be read by the program")
 _REFUSALS: Final = frozenset(
     {
         FailureReason.DATA_REFUSED,
@@ -230,8 +230,8 @@ def _device_removed(context: RoundContext, event: PropletPresenceCleared) -> Non
 
 
 def _describe_refusal(context: RoundContext, device: str, failure_text: str) -> str:
-    """Explain a refusal. Only an owner's consent to trees allows the topics of fits."""
-    if _REFUSED_TOPIC not in failure_text:
+    """Explain a refusal. Only an owner's consent to trees allows a fit's guest and topics."""
+    if not any(phrase in failure_text for phrase in _MISSING_CONSENT):
         return f"{device} refused: {failure_text}"
     dataset = dataset_name(attempts.request_of(context))
     return f"{device} cannot fit trees: {describe_missing_consent(dataset)}"
