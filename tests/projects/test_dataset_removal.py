@@ -37,6 +37,7 @@ def use_dataset(root: Path, name: str) -> None:
     """Store a dataset, and its name in each place where a task or a collector leaves data."""
     data, state = root / "data", root / "state"
     hidden = (f".{name}.history/1.rows", f".{name}.collection/inbox.db", f"{name}.sidecar.json")
+    hidden += (f".{name}.collection/inbox.spool",)
     write_files(data, dict.fromkeys((f"{name}/a/x.csv", f"{name}.mapping.json", *hidden), name))
     mounts, storage = {name: (data / name).resolve()}, PersistentStorage(state / "kept", int, 9999)
     storage.sweep()
@@ -72,10 +73,10 @@ def test_removal_asks_first_and_spares_the_terms_and_other_datasets(roost, root)
     """OWNER-020, OWNER-023."""
     terms = (root / "data/mounts.toml").read_bytes()
     asked = roost("data", "remove", "cohort")
-    assert (asked.code, count_files(root, "cohort")) == (2, 10)
+    assert (asked.code, count_files(root, "cohort")) == (2, 11)
     assert "files written by the project" in asked.err
     assert roost(*REMOVE, "--note", "consent withdrawn").code == 0
-    assert (count_files(root, "cohort"), count_files(root, "visits")) == (0, 10)
+    assert (count_files(root, "cohort"), count_files(root, "visits")) == (0, 11)
     assert not [*root.rglob("*removing*")]
     assert (root / "data/mounts.toml").read_bytes() == terms
     last = json.loads(roost("data", "history", "--json").out.splitlines()[-1])
@@ -136,7 +137,7 @@ def test_the_same_command_finishes_an_interrupted_removal(roost, root, monkeypat
             break
         assert "repeat this command" in result.err
         assert (root / "data/cohort/a/x.csv").exists() == (root / "data/cohort").exists()
-    assert (result.code, count_files(root, "cohort"), count_files(root, "visits")) == (0, 0, 10)
+    assert (result.code, count_files(root, "cohort"), count_files(root, "visits")) == (0, 0, 11)
 
 
 def test_a_removed_datasets_readers_are_stopped_and_cannot_start(tmp_path):

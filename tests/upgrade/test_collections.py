@@ -12,6 +12,7 @@ from roost.site.collection.intake import Intake
 from roost.site.collection.sync import create_collector
 from roost.tables.collecting.inbox import Inbox
 from roost.tables.collecting.message_values import Message
+from roost.tables.collecting.sample_feed import SampleFeed
 
 DECLARATION = """{"package": "roost.site.collection", "session": "0123456789abcdef",
 "topic": "pumps/labeled", "label": "state", "predict": null, "leave_out": [],
@@ -40,6 +41,26 @@ def test_an_interrupted_collection_resumes(tmp_path):
         intake.try_proposal(())
         create_collector(files, declared, inbox, intake.feed.declaration).flush()
         assert inbox.counts() == {"stored": 35, "pending": 0, "rejected": 2}
+
+
+def test_a_spool_resumes_after_its_committed_record(tmp_path):
+    """TABLE-043. The recording has a committed record, two new ones and a torn one."""
+    recorded = Path(__file__).parent / "samples/3"
+    shutil.copy(recorded / "inbox.spool", tmp_path)
+    with closing(sqlite3.connect(tmp_path / "inbox.db")) as db:
+        db.executescript((recorded / "inbox.sql").read_text())
+    with closing(Inbox.open(tmp_path / "inbox.db")) as inbox:
+        rows = [*map(json.loads, inbox.read(9).values())]
+        assert rows == [{"heat": 20.5, "busy": "no"}]
+        assert [payload for payload, _ in inbox.rejections()] == [b"\xff"]
+        assert SampleFeed(inbox).assembler.counts["samples"] == 1
+
+
+def test_the_default_interval_is_stored_as_0_5_0_reads_it():
+    """TABLE-043. That release accepts only these keys, and refuses a null interval."""
+    stored = json.loads(CollectionDeclaration(topic="pumps").to_file())
+    assert stored.keys() == json.loads(DECLARATION).keys() - {"interval_s"}
+    assert CollectionDeclaration.model_validate_json(DECLARATION).interval_s == 60
 
 
 def test_zones_wildcards_and_observations_resume(tmp_path):

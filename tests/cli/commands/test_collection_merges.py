@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 from roost.site.backup.snapshot import snapshot
 from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
-from roost.site.collection.sync import create_collector
+from roost.site.collection.sync import create_collector, merge_log
 from roost.site.state_dir import StateDir
 from roost.tables import AppendSettings, import_table
 from roost.tables.appending.appender import inspect_table
@@ -106,3 +106,20 @@ def test_the_status_does_not_ask_for_readings_that_have_arrived(data, files):
     with closing(Inbox.open(files.inbox)) as inbox:
         inbox.add([Delivery(b"{}")] * 30)
     assert "has not created it yet" in data("collect").out
+
+
+@pytest.mark.parametrize("action", ["stop", "backup"])
+def test_spooled_readings_are_shown_and_merged(data, files, state, action):
+    """TABLE-043."""
+    with closing(Inbox.open(files.inbox)) as inbox:
+        inbox.add_to_spool([Delivery(b'{"heat": 102.5, "state": "ok"}')], [(b"?", "no JSON")])
+    assert "2 stored, 1 pending, 1 rejected" in data("collect").out
+    assert "no JSON" in data("collect", "--rejected").out
+    if action == "stop":
+        assert "3 stored, 0 pending, 1 rejected" in data("collect", "--stop").out
+        assert heats(files.folder) == [*range(103)]
+    else:
+        with snapshot(state, with_data=True) as copy:
+            folder = copy / files.folder.relative_to(state.root)
+            merge_log(folder)  # The copy's spool still has the committed record.
+            assert heats(folder) == [*range(103)]

@@ -24,6 +24,8 @@ from roost.proplet.core.data_grants import InvalidRulesError
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.stream_topics import LOCAL_PREFIX
 from roost.site.collection.declaration import (
+    DEFAULT_INTERVAL_S,
+    FIRST_HOUR_INTERVAL_S,
     CollectionDeclaration,
     CollectionFiles,
     CollectionStatus,
@@ -130,7 +132,7 @@ _PROPOSAL_TIMEOUT_S: Final = 40.0
     "interval_s",
     type=click.FloatRange(0.1, 604_800),
     metavar="SECONDS",
-    show_default="60",
+    show_default=f"{DEFAULT_INTERVAL_S:g}, or {FIRST_HOUR_INTERVAL_S:g} in the first hour",
     help="Time between appends to the dataset's log, which is merged before a task reads it.",
 )
 @click.option(

@@ -1,18 +1,22 @@
 """The durable queue between a broker and a table, which is also the table's log (TABLE-042)."""
 
+import os
 import sqlite3
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from roost.tables.collecting.spool import Spool, SpoolRecord
 
 MAX_READING_BYTES: Final = 65_536
 MAX_PENDING: Final = 500_000
 _MAX_REJECTED: Final = 1000
 _MAX_RECEIPTS: Final = 10_000
 _MAX_BATCH_BYTES: Final = 4 << 20
+_MAX_SPOOL_BYTES: Final = 256 << 10
 _PAGE_BYTES: Final = 512
 """The smallest that SQLite allows. A commit writes whole pages, however small its reading is."""
 _SCHEMA: Final = """
@@ -22,6 +26,7 @@ CREATE TABLE IF NOT EXISTS pending (id INTEGER PRIMARY KEY AUTOINCREMENT, payloa
 CREATE TABLE IF NOT EXISTS rejected (id INTEGER PRIMARY KEY, payload BLOB, reason TEXT, class TEXT);
 CREATE TABLE IF NOT EXISTS receipts (id INTEGER PRIMARY KEY, receipt BLOB UNIQUE);
 CREATE TABLE IF NOT EXISTS accepted (last_id INTEGER PRIMARY KEY, at REAL);
+CREATE TABLE IF NOT EXISTS spool (id INTEGER PRIMARY KEY, committed);
 CREATE TABLE IF NOT EXISTS state (uid, batch_end, is_first, stored, rejected);
 INSERT INTO state SELECT hex(randomblob(8)), 0, 0, 0, 0 WHERE NOT EXISTS (SELECT * FROM state);
 """
@@ -59,10 +64,17 @@ class LogExtent(NamedTuple):
 
 
 class Inbox:
-    """One thread's connection to the queue. Each method is one transaction."""
+    """One thread's connection to the queue. Each method is one transaction.
+
+    Any connection may commit the spool. Only the connection that receives the messages may call
+    `add_to_spool`, `trim_spool` and `empty_spool`.
+    """
 
     def __init__(self, database: sqlite3.Connection) -> None:
         self._db = database
+        files = database.execute("SELECT CAST(file AS BLOB) FROM pragma_database_list").fetchall()
+        self._spool = Spool(Path(os.fsdecode(files[0][0])))
+        self._last_spooled: int | None = None
 
     @property
     def database(self) -> sqlite3.Connection:
@@ -71,14 +83,16 @@ class Inbox:
 
     @classmethod
     def open(cls, path: Path) -> "Inbox":
-        """Open or create a queue for writing."""
+        """Open or create a queue for writing, and commit its spool."""
         database = sqlite3.connect(path, timeout=60)
         if database.execute("PRAGMA page_size").fetchone()[0] != _PAGE_BYTES:
             with suppress(sqlite3.OperationalError):  # Another connection is open.
                 database.execute("PRAGMA journal_mode = DELETE")
                 database.executescript(f"PRAGMA page_size = {_PAGE_BYTES}; VACUUM;")
         database.executescript(_SCHEMA)
-        return cls(database)
+        inbox = cls(database)
+        inbox.commit_spool()
+        return inbox
 
     def close(self) -> None:
         """Close the connection."""
@@ -106,6 +120,62 @@ class Inbox:
                 "DELETE FROM receipts WHERE id <= (SELECT max(id) FROM receipts) - ?",
                 [_MAX_RECEIPTS],
             )
+
+    def add_to_spool(
+        self,
+        deliveries: Sequence[Delivery],
+        refused: Sequence[tuple[bytes, str]] = (),
+        events: Sequence[tuple[str, str, bytes, float, str]] = (),
+    ) -> None:
+        """Write the arguments of `add`, and a feed's journal entries, to disk without a commit."""
+        self.trim_spool()
+        number = (self._last_spooled or self._last_committed()) + 1
+        self._last_spooled = None  # If the write fails, the next call removes the torn record.
+        size = self._spool.append(SpoolRecord(number, events, deliveries, refused))
+        self._last_spooled = number
+        # Only a commit recognizes a redelivery, which `counts` would include until then.
+        if size >= _MAX_SPOOL_BYTES or any(delivery.is_resent for delivery in deliveries):
+            self.empty_spool()
+
+    def commit_spool(self) -> None:
+        """Commit the spool's new records together with the last one's number (TABLE-043)."""
+        if not self._spool.read():
+            return
+        with self.transaction("IMMEDIATE") as records:
+            if not records:
+                return
+            if events := [event for record in records for event in record.events]:
+                self._db.executemany("INSERT INTO journal VALUES (NULL, ?, ?, ?, ?, ?)", events)
+            self._db.execute("REPLACE INTO spool VALUES (1, ?)", [records[-1].number])
+            self.add(
+                (Delivery(*fields) for record in records for fields in record.deliveries),
+                (refusal for record in records for refusal in record.refused),
+            )
+
+    def empty_spool(self) -> None:
+        """Commit the spool, and then delete its records, including a torn one."""
+        self.commit_spool()
+        self._spool.clear()
+        self._last_spooled = None
+
+    def trim_spool(self) -> None:
+        """Empty the spool, unless it has records of this connection that wait for their commit."""
+        if self._last_spooled in (None, self._last_committed()):
+            self.empty_spool()
+
+    @contextmanager
+    def transaction(self, mode: str = "DEFERRED") -> Iterator[list[SpoolRecord]]:
+        """Begin an SQLite transaction, and yield the spool's records that the database lacks."""
+        records = self._spool.read()  # It comes first, because a commit may empty the spool.
+        with self._db as db:
+            db.execute(f"BEGIN {mode}")
+            committed = self._last_committed() if records else 0
+            new = enumerate((r for r in records if r.number > committed), committed + 1)
+            # A read during a reset, or a copied folder, can have a gap in the numbers.
+            yield [record for number, record in new if record.number == number]
+
+    def _last_committed(self) -> int:
+        return self._db.execute("SELECT max(committed) FROM spool").fetchone()[0] or 0
 
     def read(self, limit: int, after: int = 0) -> dict[int, bytes]:
         """Return the oldest pending readings by id; if a batch is open, only its own."""
@@ -213,10 +283,16 @@ class Inbox:
                 db.execute("UPDATE state SET rejected = rejected - ?", [count])
 
     def counts(self) -> dict[str, int]:
-        """Return the numbers of stored, pending and rejected readings. The log is stored."""
+        """Return the numbers of stored, pending and rejected readings.
+
+        The log counts as stored, and the spool's readings count as pending or rejected.
+        """
         query = "SELECT stored, (SELECT count(*) FROM pending), rejected, {} FROM state"
-        row = self._db.execute(query.format(self._logged_expression())).fetchone()
+        with self.transaction() as records:
+            row = self._db.execute(query.format(self._logged_expression())).fetchone()
         stored, pending, rejected, logged = row
+        pending += sum(len(record.deliveries) for record in records)
+        rejected += sum(len(record.refused) for record in records)
         return {"stored": stored + logged, "pending": pending - logged, "rejected": rejected}
 
     def count_logged(self) -> int:
@@ -231,4 +307,6 @@ class Inbox:
 
     def rejections(self) -> list[tuple[bytes, str]]:
         """Return the recently rejected readings with their reasons, oldest first."""
-        return self._db.execute("SELECT payload, reason FROM rejected ORDER BY id").fetchall()
+        with self.transaction() as records:
+            rows = self._db.execute("SELECT payload, reason FROM rejected ORDER BY id").fetchall()
+        return rows + [refusal for record in records for refusal in record.refused]

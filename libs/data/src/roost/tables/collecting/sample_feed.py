@@ -68,7 +68,7 @@ def read_declaration_in_effect(inbox: Inbox) -> SampleDeclaration | None:
 
 
 class SampleFeed:
-    """The path from messages to an inbox's pending rows. Only `commit` and `follow` write.
+    """The path from messages to an inbox's pending rows. Only `spool`, `commit` and `follow` write.
 
     Attributes:
         assembler: The assembler of the declaration in effect; None before the first.
@@ -139,16 +139,28 @@ class SampleFeed:
         if count and self.declaration and self.declaration.publish:
             self._record(_Event("withheld", "", b"%d" % count, 0.0))
 
+    def spool(self) -> None:
+        """Store the events and their rows in the inbox's spool, unless a commit is needed."""
+        if self.assembler is None or self._is_checkpoint_due():
+            self.commit()
+        elif self._events:
+            self._inbox.add_to_spool(self._rows, self._refusals, self._events)
+            self._events, self._rows, self._refusals = [], [], []
+
+    def _is_checkpoint_due(self) -> bool:
+        # Waiting until the journal is as large as the state makes the writes follow the messages.
+        is_long = self._journal_bytes > max(_MIN_JOURNAL_BYTES, self._checkpoint_bytes)
+        return self.assembler is not None and is_long
+
     def commit(self, *, checkpoint: bool = False, changes: ColumnChanges | None = None) -> None:
         """Store the events and their rows in one transaction, with `changes` to earlier rows."""
         if not (self._events or checkpoint):
             return
+        self._inbox.commit_spool()  # Its events come first, and a checkpoint includes them.
         self._db.executescript(_SCHEMA)
         if changes and changes.names:
             self._change_waiting_rows(changes)
-        # Waiting until the journal is as large as the state makes the writes follow the messages.
-        is_long = self._journal_bytes > max(_MIN_JOURNAL_BYTES, self._checkpoint_bytes)
-        if checkpoint or (self.assembler and is_long):
+        if checkpoint or self._is_checkpoint_due():
             self._write_checkpoint()
         else:
             self._db.executemany("INSERT INTO journal VALUES (NULL, ?, ?, ?, ?, ?)", self._events)
@@ -209,10 +221,9 @@ class SampleFeed:
         self._rows = [Delivery(change(row.payload)) for row in self._rows]
 
     def _restore(self) -> None:
-        with self._db as db:
-            db.execute("BEGIN")  # Another process may write a checkpoint between the two reads.
-            contents = db.execute("SELECT content FROM checkpoint").fetchall()
-            rows = db.execute("SELECT * FROM journal ORDER BY id").fetchall()
+        with self._inbox.transaction() as records:  # Another process may write between the reads.
+            contents = self._db.execute("SELECT content FROM checkpoint").fetchall()
+            rows = self._db.execute("SELECT * FROM journal ORDER BY id").fetchall()
         for (content,) in contents:
             stored, self._checkpoint_bytes = json.loads(content), len(content)
             if stored["declaration"]:
@@ -220,7 +231,8 @@ class SampleFeed:
                 self.assembler = Assembler(declaration, stored["state"])
             self._receipts = dict.fromkeys(stored["receipts"])
             self.left_out, self.discarded = stored["left_out"], stored["discarded"]
-        for _, *fields in rows:
+        spooled = [event for record in records for event in record.events]
+        for fields in [row[1:] for row in rows] + spooled:
             self._apply(_Event(*fields))
 
     def _write_checkpoint(self) -> None:

@@ -4,13 +4,16 @@ import secrets
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
+from typing import Final, Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from roost.client.errors import UsageError
 from roost.proplet.adapters.sidecars import SIDECAR_SUFFIX
 from roost.protocol.task.field_types import TopicFilter
 from roost.tables.collecting.proposal import ProposalRequest
+
+DEFAULT_INTERVAL_S: Final = 300.0
+FIRST_HOUR_INTERVAL_S: Final = 60.0
 
 
 class CollectionDeclaration(BaseModel):
@@ -19,7 +22,7 @@ class CollectionDeclaration(BaseModel):
     Attributes:
         package: The package whose sidecar the proplet runs.
         session: The id of the session in which the broker queues readings.
-        interval_s: The time between appends.
+        interval_s: The time between appends; None for the defaults.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False, defer_build=True)
@@ -32,7 +35,7 @@ class CollectionDeclaration(BaseModel):
     leave_out: tuple[str, ...] = ()
     ranges: dict[str, tuple[float, float]] = Field(default_factory=dict)
     max_rows: int | None = Field(default=None, ge=0)
-    interval_s: float = Field(default=60.0, gt=0, le=604_800)
+    interval_s: float | None = Field(default=None, gt=0, le=604_800)
     forecast: str = ""
     horizon: int | None = Field(default=None, gt=0)
     anomalies: bool = False
@@ -61,8 +64,8 @@ class CollectionDeclaration(BaseModel):
 
     def to_file(self) -> bytes:
         """Return the stored form, which has no unused option that earlier releases would refuse."""
-        newer = ("forecast", "horizon", "anomalies", "window", "inputs")
-        unused = {name for name in newer if not getattr(self, name)}
+        optional = ("interval_s", "forecast", "horizon", "anomalies", "window", "inputs")
+        unused = {name for name in optional if not getattr(self, name)}
         return self.model_dump_json(indent=2, exclude=unused).encode()
 
 

@@ -26,6 +26,8 @@ from roost.proplet.adapters.streams.local_broker_file import PORT_RETRY_S, read_
 from roost.proplet.core.data_grants import InvalidRulesError
 from roost.site.collection.backlog import BacklogBoundary, BacklogWatch
 from roost.site.collection.declaration import (
+    DEFAULT_INTERVAL_S,
+    FIRST_HOUR_INTERVAL_S,
     CollectionDeclaration,
     CollectionFiles,
     CollectionStatus,
@@ -47,6 +49,9 @@ _MAX_UNACKNOWLEDGED: Final = 100
 _CLOCK_JUMP_S: Final = 5.0
 _PUBLISH_TIMEOUT_S: Final = 5.0
 _SESSION_EXPIRY_S: Final = 7 * 86_400
+_HOUR_S: Final = 3600
+_MAX_UNSPOOLED_INTERVAL_S: Final = 60.0
+"""With commits this frequent, a spool adds more writes to a slow feed than it saves."""
 
 
 class CollectionSidecar:
@@ -85,6 +90,7 @@ class CollectionSidecar:
                     intake.try_proposal(self._readable)
                 if session is not None:
                     self._disconnect(inbox, intake, session)
+                inbox.empty_spool()
             finally:
                 received_all.set()
             appending.result()
@@ -142,7 +148,7 @@ class CollectionSidecar:
     def _store_received(
         self, inbox: Inbox, intake: Intake, session: Session | None, timeout_s: float
     ) -> int:
-        """Store the messages that arrive close together in one transaction; return their number."""
+        """Store the messages that arrive close together in one write; return their number."""
         tokens, rows = list[AckToken](), list[Delivery]()
         confirmations, published = Queue[str | None](), 0
         with suppress(Empty):
@@ -171,17 +177,37 @@ class CollectionSidecar:
                 samples = intake.feed.advance(self._read_clock(intake, session, time.time()))
                 published += self._publish(session, intake, samples, confirmations)
             self._backlog.record_messages(len(tokens))
-        with suppress(Empty):  # After the commit, these messages are not handled again.
+        with suppress(Empty):  # After the write, these messages are not handled again.
             for _ in range(published):
                 confirmations.get(timeout=_PUBLISH_TIMEOUT_S)
-        intake.feed.commit()
-        if rows:
-            inbox.add(rows)
+        self._write_batch(inbox, intake, rows)
         if session is not None:
             self._acknowledge(
                 session, tokens, may_wait=timeout_s > 0 and not intake.takes_whole_rows
             )
         return len(tokens)
+
+    def _write_batch(self, inbox: Inbox, intake: Intake, rows: list[Delivery]) -> None:
+        """Write the feed's new events, or whole rows, to the spool or the database (TABLE-043)."""
+        if self._interval_s() > _MAX_UNSPOOLED_INTERVAL_S and has_data(self._files.folder):
+            inbox.trim_spool()
+            intake.feed.spool()
+            if rows:
+                inbox.add_to_spool(rows)
+        else:
+            inbox.empty_spool()
+            intake.feed.commit()
+            if rows:
+                inbox.add(rows)
+
+    def _interval_s(self) -> float:
+        """Return the time between appends. The default is shorter while the owner may watch."""
+        if self._declared.interval_s is not None:
+            return self._declared.interval_s
+        with suppress(OSError):
+            if abs(time.time() - self._files.declaration.stat().st_mtime) >= _HOUR_S:
+                return DEFAULT_INTERVAL_S
+        return FIRST_HOUR_INTERVAL_S
 
     def _acknowledge(self, session: Session, tokens: list[AckToken], *, may_wait: bool) -> None:
         if may_wait:
@@ -248,6 +274,7 @@ class CollectionSidecar:
                 self._files, self._declared, inbox, intake.feed.declaration
             )
             while True:
+                inbox.commit_spool()
                 last_id = inbox.last_id()
                 self._write(intake, collector.append)
                 if not self._await_next_append(inbox, last_id, received_all):
@@ -261,7 +288,7 @@ class CollectionSidecar:
 
         Return False if the run ends first.
         """
-        deadline = time.monotonic() + self._declared.interval_s
+        deadline = time.monotonic() + self._interval_s()
         while not received_all.wait(min(_POLL_S, max(0.0, deadline - time.monotonic()))):
             if time.monotonic() >= deadline:
                 return True

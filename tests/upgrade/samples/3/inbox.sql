@@ -1,0 +1,15 @@
+BEGIN TRANSACTION;
+CREATE TABLE accepted (last_id INTEGER PRIMARY KEY, at REAL);
+CREATE TABLE checkpoint (id INTEGER PRIMARY KEY, content);
+INSERT INTO "checkpoint" VALUES(1,'{"declaration":{"inputs":{"heat":{"topic":"room/heat","path":"heat","type":"number","hold_s":600.0}},"trigger":"room/heat","label":{"name":"busy","topic":"room/busy","path":"busy","predict":"classes","wait_s":86400.0},"publish":""},"state":{"progress":{"arrival":null,"offset":0.0,"held":{},"digests":[],"due":null,"times":[],"run":[],"length":0,"last_id":["",0],"live_at":0.0,"queued_at":0.0},"queue":{"samples":[],"early":[],"current":[0.0,null],"outages":[],"last":false,"current_earliest":0.0},"counts":{},"watch":{"sensors":{},"contested":[],"values":{},"texts":[],"readings":0,"labeled":0.0,"unlabeled":0.0},"clocks":{"stamps":{},"steady":{},"ahead":{}}},"receipts":[],"left_out":{},"discarded":0}');
+CREATE TABLE journal (id INTEGER PRIMARY KEY, kind, topic, payload, at, receipt);
+INSERT INTO "journal" VALUES(1,'message','room/heat',X'7B2268656174223A2032302E357D',1200.0,'0000000000000000');
+CREATE TABLE pending (id INTEGER PRIMARY KEY AUTOINCREMENT, payload BLOB);
+CREATE TABLE receipts (id INTEGER PRIMARY KEY, receipt BLOB UNIQUE);
+CREATE TABLE rejected (id INTEGER PRIMARY KEY, payload BLOB, reason TEXT, class TEXT);
+CREATE TABLE spool (id INTEGER PRIMARY KEY, committed);
+INSERT INTO "spool" VALUES(1,1);
+CREATE TABLE state (uid, batch_end, is_first, stored, rejected);
+INSERT INTO "state" VALUES('938F312D9AB95A81',0,0,0,0);
+DELETE FROM "sqlite_sequence";
+COMMIT;
