@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import socket
 import subprocess
 import sys
 import tempfile
@@ -16,14 +17,16 @@ from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from paho.mqtt.client import Client
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.storage.store import open_readonly
-from roost.proplet.adapters.sidecars import sidecar_command
 from roost.proplet.adapters.streams.local_session import LocalSession
 from roost.proplet.adapters.streams.stdio_lines import StreamStats
 from roost.protocol.task.request import TaskStream
-from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
+from roost.site.collection.declaration import (
+    DEFAULT_INTERVAL_S,
+    CollectionDeclaration,
+    CollectionFiles,
+)
 from roost.site.collection.sync import create_collector, merge_log
 from roost.tables import import_table
 from roost.tables.collecting.collector import DEFAULT_MAX_ROWS, MIN_FIRST_READINGS
@@ -43,15 +46,17 @@ from benchmarks.report import EMPTY
 
 METHOD: Final = (
     "A table has nine columns and 100,000 rows, the default limit, so each new row removes one. "
-    "The collector's process receives 360 readings at QoS 1 from Mosquitto, and appends each one "
-    "before the next is sent, with and without a declaration of samples. Its writes are scaled to "
+    "The collector's process receives 360 readings at QoS 1 from Mosquitto, with and without a "
+    "declaration of samples. Each reading stands for a minute, and the benchmark triggers the "
+    "appends at each version's default interval: every five readings, as after a collection's "
+    "first hour, and every reading for f58996fd. The collector's writes are scaled to "
     "1,440 readings. The log is then merged once, as it is after a day. Bytes are `write_bytes` in "
     "`/proc/PID/io`, which includes the inbox and the status file but not the file system's "
     "journal. SQLite's shared-memory file is flushed after each reading, because Linux by default "
     "writes a changed page back after 30 s, and so at least once between readings a minute apart. "
     "The first two rows also include the session of a service that answers the readings, scaled "
     "from 48 of them, but not its output. In the row with five messages, four sensors and a label "
-    "have a topic each, and each message is on disk before the next is sent. "
+    "have a topic each, and each message is acknowledged before the next is sent. "
     "CPU time covers storing, checking and merging a day's readings, compared with a table of 30 "
     "rows, the fewest that create one; it is the median of three alternating runs."
 )
@@ -61,9 +66,8 @@ SENT_READINGS: Final = 360
 REPEATS: Final = 3
 MB_BUDGET, CPU_BUDGET = 50.0, 1.5
 _TIMEOUT_S: Final = 60.0
-_DECLARED: Final = CollectionDeclaration(
-    topic="pumps", label="state", max_rows=DEFAULT_MAX_ROWS, interval_s=0.01
-)
+_RELEASED_INTERVAL_S: Final = 60.0
+_DECLARED: Final = CollectionDeclaration(topic="pumps", label="state", max_rows=DEFAULT_MAX_ROWS)
 _SAMPLES: Final = {
     "inputs": {
         f"sensor_{n}": {"topic": "pumps", "path": f"sensor_{n}", "type": "number"} for n in range(8)
@@ -107,7 +111,8 @@ def create_collection(stack: ExitStack, rows: int, sensors: int = 8) -> Collecti
     source = files.folder.with_name("rows.json")
     source.write_bytes(b"[%b]" % b",".join(islice(readings, rows - collected)))
     import_table(source, files.folder, "state")
-    files.declaration.write_text(_DECLARED.model_dump_json(exclude={"inputs"}))  # as in 0.5.0
+    files.declaration.write_bytes(_DECLARED.to_file())
+    os.utime(files.declaration, (time.time() - 86_400,) * 2)  # Its first hour is over.
     files.inbox.parent.mkdir()
     with closing(Inbox.open(files.inbox)) as inbox:
         inbox.add(Delivery(payload, os.urandom(32)) for payload in islice(readings, collected))
@@ -130,43 +135,87 @@ def wait_until(condition: Callable[[], object]) -> None:
         time.sleep(0.005)
 
 
-def start_collector(
-    stack: ExitStack, files: CollectionFiles, checkout: Checkout = WORKING_TREE
-) -> tuple[int, Client]:
-    """Start a broker and a collector, and return the collector's process id and a sensor."""
-    port = stack.enter_context(broker())
-    broker_file = files.folder.with_name("local-broker.toml")
-    broker_file.write_text(f'url = "mqtt://127.0.0.1:{port}"\n')
-    command = [*sidecar_command(files.declaration, "sidecar"), str(broker_file)]
-    sidecar = subprocess.Popen(command, stdin=subprocess.PIPE, env=checkout.environment())
-    stack.enter_context(sidecar)
-    sensor = client("sensor", port, clean=True)
-    sensor.loop_start()
-    stack.callback(sensor.loop_stop)
-    wait_until(
-        lambda: files.status.exists() and json.loads(files.status.read_bytes())["is_subscribed"]
-    )
-    return sidecar.pid, sensor
+class SteppedCollector:
+    """A broker, a sensor and a collector's process that appends only on request."""
+
+    def __init__(self, stack: ExitStack, files: CollectionFiles, checkout: Checkout) -> None:
+        """Start the processes, which end with `stack`."""
+        port = stack.enter_context(broker())
+        broker_file = files.folder.with_name("local-broker.toml")
+        broker_file.write_text(f'url = "mqtt://127.0.0.1:{port}"\n')
+        self._control, theirs = socket.socketpair()
+        self._control.settimeout(_TIMEOUT_S)
+        script = Path(__file__).with_name("stepped_sidecar.py")
+        with theirs:
+            sidecar = subprocess.Popen(
+                [sys.executable, script, str(theirs.fileno()), files.declaration, broker_file],
+                stdin=subprocess.PIPE,
+                env=checkout.environment(),
+                pass_fds=[theirs.fileno()],
+            )
+        self.pid = stack.enter_context(sidecar).pid
+        stack.enter_context(self._control)
+        self._sensor = client("sensor", port, clean=True)
+        self._sensor.loop_start()
+        stack.callback(self._sensor.loop_stop)
+        self._await_step()  # A collector appends once when it starts.
+        wait_until(
+            lambda: files.status.exists() and json.loads(files.status.read_bytes())["is_subscribed"]
+        )
+
+    def send(self, topic: str, payload: bytes) -> None:
+        """Publish a message, and wait until the collector has acknowledged it."""
+        self._sensor.publish(topic, payload, qos=1)
+        self._await_step()
+
+    def append(self) -> None:
+        """End the collector's interval, and wait for its append."""
+        self._control.sendall(b".")
+        self._await_step()
+
+    def _await_step(self) -> None:
+        if not self._control.recv(1):
+            raise RuntimeError("the collector has exited")
 
 
 def measure_day(
-    files: CollectionFiles, pid: int, inbox: Inbox, send_reading: Callable[[int], object]
+    stack: ExitStack,
+    files: CollectionFiles,
+    readings: Iterator[dict[str, bytes]],
+    checkout: Checkout = WORKING_TREE,
 ) -> DailyWrites:
-    """Send numbered readings to the collector with process id `pid`, and then merge its log."""
+    """Send readings, each as payloads by topic, to a new collector, and then merge its log."""
 
-    def has_stored(readings: int) -> bool:
-        return inbox.counts()["stored"] == readings
+    def count_stored() -> int:
+        with open_readonly(files.inbox) as database:
+            return Inbox(database).counts()["stored"]
 
-    first, before = inbox.counts()["stored"] + 1, written_mb(pid)
-    for number in range(first, first + SENT_READINGS):
-        send_reading(number)
-        wait_until(partial(has_stored, number))
-        # Closing the file in this process would release the locks of `inbox`.
+    interval_s = DEFAULT_INTERVAL_S if checkout == WORKING_TREE else _RELEASED_INTERVAL_S
+    collector = SteppedCollector(stack, files, checkout)
+    expected, before = count_stored() + SENT_READINGS, written_mb(collector.pid)
+    for minute, messages in enumerate(islice(readings, SENT_READINGS)):
+        if minute and 60 * minute % interval_s == 0:
+            collector.append()
+        for topic, payload in messages.items():
+            collector.send(topic, payload)
         subprocess.run(["sync", f"{files.inbox}-shm"], check=True)
-    collector_mb = (written_mb(pid) - before) * READINGS / SENT_READINGS
+    collector.append()
+    collector_mb = (written_mb(collector.pid) - before) * READINGS / SENT_READINGS
+    if (stored := count_stored()) != expected:
+        raise RuntimeError(f"the collector has stored {stored} readings instead of {expected}")
     before = written_mb(os.getpid())
     merge_log(files.folder)
     return DailyWrites(collector_mb, written_mb(os.getpid()) - before)
+
+
+def generate_separate_messages() -> Iterator[dict[str, bytes]]:
+    """Yield readings as the payloads of four sensors and a label, by topic."""
+    for minute, reading in enumerate(generate_readings(4)):
+        at = 1_800_000_000 + 60 * minute
+        yield {
+            f"pumps/{name.removeprefix('sensor_')}": json.dumps({"time": at, "value": v}).encode()
+            for name, v in json.loads(reading).items()
+        }
 
 
 def measure_separate_writes(checkout: Checkout) -> DailyWrites:
@@ -174,20 +223,7 @@ def measure_separate_writes(checkout: Checkout) -> DailyWrites:
     with ExitStack() as stack:
         files = create_collection(stack, DEFAULT_MAX_ROWS, sensors=4)
         save_declaration(files.folder, SampleDeclaration.from_json(_SEPARATE_SAMPLES))
-        pid, sensor = start_collector(stack, files, checkout)
-        database, readings = stack.enter_context(open_readonly(files.inbox)), generate_readings(4)
-
-        def send_message(topic: str, number: int, value: object) -> None:
-            version = database.execute("PRAGMA data_version").fetchall()
-            payload = json.dumps({"time": 1_800_000_000 + 60 * number, "value": value})
-            sensor.publish(f"pumps/{topic}", payload, qos=1)
-            wait_until(lambda: database.execute("PRAGMA data_version").fetchall() != version)
-
-        def send_reading(number: int) -> None:
-            for name, value in json.loads(next(readings)).items():
-                send_message(name.removeprefix("sensor_"), number, value)
-
-        return measure_day(files, pid, Inbox(database), send_reading)
+        return measure_day(stack, files, generate_separate_messages(), checkout)
 
 
 def measure_writes(*, has_samples: bool) -> DailyWrites:
@@ -196,12 +232,7 @@ def measure_writes(*, has_samples: bool) -> DailyWrites:
         files = create_collection(stack, DEFAULT_MAX_ROWS)
         if has_samples:
             save_declaration(files.folder, SampleDeclaration.from_json(_SAMPLES))
-        pid, sensor = start_collector(stack, files)
-        inbox = Inbox(stack.enter_context(open_readonly(files.inbox)))
-        readings = generate_readings()
-        return measure_day(
-            files, pid, inbox, lambda _: sensor.publish("pumps", next(readings), qos=1)
-        )
+        return measure_day(stack, files, ({"pumps": payload} for payload in generate_readings()))
 
 
 def measure_session_writes(stack: ExitStack) -> float:
