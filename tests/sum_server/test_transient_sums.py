@@ -41,18 +41,23 @@ def test_transient_sum_publishes_only_its_first_and_last_state():
     assert [state.state for state in core.said] == ["collecting", "added"]
 
 
+@pytest.mark.parametrize("transient", [True, False])
 @pytest.mark.parametrize(("current", "at_least", "signs"), [(4, 4, 0), (3, 4, 4), (4, 3, 4)])
-def test_committee_signs_unless_all_devices_are_required_and_current(current, at_least, signs):
-    """SUM-019."""
+def test_committee_signs_unless_all_devices_are_required_and_current(
+    current, at_least, signs, transient
+):
+    """A sum that can be verified later always keeps its signatures (SUM-019)."""
     core = CoreHarness(4)
     for number in range(current):
         keys = cached_keys(number)[1].model_copy(update={"skips_agreement": True})
         core.handle(KeysPublished(0.0, device_name(number), keys))
-    core.request_sum(at_least)
+    core.request_sum(at_least, transient=transient)
     for number in range(4):
         core.submit(number)
     assert core.total == [4, 8]
-    assert sum("/agree/" in getattr(effect, "topic", "") for effect in core.done) == signs
+    assert sum("/agree/" in getattr(effect, "topic", "") for effect in core.done) == (
+        signs if transient else 4
+    )
 
 
 def following_up():

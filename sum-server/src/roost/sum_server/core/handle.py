@@ -2,7 +2,7 @@
 
 A sum closes when all devices have submitted their parts, or at its deadline. The device list is
 then final. Committee members sign it, and reveal their shares only after enough have signed.
-A sum that requires all its devices has only one possible list, which needs no signatures.
+A transient sum that requires all its devices has one possible list, which needs no signatures.
 """
 
 from collections import Counter
@@ -187,7 +187,8 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
         return
     plan = plan_sum(event.sum_id, request, known)
     state = replace(state, plan=plan.encode().decode(), outdated=describe_outdated_devices(known))
-    if get_sum_plan(state).requires_all_devices:
+    # Other sums keep their signatures, which a later verification checks.
+    if state.is_transient and get_sum_plan(state).requires_all_devices:
         state = replace(state, skips_agreement=all(own.skips_agreement for own in known.values()))
     store_sum(changes, state)
     if request.continues and (first := load_sum(changes.get, request.continues)) is not None:
