@@ -76,7 +76,7 @@ def test_a_long_history_is_bounded_and_still_includes_its_first_round() -> None:
 
 @pytest.mark.parametrize("options", [{}, {"max_staleness": 1}])
 def test_fresh_experiments_with_one_seed_sample_the_same_devices(options: dict[str, Any]) -> None:
-    """EXP-007."""
+    """The seed alone decides the sample; without a seed, the experiment's id does (EXP-007)."""
 
     def sample(experiment_id: str, **hyperparams: int) -> tuple[str, ...]:
         world, devices = connected_world(), tuple("abcdefghijkl")

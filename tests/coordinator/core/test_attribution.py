@@ -42,7 +42,7 @@ def test_rounds_are_requested_and_resent_under_the_users_name() -> None:
 
 
 def test_an_analyst_cannot_stop_another_users_experiment() -> None:
-    """AUDIT-011."""
+    """The stop is rejected as forbidden, whereas an administrator's stop succeeds (AUDIT-011)."""
     world = connected_world()
     start_experiment_as(world, ADA)
     assert world.experiment("e").requested_by == "ada"

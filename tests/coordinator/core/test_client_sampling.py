@@ -19,7 +19,7 @@ LOW, CHARGING = PowerState(low=True), PowerState(charging=True)
 
 
 def test_low_battery_device_is_ineligible_even_while_charging() -> None:
-    """EXP-010."""
+    """Only a reported low battery excludes a device; an unknown power state does not (EXP-010)."""
     power = {"a": LOW, "b": CHARGING, "c": PowerState(low=True, charging=True)}
     assert with_sufficient_power(("a", "b", "c", "d"), power) == ["b", "d"]
 
@@ -40,7 +40,7 @@ def test_busy_device_is_sampled_last_among_equals() -> None:
 
 
 def test_least_invited_then_charging_devices_are_sampled_first() -> None:
-    """EXP-010."""
+    """The number of earlier invitations decides first, and charging breaks a tie (EXP-010)."""
     everybody = ("a", "b", "c", "d")
     turns = {"a": 2, "b": 1, "c": 1, "d": 1}
     assert sample_fairly(everybody, 1, turns, {"c": CHARGING, "a": CHARGING}, "r") == ("c",)
@@ -59,7 +59,7 @@ def invited(played: list[str]) -> list[str]:
 
 
 def test_fair_sampling_invites_every_device_before_repeating() -> None:
-    """EXP-010."""
+    """With three devices and one per round, every three rounds cover all devices (EXP-010)."""
     world = connected_world()
     more = {"participants": ("a", "b", "c"), "participants_per_round": 1, "choose": "fair"}
     turns = invited(run_rounds(world, start_experiment(world, rounds=6, **more), {}))
@@ -72,7 +72,7 @@ def power(world: World, who: str, what: PowerState) -> None:
 
 
 def test_round_waits_until_enough_devices_have_battery_charge() -> None:
-    """EXP-010."""
+    """The experiment reports the wait, then invites the first device that recovers (EXP-010)."""
     world = connected_world()
     power(world, "a", LOW)
     power(world, "b", LOW)

@@ -63,7 +63,7 @@ def complete(world, request):
     [({}, 3), ({"k_of_n": 2}, 2), ({"k_of_n": 2, "participants_per_round": 2}, 3)],
 )
 def test_round_waits_for_the_whole_selection_unless_it_has_a_lower_quorum(start, fields, quorum):
-    """EXP-020."""
+    """The quorum is the whole selection, unless `k_of_n` is below the sample size (EXP-020)."""
     _, [request] = start("['d', plan.clients[0], np.str_('c')]", **fields)
     assert (request.participants, request.k_of_n) == (("a", "c", "d"), quorum)
     assert request.client_hyperparams is None
@@ -71,7 +71,7 @@ def test_round_waits_for_the_whole_selection_unless_it_has_a_lower_quorum(start,
 
 
 def test_strategy_sees_each_clients_history_after_a_restart(start):
-    """EXP-021, EXP-022."""
+    """The strategy gets each client's stored rounds, samples and metrics (EXP-021, EXP-022)."""
     seen = (
         "{'seen': np.array([client.rounds, client.last_round, client.samples]), **client.metrics}"
     )
@@ -119,7 +119,7 @@ def test_evaluation_round_updates_the_clients_that_did_not_train(start):
     ],
 )
 def test_setting_that_only_the_strategy_reads_is_not_unread(start, configure, unread):
-    """NOTICE-020."""
+    """A setting that the strategy looks up is read; a bulk copy reads all settings (NOTICE-020)."""
     settings = {"decay": 0.5, "typo": 1}
     world, [request] = start(configure=configure, hyperparams=settings, task_wasm_image="program:p")
     for name in request.participants:
@@ -155,7 +155,7 @@ def test_random_selection_follows_the_seed(start):
     ],
 )
 def test_experiment_fails_before_any_device_trains(start, fields, message):
-    """EXP-023."""
+    """A faulty or incompatible strategy fails the experiment with the reason (EXP-023)."""
     world, requests = start(**fields)
     assert not requests
     assert world.experiment("e").state is ExperimentStatus.FAILED

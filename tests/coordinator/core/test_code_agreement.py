@@ -28,7 +28,7 @@ def train(world, round_id, *reports):
 
 
 def test_version_records_the_code_and_a_rollback_restores_it():
-    """CODE-005."""
+    """A version stores its devices' code digest, which a rollback copies with it (CODE-005)."""
     world = connected_world()
     assert train(world, "e:0001", code(torch="2.9.0+cpu"), code(torch="2.9.1")) is None
     assert train(world, "f:0001", code(B), code(B)) is None
@@ -43,7 +43,7 @@ def test_version_records_the_code_and_a_rollback_restores_it():
     ("usual", "other"), [(code(), code(B)), (code(A, C), code(B, C)), (code(C, A), code(None, B))]
 )
 def test_different_code_is_reported_in_every_round(usual, other):
-    """CODE-006."""
+    """Each round warns with the digests and the devices that run each of them (CODE-006)."""
     world = connected_world()
     for round_id in ("e:0001", "e:0002"):
         warning = train(world, round_id, other, usual, usual)
@@ -81,13 +81,16 @@ def test_record_is_bounded_for_any_number_of_variants():
     "content", ["x", {"sources": "x"}, {"other": 1}, {"sources": A, "libraries": {"a": "\x1b[2J"}}]
 )
 def test_invalid_report_is_ignored(content):
-    """CODE-001."""
+    """A malformed provenance report or model label parses as None (CODE-001)."""
     assert Provenance.parse(content) is None
     assert ModelCode.from_label(str(content)) is None
 
 
 def test_library_that_changes_during_an_experiment_is_reported():
-    """CODE-006. The version of a module outside the script's folder is its digest."""
+    """The first round with a changed library warns, but a new experiment does not (CODE-006).
+
+    The version of a module outside the script's folder is its digest.
+    """
     world = connected_world()
     train(world, "e:0001", code(common="aa", torch="2.9.0"))
     edited = code(common="bb", torch="2.9.1", yaml="6.0")
@@ -97,7 +100,7 @@ def test_library_that_changes_during_an_experiment_is_reported():
 
 
 def test_model_records_each_set_of_packages_without_splitting_the_code() -> None:
-    """CODE-001."""
+    """Devices with one project but different packages count as one code variant (CODE-001)."""
     code = ModelCode.combine(
         {name: Provenance(project="0" * 64, packages=name * 64) for name in "ab"}
     )

@@ -89,7 +89,7 @@ def open_requested_round(world: World) -> RoundStart:
 
 
 def test_round_waits_for_a_straggler_and_through_an_outage() -> None:
-    """ROUND-140."""
+    """With a default timeout, updates count hours late and no task is cancelled (ROUND-140)."""
     world = training()
     world.send_update("a")
     go_offline(world, "c")
@@ -102,7 +102,7 @@ def test_round_waits_for_a_straggler_and_through_an_outage() -> None:
 
 
 def test_round_fails_after_a_day() -> None:
-    """ROUND-140."""
+    """A default timeout allows 86,400 s, and the state shows the time that is left (ROUND-140)."""
     world = training()
     world.advance_time(DAY_S - 1)
     assert world.state().time_left_s == pytest.approx(1, abs=30)
@@ -112,7 +112,7 @@ def test_round_fails_after_a_day() -> None:
 
 
 def test_round_waits_through_a_restart_of_the_server() -> None:
-    """ROUND-140."""
+    """An hour of downtime does not fail a round that has a default timeout (ROUND-140)."""
     world = training()
     world.restart()
     world.advance_time(HOUR_S)
@@ -129,7 +129,7 @@ def test_round_waits_through_a_restart_of_the_server() -> None:
 def test_unmarked_timeout_holds_exactly_and_its_message_names_the_option(
     deadline_s: float | None,
 ) -> None:
-    """ROUND-120, ROUND-144."""
+    """An explicit timeout ends the round, whatever its deadline (ROUND-120, ROUND-144)."""
     world = training(timeout_is_default=None, deadline_s=deadline_s)
     world.advance_time(300)
     assert world.outcome().duration_s == 300
@@ -137,7 +137,7 @@ def test_unmarked_timeout_holds_exactly_and_its_message_names_the_option(
 
 
 def test_task_that_ran_into_the_timeout_names_the_option() -> None:
-    """ROUND-144."""
+    """If a task hits the round's time limit, the failure suggests `--round-time` (ROUND-144)."""
     world = training(timeout_is_default=None, deadline_s=None)
     world.advance_time(297.5)
     world.task("a", TaskStatus.FAILED, reason="time_limit")
@@ -147,7 +147,7 @@ def test_task_that_ran_into_the_timeout_names_the_option() -> None:
 
 
 def test_round_does_not_wait_for_a_phone() -> None:
-    """ROUND-141."""
+    """A round that misses a phone fails at `timeout_s`, although that is a default (ROUND-141)."""
     world = training()
     make_phone(world, "c")
     world.advance_time(300)
@@ -163,7 +163,7 @@ def test_round_with_a_phone_waits_for_the_other_devices() -> None:
 
 
 def test_round_does_not_wait_without_a_binding() -> None:
-    """ROUND-141."""
+    """If no binding can launch the tasks, even a default timeout fails the round (ROUND-141)."""
     world = training()
     world.handle(RoundStartsRejected(world.now, {}, unbound=True))
     world.advance_time(300)
@@ -171,7 +171,7 @@ def test_round_does_not_wait_without_a_binding() -> None:
 
 
 def test_round_with_enough_updates_closes_at_its_timeout() -> None:
-    """ROUND-141."""
+    """Once `at_least` updates have arrived, a default timeout is not extended (ROUND-141)."""
     world = training(at_least=1)
     world.send_update("a")
     world.advance_time(300)
@@ -179,7 +179,7 @@ def test_round_with_enough_updates_closes_at_its_timeout() -> None:
 
 
 def test_round_in_overtime_keeps_all_devices_that_still_work() -> None:
-    """ROUND-141."""
+    """A round past its timeout closes only when no missing device is still online (ROUND-141)."""
     world = training(on_timeout="aggregate")
     world.advance_time(400)
     world.send_update("a")
@@ -191,7 +191,7 @@ def test_round_in_overtime_keeps_all_devices_that_still_work() -> None:
 
 
 def test_evaluation_waits_for_running_tasks_but_not_for_an_offline_device() -> None:
-    """ROUND-141."""
+    """Past its timeout, an evaluation closes once only an offline device is missing (ROUND-141)."""
     world = evaluating(timeout_s=30)
     evaluate(world, "a")
     go_offline(world, "c")
@@ -203,7 +203,7 @@ def test_evaluation_waits_for_running_tasks_but_not_for_an_offline_device() -> N
 
 @pytest.mark.parametrize("round_id", ["e:0001.candidate", "e:0001.local"])
 def test_comparisons_and_baselines_wait_through_an_outage(round_id: str) -> None:
-    """ROUND-141."""
+    """A promotion or baseline round still counts a device that was offline an hour (ROUND-141)."""
     world = evaluating(round_id)
     evaluate(world, "a", round_id)
     evaluate(world, "b", round_id)
@@ -214,7 +214,7 @@ def test_comparisons_and_baselines_wait_through_an_outage(round_id: str) -> None
 
 
 def test_secure_sum_stays_open_for_a_straggler_and_its_committee() -> None:
-    """ROUND-142."""
+    """With a default timeout, the round waits hours and names what it waits for (ROUND-142)."""
     world = training(update_type="sum")
     world.advance_time(3 * HOUR_S)
     assert not cancelled(world)
@@ -228,7 +228,7 @@ def test_secure_sum_stays_open_for_a_straggler_and_its_committee() -> None:
 
 
 def test_secure_sum_waits_for_its_minimum_size_although_one_update_would_suffice() -> None:
-    """ROUND-142."""
+    """Partial aggregation cancels no task while the sum has too few inputs (ROUND-142)."""
     world = training(update_type="sum", on_timeout="aggregate")
     world.task("a", TaskStatus.SUCCEEDED)
     world.advance_time(HOUR_S)
@@ -236,7 +236,7 @@ def test_secure_sum_waits_for_its_minimum_size_although_one_update_would_suffice
 
 
 def test_secure_sum_with_a_phone_gets_only_the_usual_time_to_unmask() -> None:
-    """ROUND-142."""
+    """If a phone takes part, the round does not wait hours for the committee (ROUND-142)."""
     world = training(update_type="sum")
     make_phone(world, "c")
     world.task("c", TaskStatus.SUCCEEDED)
@@ -250,7 +250,7 @@ def test_secure_sum_with_a_phone_gets_only_the_usual_time_to_unmask() -> None:
 
 
 def test_secure_evaluation_is_closed_once_it_can_be_unmasked_without_an_offline_device() -> None:
-    """ROUND-142."""
+    """The offline device's task is cancelled only after three tasks have succeeded (ROUND-142)."""
     world = evaluating(devices=(*DEVICES, "d"), update_type="sum")
     for name in ("a", "b"):
         world.task(name, TaskStatus.SUCCEEDED)
@@ -271,7 +271,7 @@ def test_secure_sum_that_fails_at_the_users_timeout_names_the_option() -> None:
 
 
 def test_status_names_the_awaited_devices_after_five_minutes() -> None:
-    """ROUND-144."""
+    """The round and the experiment list each missing device until the round ends (ROUND-144)."""
     world = connected()
     start_experiment(world)
     open_requested_round(world)
@@ -311,7 +311,7 @@ def test_status_of_an_experiment_ignores_a_round_that_only_shares_its_prefix() -
 def test_handwritten_experiment_waits_unless_it_sets_its_own_times(
     fields: dict[str, Any], waits: bool
 ) -> None:
-    """ROUND-140."""
+    """A request gets a one-day deadline unless an option relies on its timeout (ROUND-140)."""
     world = connected()
     start_experiment(world, **fields)
     start = open_requested_round(world)
@@ -322,7 +322,7 @@ def test_handwritten_experiment_waits_unless_it_sets_its_own_times(
 
 @pytest.mark.parametrize(("cron", "duration_s"), [("0 * * * *", 2505), ("* * * * *", 300)])
 def test_scheduled_round_stops_waiting_before_its_next_time(cron: str, duration_s: float) -> None:
-    """ROUND-143."""
+    """The wait ends ahead of the next scheduled round, but not before the timeout (ROUND-143)."""
     world = connected()
     start_experiment(world, cron=cron, at_least=3, **DEFAULT)
     world.start_round("e:0001", DEVICES, 3, **DEFAULT)

@@ -67,7 +67,7 @@ def test_update_with_lost_chunks_is_requested_again() -> None:
 
 
 def test_update_whose_chunks_never_arrive_is_blob_unavailable_at_timeout() -> None:
-    """ROUND-017."""
+    """The verdict blames the lost download, because the device's task succeeded (ROUND-017)."""
     world = World()
     world.open(who="a", k=1)
     (fetch,) = offer(world, "a")
@@ -176,7 +176,7 @@ def test_stuck_fetch_times_out_and_unblocks_the_queue() -> None:
 
 
 def test_updates_lost_by_the_broker_are_requested_again_together() -> None:
-    """ROUND-018."""
+    """One lost download triggers a check of the queue, and one resend per loss (ROUND-018)."""
     world, everybody = World(), "abcdef"
     world.open(who=everybody, k=6)
     for who in everybody:

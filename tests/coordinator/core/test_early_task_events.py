@@ -25,7 +25,7 @@ def early_world() -> tuple[World, RoundStart, str]:
 
 
 def test_task_that_succeeded_before_the_start_arrived_gets_a_resend_request() -> None:
-    """ROUND-018."""
+    """A success that overtook the start is remembered, so its update is requested (ROUND-018)."""
     world, start, digest = early_world()
     for who in ("a", "b", "c"):
         world.task(who, TaskStatus.SUCCEEDED, start=digest)
@@ -51,7 +51,7 @@ def test_a_task_that_failed_before_the_start_came_counts_as_failed() -> None:
 
 
 def test_early_tasks_of_a_different_start_request_are_cancelled() -> None:
-    """ROUND-019."""
+    """A task launched from other request bytes fails with `other_launch` (ROUND-019)."""
     world, start, _ = early_world()
     world.task("a", TaskStatus.RUNNING, start="other bytes")
     made = world.submit_start(start)

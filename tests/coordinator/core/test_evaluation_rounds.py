@@ -51,7 +51,7 @@ def measure(world: World, who: str, evaluation: dict[str, float], round_id: str 
 
 
 def test_evaluation_round_records_metrics_without_creating_a_version() -> None:
-    """ROUND-066."""
+    """The sample-weighted metrics label the base version, and nothing is averaged (ROUND-066)."""
     world = opened()
     measure(world, "a", GOOD)
     assert world.state().evaluation == {}
@@ -69,7 +69,7 @@ def test_evaluation_round_records_metrics_without_creating_a_version() -> None:
 
 
 def test_evaluation_round_waits_for_the_index_unless_the_version_is_gone() -> None:
-    """ROUND-066."""
+    """The round completes without its metrics in the index if its version is gone (ROUND-066)."""
     world = opened(k_of_n=1)
     world.server_away = True
     measure(world, "a", GOOD)
@@ -82,7 +82,7 @@ def test_evaluation_round_waits_for_the_index_unless_the_version_is_gone() -> No
 
 
 def test_empty_holdout_fails_the_round_only_if_all_devices_lack_samples() -> None:
-    """ROUND-066."""
+    """Empty devices are ignored; if all are empty, the error names `holdout` (ROUND-066)."""
     world = opened()
     measure(world, "a", {"num_samples": 0})
     measure(world, "b", GOOD)
@@ -178,7 +178,7 @@ def connected_world() -> World:
 
 
 def test_experiment_evaluates_periodically_and_after_the_last_round() -> None:
-    """EXP-009."""
+    """Evaluation uses all participants and the test device, although training samples (EXP-009)."""
     world = connected_world()
     more = {"rounds": 3, "evaluate_every": 2, "test_on": "lab", "participants": ("a", "b", "c")}
     effects = start_experiment(world, participants_per_round=1, **more)
@@ -194,7 +194,7 @@ def test_experiment_evaluates_periodically_and_after_the_last_round() -> None:
 
 
 def test_evaluate_every_with_zero_holdout_requires_a_test_device() -> None:
-    """EXP-009."""
+    """Without held-out data only the test runs; without a test, the request fails (EXP-009)."""
     world = connected_world()
     more = {"evaluate_every": 2, "hyperparams": {"holdout": 0}}
     effects = start_experiment(world, rounds=3, test_on="lab", **more)
@@ -211,7 +211,7 @@ def test_evaluate_every_with_zero_holdout_requires_a_test_device() -> None:
 
 
 def test_devices_without_holdout_samples_are_not_asked_to_evaluate_again() -> None:
-    """EXP-009."""
+    """After one empty evaluation, only tests run and the message names `holdout` (EXP-009)."""
     world = connected_world()
     effects = start_experiment(world, rounds=3, evaluate_every=1, test_on="lab")
     played = run_rounds(world, effects, {"a": None, "b": None, "lab": 0.6})
@@ -234,7 +234,7 @@ def test_script_is_evaluated_despite_zero_holdout() -> None:
 
 
 def test_stopping_criterion_uses_test_set_metrics() -> None:
-    """EXP-008, EXP-009."""
+    """An experiment stops once the test device reports the target accuracy (EXP-008, EXP-009)."""
     world = connected_world()
     effects = start_experiment(world, rounds=9, test_on="lab", until={"accuracy": 0.5})
     assert len(run_rounds(world, effects, {"lab": 0.6})) == 2
@@ -242,7 +242,7 @@ def test_stopping_criterion_uses_test_set_metrics() -> None:
 
 
 def test_failed_evaluation_is_reported_but_the_experiment_completes() -> None:
-    """EXP-009."""
+    """If no device answers an evaluation, the message names the unevaluated version (EXP-009)."""
     world = connected_world()
     assert len(run_rounds(world, start_experiment(world, evaluate_every=1), {})) == 4
     state = world.experiment("e")
@@ -251,7 +251,7 @@ def test_failed_evaluation_is_reported_but_the_experiment_completes() -> None:
 
 
 def test_stop_takes_effect_after_the_running_evaluation() -> None:
-    """EXP-004."""
+    """The experiment stops with the user's reason once the evaluation has reported (EXP-004)."""
     world = connected_world()
     effects = start_experiment(world, rounds=9, evaluate_every=1)
     (start,) = [each for each in effects if isinstance(each, Publish) and each.topic in STARTS]
@@ -269,7 +269,7 @@ def test_stop_takes_effect_after_the_running_evaluation() -> None:
 
 
 def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
-    """EXP-012."""
+    """The state shows `measuring` until an extra round has scored the last version (EXP-012)."""
     world = connected_world()
     effects = start_experiment(world, participants=("a", "b", "c"), k_of_n=3)
     played = run_rounds(
@@ -286,7 +286,7 @@ def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
 
 
 def test_final_evaluation_is_skipped_if_no_device_reported_evaluations() -> None:
-    """EXP-012."""
+    """If the updates carry no evaluation, only the training rounds run (EXP-012)."""
     world = connected_world()
     assert len(run_rounds(world, start_experiment(world), {})) == 2
     assert not world.experiment("e").measuring
@@ -296,7 +296,7 @@ def test_final_evaluation_is_skipped_if_no_device_reported_evaluations() -> None
 def test_experiment_stays_completed_if_the_final_evaluation_fails(
     accuracies: dict[str, float | None],
 ) -> None:
-    """EXP-012."""
+    """A failed or empty last evaluation only adds a message to the experiment (EXP-012)."""
     world = connected_world()
     effects = start_experiment(world, participants=("a",))
     assert len(run_rounds(world, effects, accuracies, {"a": 0.5})) == 3
@@ -326,7 +326,7 @@ def start_of(effects: list[Any]) -> RoundStart:
 
 
 def test_lost_final_evaluation_request_is_resent_unless_its_id_is_taken() -> None:
-    """EXP-012."""
+    """The request repeats after 5 s, but a used round id ends the evaluation (EXP-012)."""
     world = connected_world()
     effects = world.submit_start(start_of(start_experiment(world, rounds=1)))
     effects = world.deliver_update(replace(world.make_update("a", "e:0001"), evaluation=GOOD))
@@ -339,7 +339,7 @@ def test_lost_final_evaluation_request_is_resent_unless_its_id_is_taken() -> Non
 
 
 def test_final_evaluation_can_meet_the_stopping_criterion() -> None:
-    """EXP-008, EXP-012."""
+    """The message reports a target that only the last version has reached (EXP-008, EXP-012)."""
     world = connected_world()
     effects = start_experiment(world, participants=("a",), until={"accuracy": 0.8})
     run_rounds(world, effects, {"a": 0.9}, {"a": 0.5})
@@ -347,7 +347,7 @@ def test_final_evaluation_can_meet_the_stopping_criterion() -> None:
 
 
 def test_final_evaluation_respects_participants_per_round() -> None:
-    """EXP-012."""
+    """The last evaluation samples as many devices as a training round does (EXP-012)."""
     world = connected_world()
     who = ("a", "b", "c")
     effects = start_experiment(world, rounds=1, participants=who, participants_per_round=1)
@@ -358,7 +358,7 @@ def test_final_evaluation_respects_participants_per_round() -> None:
 
 @pytest.mark.parametrize("planned", [{}, {"evaluate_every": 5}])
 def test_stopped_experiment_gets_a_final_evaluation(planned: dict[str, int]) -> None:
-    """EXP-012."""
+    """The last version is evaluated after a stop, and the stop's reason remains (EXP-012)."""
     world = connected_world()
     effects = world.submit_start(start_of(start_experiment(world, rounds=9, **planned)))
     world.handle(ExperimentStopRequested(world.now, "e", "enough"))
@@ -376,7 +376,7 @@ def test_stopped_experiment_gets_a_final_evaluation(planned: dict[str, int]) -> 
 
 
 def test_failed_experiment_gets_a_final_evaluation_on_remaining_devices() -> None:
-    """EXP-012."""
+    """The online devices score the last version, and the failure's message remains (EXP-012)."""
     world = connected_world()
     effects = world.submit_start(start_of(start_experiment(world, k_of_n=2, timeout_s=60.0)))
     for who in ("a", "b"):

@@ -15,7 +15,7 @@ def finish(world, start, **fields):
 
 
 def test_open_round_finishes_and_the_next_one_trains_the_restored_version():
-    """EXP-024."""
+    """A rollback during a round redirects only the round that follows it (EXP-024)."""
     world = connected_world()
     (first,) = deliver_starts(world, start_experiment(world, rounds=4))
     (second,) = deliver_starts(world, finish(world, first))
@@ -29,7 +29,7 @@ def test_open_round_finishes_and_the_next_one_trains_the_restored_version():
 
 
 def test_scheduled_round_trains_the_restored_version():
-    """EXP-024."""
+    """A rollback between two nights becomes the base of the second night's round (EXP-024)."""
     fleet = nightly_fleet()
     set_wall_clock(fleet, "2026-01-10T02:00+01:00")
     fleet.train("e:0001")
@@ -40,7 +40,7 @@ def test_scheduled_round_trains_the_restored_version():
 
 
 def test_stale_updates_of_the_rejected_versions_are_dropped():
-    """EXP-024."""
+    """After a rollback, the stragglers' tasks are cancelled and all start again (EXP-024)."""
     run = AsyncExperiment(k_of_n=1)
     run.send_update("a", 1)
     assert run.next_round() == ("a",)
@@ -51,7 +51,7 @@ def test_stale_updates_of_the_rejected_versions_are_dropped():
 
 
 def test_earlier_rollback_does_not_redirect_a_later_experiment():
-    """EXP-024."""
+    """An experiment continues its own versions if the rollback preceded its start (EXP-024)."""
     world = connected_world()
     world.versions.append(version(1, "aa" * 32, "r1"))
     world.index()
@@ -62,7 +62,7 @@ def test_earlier_rollback_does_not_redirect_a_later_experiment():
 
 
 def test_open_round_on_the_rejected_version_does_not_stop_the_experiment_early():
-    """EXP-024."""
+    """A rollback resets `patience`, so the rejected version's loss does not count (EXP-024)."""
     world = connected_world()
     effects = start_experiment(world, rounds=9, until={"patience": 2})
     for loss in (1.0, 2.0, 3.0):
@@ -76,7 +76,7 @@ def test_open_round_on_the_rejected_version_does_not_stop_the_experiment_early()
 
 
 def test_finished_experiment_is_not_changed():
-    """EXP-024."""
+    """A rollback publishes a version but leaves an ended experiment's record alone (EXP-024)."""
     world = connected_world()
     (start,) = deliver_starts(world, start_experiment(world, rounds=1))
     finish(world, start)

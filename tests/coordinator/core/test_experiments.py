@@ -75,7 +75,7 @@ def deliver_starts(world: World, effects: list[Any]) -> list[RoundStart]:
 
 
 def test_each_round_trains_on_the_previous_version() -> None:
-    """EXP-001."""
+    """Numbered rounds chain their versions until the experiment completes (EXP-001)."""
     world = connected_world()
     effects = start_experiment(world)
     for number in (1, 2, 3):
@@ -100,7 +100,7 @@ def test_each_round_trains_on_the_previous_version() -> None:
 
 
 def test_remaining_time_estimate_uses_recent_rounds_and_ignores_outliers() -> None:
-    """EXP-016."""
+    """The estimate follows the typical recent round, so one slow round is ignored (EXP-016)."""
     world, left = connected_world(), []
     effects = start_experiment(world, rounds=10)
     assert world.experiment("e").time_left_s is None
@@ -114,7 +114,7 @@ def test_remaining_time_estimate_uses_recent_rounds_and_ignores_outliers() -> No
 
 
 def test_uniform_sampling_is_balanced_and_preserves_participant_order() -> None:
-    """EXP-007."""
+    """Over 1,000 rounds, devices are sampled about equally and in varied groups (EXP-007)."""
     everybody = tuple(f"p{number}" for number in range(10))
     rounds = [sample_uniformly(everybody, 3, f"e:{number:04d}") for number in range(1000)]
     assert all(len(each) == 3 and each == tuple(sorted(each)) for each in rounds)
@@ -148,7 +148,7 @@ def test_resent_start_has_the_same_sampled_participants() -> None:
     ],
 )
 def test_impossible_sample_size_fails_the_experiment(more: dict[str, Any], said: str) -> None:
-    """EXP-005, EXP-007."""
+    """A sample above the fleet's size or below the quorum is rejected (EXP-005, EXP-007)."""
     world = connected_world()
     start_experiment(world, **more)
     assert world.experiment("e").state is ExperimentStatus.FAILED
@@ -175,7 +175,7 @@ def test_impossible_sample_size_fails_the_experiment(more: dict[str, Any], said:
 def test_experiment_completes_when_the_stopping_criterion_is_met(
     until: dict[str, Any], measured: list[dict[str, float]], after: int, said: str | None
 ) -> None:
-    """EXP-008."""
+    """A target, patience, time or traffic limit ends it early and is reported (EXP-008)."""
     world = connected_world()
     effects = start_experiment(world, rounds=5, k_of_n=2, until=until)
     for numbers in measured:
@@ -205,7 +205,7 @@ def deliver_is_next(effects: list[Any]) -> bool:
 
 
 def test_failed_round_fails_the_experiment() -> None:
-    """EXP-003."""
+    """The experiment's message names the failed round and repeats its reason (EXP-003)."""
     world = connected_world()
     deliver_starts(world, start_experiment(world))
     world.advance_time(30.0)
@@ -215,7 +215,7 @@ def test_failed_round_fails_the_experiment() -> None:
 
 
 def test_stop_takes_effect_after_the_running_round() -> None:
-    """EXP-004."""
+    """The open round still counts, and later stop requests change nothing (EXP-004)."""
     world = connected_world()
     deliver_starts(world, start_experiment(world))
     world.handle(ExperimentStopRequested(world.now, "e", "enough"))
@@ -264,7 +264,7 @@ def test_a_model_is_trained_by_one_experiment_at_a_time() -> None:
 
 
 def test_experiment_reports_the_round_that_produced_its_base_model() -> None:
-    """EXP-014."""
+    """`continues` names the base version's round, and is None for an initial version (EXP-014)."""
     world = connected_world()
     world.versions.append(version(1, publish_id="other:0010"))
     world.index()
@@ -276,7 +276,7 @@ def test_experiment_reports_the_round_that_produced_its_base_model() -> None:
 
 
 def test_waiting_experiment_stops_immediately() -> None:
-    """EXP-004."""
+    """An experiment that waits for devices has no round to finish before it stops (EXP-004)."""
     world = connected_world()
     for who in ("a", "b"):
         world.handle(TelemetryReceived(world.now, who, PowerState(hot=True)))
@@ -288,7 +288,7 @@ def test_waiting_experiment_stops_immediately() -> None:
 
 
 def test_lost_start_is_resent_unchanged_until_the_round_is_known() -> None:
-    """EXP-002."""
+    """The same request bytes are published again until the round has started (EXP-002)."""
     world = connected_world()
     (first,) = [
         each
@@ -345,7 +345,7 @@ def test_id_collision_with_an_evicted_round_ends_the_experiment(*, stopped: bool
 
 
 def test_repeated_request_republishes_state_and_invalid_requests_are_rejected() -> None:
-    """EXP-005."""
+    """A repeat is harmless; a changed request, bad quorum or unknown id is rejected (EXP-005)."""
     world = connected_world()
     start_experiment(world)
     told = len(world.published_on("fl/experiments/e/state"))
@@ -447,7 +447,7 @@ def test_no_op_rollback_can_be_requested_again() -> None:
 
 @pytest.mark.parametrize("number", [7, 1])
 def test_rollback_to_an_unknown_version_is_rejected_with_available_versions(number: int) -> None:
-    """MODEL-040."""
+    """The rejection lists the model's versions, or none for an unknown model (MODEL-040)."""
     world = connected_world()
     roll_back(world, number)
     assert world.status().refusals == {"unknown_version": 1}

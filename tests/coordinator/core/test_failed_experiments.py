@@ -40,7 +40,7 @@ def alerts(fleet):
 
 
 def test_a_failure_alerts_at_once_with_one_remedy_and_ends_after_a_week():
-    """EXP-003, EXP-095, EXP-096."""
+    """A failure alerts once, even across a restart, and expires (EXP-003, EXP-095, EXP-096)."""
     fleet = start()
     fleet.task("a", TaskStatus.FAILED, "e:0001")
     fleet.advance_time(10)
@@ -70,7 +70,7 @@ def test_a_failure_alerts_at_once_with_one_remedy_and_ends_after_a_week():
     ],
 )
 def test_the_closing_alert_names_the_response_to_a_failure(respond, reason):
-    """WIRE-102."""
+    """A resume, a dismissal or a new experiment clears the problem and is named (WIRE-102)."""
     fleet = time_out(start())
     assert failed(fleet) == ["e"]
     respond(fleet)
@@ -80,7 +80,7 @@ def test_the_closing_alert_names_the_response_to_a_failure(respond, reason):
 @pytest.mark.parametrize("now", [False, True])
 @pytest.mark.parametrize("rounds", [0, 1], ids=["ended", "evaluating"])
 def test_a_stop_dismisses_a_failure_but_not_the_next_one(now, rounds):
-    """EXP-097."""
+    """A stop clears the problem; a failure after a resume opens it again (EXP-097)."""
     fleet = time_out(play(start(), rounds, evaluation=SCORE))
     before = fleet.experiment("e")
     assert (failed(fleet), before.dismissed) == (["e"], False)
@@ -95,7 +95,7 @@ def test_a_stop_dismisses_a_failure_but_not_the_next_one(now, rounds):
 
 
 def test_an_analyst_cannot_dismiss_the_failure_of_another_user():
-    """EXP-097."""
+    """The problem stays open, because the analyst does not own the experiment (EXP-097)."""
     fleet = time_out(start())
     eve = Requester.parse("analyst/eve")
     fleet.handle(ExperimentStopRequested(fleet.now, "e", "enough", requester=eve))
@@ -103,13 +103,13 @@ def test_an_analyst_cannot_dismiss_the_failure_of_another_user():
 
 
 def test_resuming_clears_the_problem():
-    """EXP-095."""
+    """A resumed experiment is no longer listed as failed (EXP-095)."""
     fleet = time_out(start())
     assert (failed(fleet), resume(fleet), failed(fleet)) == (["e"], None, [])
 
 
 def test_only_an_accepted_experiment_on_the_same_model_clears_the_problem():
-    """EXP-095."""
+    """A rejected request or an experiment on another model leaves the problem open (EXP-095)."""
     fleet = time_out(start())
     fleet.start_experiment(**REQUEST | {"experiment_id": "rejected", "k_of_n": 5})
     assert (fleet.experiment("rejected").state, failed(fleet)) == ("failed", ["e"])
@@ -140,7 +140,10 @@ def follow_failure(owner, follower, *, is_protected):
     ],
 )
 def test_proposals_do_not_clear_an_administrators_failure(owner, follower, is_protected, expected):
-    """EXP-095. A restart, after which the model index is unknown at first, changes nothing."""
+    """On a protected model, an analyst's experiment clears only an analyst's failure (EXP-095).
+
+    A restart, after which the model index is unknown at first, changes nothing.
+    """
     site = follow_failure(owner, follower, is_protected=is_protected)
     assert failed(site) == expected
     sent = alerts(site)
@@ -150,7 +153,7 @@ def test_proposals_do_not_clear_an_administrators_failure(owner, follower, is_pr
 
 
 def test_the_closing_alert_does_not_credit_a_proposal():
-    """WIRE-102."""
+    """A proposal leaves the problem open, so the alert reports its expiry instead (WIRE-102)."""
     site = follow_failure(CLEO, ADA, is_protected=True)
     site.train("next:0001")
     site.versions[1] = site.versions[1].model_copy(update={"proposed_by": "ada"})
@@ -163,7 +166,7 @@ def test_the_closing_alert_does_not_credit_a_proposal():
 
 @pytest.mark.parametrize(("has_proposed", "expected"), [(True, ["e"]), (False, [])])
 def test_a_change_of_protection_does_not_affect_a_finished_follower(has_proposed, expected):
-    """EXP-095."""
+    """A later experiment clears the failure only if its version was no proposal (EXP-095)."""
     site = follow_failure(CLEO, ADA, is_protected=has_proposed)
     site.train("next:0001")
     proposed_by = "ada" if has_proposed else None
@@ -177,7 +180,7 @@ def test_a_change_of_protection_does_not_affect_a_finished_follower(has_proposed
 
 @pytest.mark.parametrize("now", [False, True])
 def test_a_stop_is_never_a_failure(now):
-    """EXP-095."""
+    """A stopped experiment causes no problem or alert, even if no device responds (EXP-095)."""
     fleet = start()
     stop(fleet, now=now)
     fleet.advance_time(3600)
@@ -186,7 +189,7 @@ def test_a_stop_is_never_a_failure(now):
 
 @pytest.mark.parametrize(("has_end_time", "expected"), [(True, ["e"]), (False, [])])
 def test_a_failure_from_before_the_upgrade_is_not_alerted_again(has_end_time, expected):
-    """EXP-096."""
+    """An older record causes no alert, and is listed only if it has an end time (EXP-096)."""
     fleet = Fleet().connect_and_sync("a", "b")
     fleet.start_experiment(**REQUEST)
     stored = time_out(fleet).states.get(kinds.EXPERIMENT, "e")

@@ -195,7 +195,7 @@ def test_stale_update_is_validated_against_its_original_base() -> None:
 
 
 def test_succeeded_straggler_task_is_asked_to_resend_its_update() -> None:
-    """ROUND-018."""
+    """The request goes to the earlier round's task, and no start is repeated (ROUND-018)."""
     run = AsyncExperiment()
     run.send_update("a", 1)
     run.send_update("b", 1)
@@ -225,7 +225,7 @@ def test_large_stale_update_is_fetched_and_accepted() -> None:
 
 
 def test_cleanup_retains_bases_and_files_used_by_stragglers() -> None:
-    """MODEL-035."""
+    """Earlier base models and round files stay in use while a straggler needs them (MODEL-035)."""
     run = AsyncExperiment(keep=RetentionLimits(spools=0))
     run.send_update("a", 1)
     run.send_update("b", 1)
@@ -312,7 +312,7 @@ def test_surplus_updates_carry_over_in_arrival_order() -> None:
 
 
 def test_unrelated_round_with_the_next_id_inherits_no_stragglers() -> None:
-    """EXP-006."""
+    """A round that the experiment did not start leaves late updates on hold (EXP-006)."""
     run = AsyncExperiment()
     run.send_update("a", 1)
     run.send_update("b", 1)

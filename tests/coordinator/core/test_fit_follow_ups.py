@@ -31,7 +31,7 @@ def released(fleet):
 
 
 def test_quick_sums_share_tasks_which_end_with_the_fit(fleet):
-    """FIT-050, FIT-051."""
+    """A quick sum's tasks run the later sums and are released at the end (FIT-050, FIT-051)."""
     host = following_up(fleet)
     assert fleet.finish() == EXPECTED
     first, second, *others = fleet.requests
@@ -42,7 +42,7 @@ def test_quick_sums_share_tasks_which_end_with_the_fit(fleet):
 
 @pytest.mark.parametrize("obstacle", ["device", "binding", "timeout", "unmasked"])
 def test_each_sum_has_its_own_tasks_unless_everything_supports_follow_ups(tmp_path, obstacle):
-    """FIT-050."""
+    """An old device or binding, a short timeout or no masking prevents follow-ups (FIT-050)."""
     names = "ab" if obstacle == "unmasked" else "abc"
     fleet = FitFleet(folder=tmp_path, names=names, runtimes=(*RUNTIMES, FOLLOW_UPS))
     if obstacle == "device":
@@ -53,7 +53,7 @@ def test_each_sum_has_its_own_tasks_unless_everything_supports_follow_ups(tmp_pa
 
 
 def test_old_tasks_are_replaced_and_a_slow_sum_ends_lingering(fleet):
-    """FIT-051."""
+    """Tasks are released after 4 s, and new ones do not linger after a slow sum (FIT-051)."""
     host = following_up(fleet)
     for _ in range(3):
         fleet.advance_time(1.5)
@@ -74,7 +74,7 @@ def test_task_that_has_ended_gets_no_follow_up(fleet):
 
 
 def test_follow_up_is_retried_without_its_timeout_when_a_task_ends(fleet):
-    """FIT-052."""
+    """If one lingering task ends, the rest are cancelled and new tasks run the sum (FIT-052)."""
     host = following_up(fleet)
     fleet.report("b", TaskStatus.SUCCEEDED, sum_id=host)
     assert fleet.topics("/cancel") == [f"tasks/{host}:{name}/cancel" for name in "ac"]
@@ -84,7 +84,7 @@ def test_follow_up_is_retried_without_its_timeout_when_a_task_ends(fleet):
 
 
 def test_rejected_follow_up_ends_lingering(fleet):
-    """FIT-052."""
+    """After the manager rejects a follow-up, the fit finishes with new tasks per sum (FIT-052)."""
     following_up(fleet)
     sent, digest = len(fleet.requests), fleet.states.get("fit_sum", "e:0001").sha256
     fleet.handle(RoundStartsRejected(fleet.now, {digest: "no"}))
@@ -94,14 +94,17 @@ def test_rejected_follow_up_ends_lingering(fleet):
 
 
 def test_tasks_do_not_linger_while_a_device_is_draining(fleet):
-    """FIT-050."""
+    """One draining device gives the next sum tasks that end with that sum (FIT-050)."""
     following_up(fleet)
     fleet.bring_online("b", runtimes=fleet.runtimes, draining=True)
     assert fleet.run_sums().requests[-1].linger_s is None
 
 
 def test_completed_follow_ups_do_not_cancel_out_lost_ones(fleet):
-    """FIT-052: the same level may be too slow in every tree."""
+    """Three lost follow-ups end lingering, even with successes between them (FIT-052).
+
+    Successes do not reset the count, because the same level may be too slow in every tree.
+    """
     following_up(fleet, hyperparams={**HYPERPARAMS, "trees": 12})
     while not fleet.round("e:0001").status.final:
         if all(request.continues for request in fleet.requests[-2:]):
@@ -112,14 +115,14 @@ def test_completed_follow_ups_do_not_cancel_out_lost_ones(fleet):
 
 @pytest.mark.parametrize(("attempts", "remaining"), [(99, 3), (100, 2)])
 def test_one_loss_is_forgiven_per_hundred_sums(attempts, remaining):
-    """FIT-052."""
+    """The count of lost follow-ups drops by one at the hundredth sum, not before (FIT-052)."""
     assert (
         count_remaining_losses(FitRun((), 0.0, attempts=attempts, lost_follow_ups=3)) == remaining
     )
 
 
 def test_lost_follow_ups_are_retried_and_then_given_up_without_failing(fleet):
-    """FIT-052, SUM-113."""
+    """After three lost follow-ups, the fit finishes without any more (FIT-052, SUM-113)."""
     following_up(fleet, hyperparams={**HYPERPARAMS, "trees": 5})
     lost = []
     while not fleet.round("e:0001").status.final:
@@ -134,7 +137,7 @@ def test_lost_follow_ups_are_retried_and_then_given_up_without_failing(fleet):
 
 
 def test_total_of_a_follow_up_that_a_restart_lost_is_not_summed_again(fleet):
-    """FIT-011, FIT-052."""
+    """After a restart, the total is requested again instead of a new sum (FIT-011, FIT-052)."""
     following_up(fleet)
     sum_id, results = fleet.sum_id, fleet.run_tasks()
     fleet.restart()
@@ -155,7 +158,7 @@ def test_repeated_total_of_the_continued_sum_is_not_taken_for_a_follow_ups(fleet
 
 
 def test_refusal_of_a_follow_up_fails_the_fit_and_cancels_the_other_tasks(fleet):
-    """FIT-015."""
+    """An owner's refusal in a lingering task ends the fit and names the device (FIT-015)."""
     host = following_up(fleet)
     fleet.report("b", TaskStatus.FAILED, "data_refused", sum_id=host)
     assert "b refused" in failure(fleet)
@@ -163,7 +166,7 @@ def test_refusal_of_a_follow_up_fails_the_fit_and_cancels_the_other_tasks(fleet)
 
 
 def test_fit_that_was_stopped_in_a_follow_up_resumes_with_new_tasks(fleet):
-    """FIT-018."""
+    """A resumed fit does not reuse the lingering tasks, and gives the same model (FIT-018)."""
     following_up(fleet)
     stop(fleet, now=True)
     resume(fleet)

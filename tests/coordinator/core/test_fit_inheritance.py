@@ -48,7 +48,7 @@ def poisson_metadata():
 
 
 def test_fit_from_the_first_version_inherits_the_objective(tmp_path, started):
-    """BOOST-009."""
+    """A fit takes its objective and exposure from the last fit, not from its base (BOOST-009)."""
     fit_from_first_version(fit_once(tmp_path)[0], {"schema": AMOUNTS}, poisson_metadata())
     assert (started[-1].settings.objective, started[-1].settings.exposure) == ("poisson", SECOND)
 
@@ -58,7 +58,7 @@ def test_fit_from_the_first_version_inherits_the_objective(tmp_path, started):
     [(poisson_metadata(), {"objective": "tweedie"}), ({"schema": AMOUNTS}, POISSON)],
 )
 def test_fit_from_the_first_version_cannot_change_the_objective(tmp_path, last, hyperparams):
-    """BOOST-009."""
+    """An objective that differs from the last fit's fails and suggests a new model (BOOST-009)."""
     fleet, _ = fit_once(tmp_path)
     fit_from_first_version(fleet, {"schema": AMOUNTS}, last, **hyperparams)
     assert "train with a new --model" in fleet.outcome("f:0001").message
@@ -66,14 +66,14 @@ def test_fit_from_the_first_version_cannot_change_the_objective(tmp_path, last, 
 
 @pytest.mark.parametrize("positive", json.loads(SCHEMA)["output"]["classes"])
 def test_inherited_constraints_keep_their_meaning_with_either_class(tmp_path, started, positive):
-    """BOOST-012."""
+    """An inherited constraint restricts the trees alike for either positive class (BOOST-012)."""
     fleet, last = fit_once(tmp_path, monotone_constraints={FIRST: 1})
     fit_from_first_version(fleet, {"schema": SCHEMA, "positive_class": positive}, last)
     assert [fit.directions for fit in started] == [(1, 0), (1, 0)]
 
 
 def test_cleared_constraints_are_neither_applied_nor_stored(tmp_path, started):
-    """BOOST-012."""
+    """The value "none" removes the monotone constraints that a fit would inherit (BOOST-012)."""
     fleet, last = fit_once(tmp_path, monotone_constraints={FIRST: 1})
     fit_from_first_version(fleet, last, last, monotone_constraints="none")
     model = parse_model(fleet.adapters.models.path(fleet.finish("f:0001")).read_bytes())
@@ -81,7 +81,7 @@ def test_cleared_constraints_are_neither_applied_nor_stored(tmp_path, started):
 
 
 def test_an_unconstrained_comparison_does_not_change_a_fit_from_production(tmp_path, started):
-    """BOOST-012."""
+    """A fit keeps its base's constraints, although the model's last fit has none (BOOST-012)."""
     fleet, production = fit_once(tmp_path, monotone_constraints={FIRST: 1})
     fit_from_first_version(fleet, production, {"schema": SCHEMA})
     assert started[-1].directions == (1, 0)

@@ -61,7 +61,7 @@ def notices(fleet, code):
 
 
 def test_fit_publishes_one_version_that_is_then_evaluated(fleet):
-    """FIT-001, FIT-002, FIT-003, FIT-030."""
+    """A fit yields the reference model and evaluates it (FIT-001, FIT-002, FIT-003, FIT-030)."""
     hyperparams = {**HYPERPARAMS, "dataset": "patients", "auc": True}
     assert fleet.start_fit(hyperparams=hyperparams).finish() == EXPECTED
     assert [version.publish_id for version in fleet.versions] == ["initial", "e:0001"]
@@ -79,7 +79,7 @@ def test_fit_publishes_one_version_that_is_then_evaluated(fleet):
 
 
 def test_fit_leaves_no_totals_files_or_records(fleet):
-    """FIT-020: its state is published per tree, and each total is discarded."""
+    """A fit discards each total and its files, and publishes its state once per tree (FIT-020)."""
     fleet.start_fit()
     while not fleet.round("e:0001").status.final:
         assert len(fleet.adapters.spooled()) == 2
@@ -93,7 +93,7 @@ def test_fit_leaves_no_totals_files_or_records(fleet):
 
 @pytest.mark.parametrize("names", ["a", "ab"])
 def test_unmasked_histograms_give_the_same_model_as_their_sum(tmp_path, names):
-    """FIT-004."""
+    """A fit on one or two devices needs no secure sum to give the reference model (FIT-004)."""
     fleet = FitFleet(folder=tmp_path, names=names).start_fit()
     assert fleet.finish() == expected_digest(names)
     assert fleet.starts["e:0001.last"].update_type is None
@@ -121,7 +121,7 @@ def test_unmasked_fit_waits_for_the_missing_answer_and_not_for_a_sum_server(tmp_
 
 
 def test_fit_records_the_new_classes_of_its_base_model(fleet):
-    """EXP-077."""
+    """The round reads `new_classes` from the metadata of its base model (EXP-077)."""
     tensors = parse_model(fleet.adapters.broker.retained[BASE].payload).tensors
     metadata = {"schema": SCHEMA, "new_classes": '{"classes": {"yes": 1}, "parent": 4}'}
     fleet.adapters.retain(BASE, encode_safetensors(tensors, metadata))
@@ -130,7 +130,7 @@ def test_fit_records_the_new_classes_of_its_base_model(fleet):
 
 
 def test_restart_at_any_step_gives_the_same_model_without_repeating_a_sum(fleet):
-    """FIT-010, FIT-011: each total is lost in a restart, and each effect runs twice."""
+    """A fit survives losing each total in a restart and repeating effects (FIT-010, FIT-011)."""
     fleet.start_fit()
     while not fleet.round("e:0001").status.final:
         sum_id, results = fleet.sum_id, fleet.run_tasks()
@@ -162,7 +162,7 @@ def test_lost_request_is_repeated_with_the_same_bytes(fleet):
 
 
 def test_cache_miss_is_retried_immediately_with_a_full_query(fleet):
-    """FIT-012."""
+    """A device that lost its cache gets the full query, without a retry notice (FIT-012)."""
     growing(fleet).sites["c"].forget()
     missed = fleet.sum_id
     fleet.report("a", TaskStatus.RUNNING)
@@ -184,7 +184,7 @@ def test_device_without_a_cache_gets_only_full_queries_after_three_misses(fleet)
 
 
 def test_offline_device_is_named_and_awaited_and_the_cohort_stays(fleet):
-    """FIT-013, FIT-031."""
+    """A fit alerts, waits for the device, and admits no new device (FIT-013, FIT-031)."""
     settings = CoordinatorSettings(alert_command="true")
     fleet.core = ProblemReportingCore(fleet.core, experiment_problems(settings))
     fleet.reconnect()
@@ -202,7 +202,7 @@ def test_offline_device_is_named_and_awaited_and_the_cohort_stays(fleet):
 
 
 def test_sum_that_exceeds_its_limit_fails_the_fit_and_names_the_device(fleet):
-    """FIT-014."""
+    """The fit fails with the offline device's verdict and cancels its task (FIT-014)."""
     growing(fleet, timeout_s=60.0).take_offline("b")
     fleet.report("b", TaskStatus.QUEUED)
     fleet.advance_time(180)
@@ -243,7 +243,7 @@ def test_silent_attempt_is_replaced_by_one_with_more_time(fleet):
 
 
 def test_repeated_failure_ends_the_fit_with_the_devices_error(fleet):
-    """FIT-012."""
+    """A fit gives up after five failures of one sum and reports the last error (FIT-012)."""
     fleet.start_fit(deadline_s=86_400.0)
     for _ in range(5):
         fleet.report("c", TaskStatus.FAILED, "memory_limit")
@@ -260,7 +260,7 @@ def test_repeated_failure_ends_the_fit_with_the_devices_error(fleet):
     ],
 )
 def test_withdrawn_consent_names_the_command_that_restores_it(fleet, detail):
-    """FIT-015."""
+    """The failure of a fit that an owner refuses suggests `roost data allow --trees` (FIT-015)."""
     sum_id = fleet.start_fit().sum_id
     task = TaskInfo(f"{sum_id}:b", TaskStatus.FAILED, "sha", "data_refused", detail)
     fleet.handle(SumTaskChanged(fleet.now, sum_id, "b", task))
@@ -268,7 +268,7 @@ def test_withdrawn_consent_names_the_command_that_restores_it(fleet, detail):
 
 
 def test_the_losses_of_a_regression_are_standardized_like_those_of_an_evaluation():
-    """FIT-030."""
+    """A fit's status divides its losses by the square of the label's scale (FIT-030)."""
     schema, x = json.loads(schema_json([None], 0)), np.arange(200.0)[:, None]
     schema["output"]["scale"] = 100.0
     fit = run_fit([ReferenceSite(x, 2 * x[:, 0])], json.dumps(schema), **HYPERPARAMS)
@@ -279,7 +279,7 @@ def test_the_losses_of_a_regression_are_standardized_like_those_of_an_evaluation
 
 
 def test_refusal_fails_the_fit_immediately(fleet):
-    """FIT-015."""
+    """An owner's refusal is not retried, and is listed as that device's failure (FIT-015)."""
     fleet.start_fit().report("b", TaskStatus.FAILED, "data_refused")
     assert failure(fleet).startswith("b refused: data_refused: details")
     (entry,) = fleet.experiment("e").device_failures
@@ -287,7 +287,7 @@ def test_refusal_fails_the_fit_immediately(fleet):
 
 
 def test_missing_binding_names_the_file(fleet):
-    """FIT-016."""
+    """If no binding launches sums, the fit's failure names `workloads/trees.toml` (FIT-016)."""
     fleet.handle(RoundStartsRejected(fleet.now, {}, lacks_fit_binding=True))
     fleet.start_fit().advance_time(3)
     assert "workloads/trees.toml" in failure(fleet)
@@ -308,7 +308,7 @@ def test_total_of_the_wrong_size_fails_the_fit(fleet):
 
 
 def test_large_queries_and_totals_are_blobs_and_are_withdrawn(fleet, monkeypatch):
-    """FIT-021."""
+    """Only the current query's blob is retained, and none remains after the fit (FIT-021)."""
     monkeypatch.setattr(fits, "MAX_INLINE_QUERY_BYTES", 10)
     fleet.start_fit()
     while not fleet.round("e:0001").status.final:
@@ -321,7 +321,7 @@ def test_large_queries_and_totals_are_blobs_and_are_withdrawn(fleet, monkeypatch
 
 
 def test_changed_table_restarts_the_fit_at_most_three_times(fleet):
-    """FIT-017."""
+    """A fourth change of a device's table fails the fit and removes its files (FIT-017)."""
     growing(fleet)
     for _ in range(4):
         while fleet.is_full():
@@ -355,7 +355,7 @@ def test_base_model_is_awaited_and_must_consist_of_trees(fleet):
 
 @pytest.mark.parametrize("was_unmasked", [True, False])
 def test_resumed_experiment_continues_its_checkpoint(fleet, was_unmasked):
-    """FIT-018: a total that was unmasked during the stop is fetched, not summed again."""
+    """A total that was unmasked during the stop is fetched, not summed again (FIT-018)."""
     results = growing(fleet).run_tasks()
     sums = len(fleet.requests)
     stop(fleet)
@@ -401,7 +401,7 @@ def test_checkpoint_is_deleted_with_its_round(tmp_path):
 
 
 def test_each_scheduled_run_is_a_fresh_fit_on_the_devices_that_support_trees(fleet):
-    """FIT-005."""
+    """A failed run leaves no checkpoint, and a device without trees is left out (FIT-005)."""
     fleet.bring_online("phone", runtimes=RUNTIMES[:2])
     fleet.set_clock("2026-01-10T01:59:00+00:00")
     fleet.start_fit(cron="0 * * * *", rounds=2, at_least=3, participants=(), among={})
@@ -422,7 +422,7 @@ def test_each_scheduled_run_is_a_fresh_fit_on_the_devices_that_support_trees(fle
     ],
 )
 def test_a_device_whose_terms_refuse_trees_is_not_ready(fleet, settings, partner, devices):
-    """FIT-005."""
+    """A device joins a fit only if its owner's analyses, partners and limits allow it (FIT-005)."""
     policy = MountPolicy(images=("*",), settings=settings, partners=(f"{partner}:{'0' * 32}",))
     terms = Presence(
         proplet_id="d", status=PresenceStatus.ONLINE, boot_id="b", runtimes=RUNTIMES,
@@ -435,7 +435,7 @@ def test_a_device_whose_terms_refuse_trees_is_not_ready(fleet, settings, partner
 
 @pytest.mark.parametrize("is_named", [False, True])
 def test_check_of_one_owners_terms_does_not_read_the_whole_fleet(fleet, is_named):
-    """FIT-005: otherwise checking every device would take quadratic time."""
+    """Checking one device never lists the fleet, which would take quadratic time (FIT-005)."""
 
     class Unlistable(dict):
         __iter__ = items = None
@@ -457,7 +457,7 @@ def test_check_of_one_owners_terms_does_not_read_the_whole_fleet(fleet, is_named
 
 
 def test_a_completed_fit_cannot_be_extended(fleet):
-    """FIT-018."""
+    """A resume is rejected with a pointer to the hyperparameter `trees` (FIT-018)."""
     fleet.start_fit().finish()
     stop(fleet)
     for options in ({}, {"rounds": 2}):
@@ -465,7 +465,7 @@ def test_a_completed_fit_cannot_be_extended(fleet):
 
 
 def test_skipped_rows_get_a_notice(fleet):
-    """FIT-032."""
+    """The notice counts the skipped rows and suggests `roost model extend` (FIT-032)."""
     answer = fleet.sites["a"].answer
 
     def skip_rows(query):
@@ -481,7 +481,7 @@ def test_skipped_rows_get_a_notice(fleet):
 
 
 def test_rows_skipped_for_their_exposure_get_their_own_notice(fleet, monkeypatch):
-    """FIT-032."""
+    """A fit of rates blames a blank, zero or negative exposure for skipped rows (FIT-032)."""
     build, rates = fits._build_status, {"variance_power": 1.0, "skipped_rows": 1}
     monkeypatch.setattr(fits, "_build_status", lambda fit: build(fit).model_copy(update=rates))
     fleet.start_fit().finish()
@@ -490,7 +490,7 @@ def test_rows_skipped_for_their_exposure_get_their_own_notice(fleet, monkeypatch
 
 
 def test_sums_are_requested_in_the_name_of_the_experiments_user(fleet):
-    """FIT-006."""
+    """The topic of a sum's request names the analyst, and no round start is sent (FIT-006)."""
     fleet.requester = Requester(RequesterRole.ANALYST, "ann")
     fleet.start_fit()
     assert "/ann/" in fleet.adapters.broker.published[-1].topic
@@ -521,6 +521,6 @@ def test_updates_and_totals_of_ordinary_rounds_do_not_count(fleet):
     ],
 )
 def test_options_that_do_not_apply_to_trees_are_refused(fleet, fields, problem):
-    """FIT-007."""
+    """The experiment fails before any sum, and its message names the option (FIT-007)."""
     assert problem in fleet.start_fit(**fields).message
     assert (fleet.experiment("e").state, fleet.requests) == ("failed", [])

@@ -23,7 +23,7 @@ def finish(errors, **extra):
 
 
 def test_a_collected_forecast_is_ranked_by_its_error_and_an_imported_one_as_released():
-    """SERIES-013."""
+    """A forecast is ranked by `forecast_mae`, unless it reports a plain `mae` (SERIES-013)."""
     collected, imported = finish([12, 11, 9, 10]), finish([12, 11, 9, 10], mae=0.3)
     assert (collected.result.objective, collected.result.best.round) == ("min:forecast_mae", 2)
     assert (imported.result.objective, imported.result.best.round) == ("min:loss", 1)
@@ -31,14 +31,14 @@ def test_a_collected_forecast_is_ranked_by_its_error_and_an_imported_one_as_rele
 
 
 def test_a_forecast_that_never_beats_the_last_value_gets_a_warning():
-    """NOTICE-008."""
+    """The warning compares the best error with that of repeating the last value (NOTICE-008)."""
     (text,) = warnings(finish([12, 30, 13, 14]))
     assert "is off by 12 on average, no better than 12 for repeating the last value. " in text
 
 
 @pytest.mark.parametrize(("error", "verdict"), [(9, "against"), (30, "no better than")])
 def test_a_promotion_compares_a_forecast_with_the_last_value(error, verdict):
-    """SERIES-013, NOTICE-008."""
+    """The decision cites both errors, and a worse forecast warns (SERIES-013, NOTICE-008)."""
     site = start_site()
     metrics = {"loss": 1, "forecast_mae": error, "last_value_mae": 12}
     while site.decision is None:

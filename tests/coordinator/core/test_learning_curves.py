@@ -83,7 +83,7 @@ def test_a_curve_outlives_its_rounds() -> None:
 def test_long_curve_is_split_and_its_oldest_parts_are_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """EXP-015."""
+    """Beyond the limit on parts, only the newest parts of a curve are stored (EXP-015)."""
     for module in (topics, learning_curves):
         monkeypatch.setattr(module, "ROUNDS_PER_CURVE_PART", 2)
         monkeypatch.setattr(module, "MAX_CURVE_PARTS", 2)

@@ -45,7 +45,7 @@ def adopt(world: World, number: int = 7, name: str = "global_model") -> list[Any
 
 
 def test_round_fails_with_unknown_lineage_after_coordinator_state_loss() -> None:
-    """MODEL-045."""
+    """No version of an unknown model trains, and the error suggests adopting it (MODEL-045)."""
     world = world_without_state()
     assert world.status().unadopted == ("global_model",)
     world.start_round(model_uri=V7)
@@ -64,7 +64,7 @@ def test_round_fails_with_unknown_lineage_after_coordinator_state_loss() -> None
 
 
 def test_reusing_an_old_round_id_does_not_adopt_the_model() -> None:
-    """MODEL-045."""
+    """A round with the id of the model's last round fails, as do later rounds (MODEL-045)."""
     world = world_without_state()
     world.start_round("r-7", model_uri="fl/models/global_model_v6")
     assert world.outcome("r-7").reason == "unknown_lineage"
@@ -75,7 +75,7 @@ def test_reusing_an_old_round_id_does_not_adopt_the_model() -> None:
 
 
 def test_lineage_check_waits_for_the_first_index() -> None:
-    """MODEL-045."""
+    """A round that starts before the index prepares, and fails once it arrives (MODEL-045)."""
     world = world_without_state()
     early = World(versions=world.versions)
     early.start_round(model_uri=V7)
@@ -87,7 +87,7 @@ def test_lineage_check_waits_for_the_first_index() -> None:
 
 
 def test_adopted_model_continues_from_its_latest_version() -> None:
-    """MODEL-046."""
+    """After adoption a round adds the next version; a second adoption is harmless (MODEL-046)."""
     world = world_without_state()
     before = world.versions[7]
     assert "model.adopted" in world.notes(adopt(world))
@@ -117,7 +117,7 @@ def test_only_the_latest_indexed_version_can_be_adopted(number: int, name: str, 
 
 
 def test_adoption_is_rejected_without_a_current_index() -> None:
-    """MODEL-046."""
+    """A disconnected coordinator cannot adopt a model, and names the missing index (MODEL-046)."""
     world = world_without_state()
     world.disconnect()
     adopt(world)
@@ -155,7 +155,7 @@ def test_a_request_is_rejected_if_no_index_arrives() -> None:
 
 
 def test_new_model_needs_no_adoption() -> None:
-    """MODEL-045."""
+    """A model at version 0 trains, even while another model awaits adoption (MODEL-045)."""
     world = world_without_state()
     lines = dict(world.current_index().models)
     lines["anew"] = ModelLine(latest=0, versions=(version(0, name="anew"),))
@@ -166,7 +166,7 @@ def test_new_model_needs_no_adoption() -> None:
 
 
 def test_model_seen_at_version_0_needs_no_adoption_for_later_versions() -> None:
-    """MODEL-045."""
+    """A version that a user adds to a known model can be trained at once (MODEL-045)."""
     world = World()
     world.connect()
     world.announce("a", "b", "c")
@@ -203,7 +203,7 @@ def test_a_rollback_of_an_unknown_lineage_is_refused() -> None:
 
 
 def test_an_experiment_on_an_unknown_lineage_fails_with_its_first_round() -> None:
-    """MODEL-045."""
+    """The experiment's message repeats the round's `unknown_lineage` error (MODEL-045)."""
     world = world_without_state()
     order = ExperimentStart(
         experiment_id="e",
@@ -225,7 +225,7 @@ def test_an_experiment_on_an_unknown_lineage_fails_with_its_first_round() -> Non
 
 
 def test_dead_lettered_message_is_reported_in_the_coordinator_state() -> None:
-    """WIRE-030."""
+    """A message that crashed its handler is counted and described as a bug (WIRE-030)."""
     world = World()
     world.handle(DeadLettered(world.now, "topic=fml/updates: KeyError()"))
     assert world.status().refusals == {"set_aside": 1}

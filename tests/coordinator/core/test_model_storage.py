@@ -44,7 +44,7 @@ def test_round_retains_the_model_for_devices_on_an_older_release(
 
 
 def test_model_is_retained_for_an_older_release_reserve_only_once_invited() -> None:
-    """MODEL-062."""
+    """A reserve on an older release needs the model retained only once it is called (MODEL-062)."""
     world = fleet("x")
     world.start_round("r", "abc", 3, reserve=("x",))
     assert world.state().retain_models == ()

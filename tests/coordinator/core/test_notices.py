@@ -65,7 +65,7 @@ def listed(report):
 
 
 def test_repeated_warnings_merge_but_different_names_do_not():
-    """NOTICE-001."""
+    """Warnings that differ only in a value merge; another start's are ignored (NOTICE-001)."""
     world = World()
     world.open()
     warn(world, "b", "loss 1.5", "fc.0.weight is unused")
@@ -79,7 +79,7 @@ def test_repeated_warnings_merge_but_different_names_do_not():
 
 
 def test_a_noisy_script_neither_grows_the_list_nor_displaces_other_notices():
-    """NOTICE-001."""
+    """Notices are capped in number, length and devices, and omissions are shown (NOTICE-001)."""
     noise = [Notice.of("script", f"w{n % 40} " * 999, [f"d{n}"]) for n in range(1000)]
     notices = merge_notices((), [*noise, NOTE])
     assert notices[MAX_PER_CODE:] == (omission_notice(), NOTE)
@@ -94,7 +94,7 @@ def test_a_noisy_script_neither_grows_the_list_nor_displaces_other_notices():
 
 @pytest.mark.parametrize("kind", ["rounds", "experiments"])
 def test_a_repeat_with_other_notes_is_the_same_request(kind):
-    """NOTICE-002."""
+    """A repeat without the notices is accepted, and the first notices remain (NOTICE-002)."""
     world, request = (
         connected_world(),
         RoundStart(**FIELDS) if kind == "rounds" else experiment_request(),
@@ -108,7 +108,7 @@ def test_a_repeat_with_other_notes_is_the_same_request(kind):
 
 
 def test_request_notices_are_bounded_and_validated():
-    """NOTICE-002."""
+    """A request's notices are truncated, get a fixed code, and may be malformed (NOTICE-002)."""
     notes = [Notice.of("preparation", f"{n}" + "語" * 999, level=INFO) for n in range(9)]
     properties = encode_notices([*notes, NOTE])
     assert properties[0][1].isprintable()
@@ -118,7 +118,7 @@ def test_request_notices_are_bounded_and_validated():
 
 
 def test_a_warning_after_the_end_and_a_restart_is_stored():
-    """NOTICE-003."""
+    """A late warning updates the states, but the outcome is not published again (NOTICE-003)."""
     world = connected_world()
     deliver_starts(world, start_experiment(world, rounds=1))
     warn(world, "a", "early", round_id="e:0001")
@@ -147,7 +147,7 @@ def test_a_known_warning_does_not_republish_the_experiment():
 
 
 def test_an_evaluation_gets_early_and_late_warnings_and_keeps_its_result():
-    """NOTICE-003."""
+    """Warnings from before the start and after the end are both listed (NOTICE-003)."""
     world, start, result = (
         connected_world(),
         EvaluationStart(**FIELDS),
@@ -166,7 +166,7 @@ def test_an_evaluation_gets_early_and_late_warnings_and_keeps_its_result():
     [("crash slow crash", True), ("crash update", False), ("update crash", False), ("slow", False)],
 )
 def test_a_device_that_failed_and_never_contributed_is_named(history, is_named):
-    """NOTICE-004."""
+    """Only a device that crashed and never sent an update gets `no_contribution` (NOTICE-004)."""
     world = connected_world()
     effects = start_experiment(world, rounds=len(history.split()))
     for action in history.split():
@@ -182,7 +182,7 @@ def test_a_device_that_failed_and_never_contributed_is_named(history, is_named):
 
 
 def test_an_evaluation_is_not_a_contribution():
-    """NOTICE-004."""
+    """A device that only evaluated is still reported as not having contributed (NOTICE-004)."""
     world = connected_world()
     deliver_starts(world, start_experiment(world, rounds=1, evaluate_every=1))
     crash(world, "b", "e:0001")
@@ -194,7 +194,7 @@ def test_an_evaluation_is_not_a_contribution():
 
 
 def test_an_experiment_lists_the_coordinators_warnings():
-    """NOTICE-004."""
+    """A round's non-finite warning and the hint on metrics reach the experiment (NOTICE-004)."""
     world = connected_world()
     deliver_starts(world, start_experiment(world, rounds=1))
     send_update(world, "a", "e:0001", metrics={}, not_finite=("loss",))
@@ -204,7 +204,7 @@ def test_an_experiment_lists_the_coordinators_warnings():
 
 
 def test_a_failure_is_a_device_a_task_and_a_cause():
-    """NOTICE-005."""
+    """Failed, rejected and missing devices each get a structured failure record (NOTICE-005)."""
     world = World()
     world.open(who="abcd")
     world.send_update("a")
@@ -224,7 +224,7 @@ def test_a_failure_is_a_device_a_task_and_a_cause():
 
 @pytest.mark.parametrize("update_type", ["F32", "sum"])
 def test_devices_that_delivered_or_were_cancelled_are_not_blamed(update_type):
-    """NOTICE-005."""
+    """When one crash fails the round, only the crashed device is listed as failed (NOTICE-005)."""
     world = World()
     world.open(k=3, update_type=update_type)
     world.task("a", TaskStatus.SUCCEEDED)
@@ -234,7 +234,7 @@ def test_devices_that_delivered_or_were_cancelled_are_not_blamed(update_type):
 
 
 def test_viewers_get_codes_and_devices_without_a_scripts_text():
-    """NOTICE-006."""
+    """Redaction removes a script's text from round and experiment states (NOTICE-006)."""
     world = connected_world()
     deliver_starts(world, start_experiment(world, rounds=1))
     warn(world, "a", "secret", round_id="e:0001")
@@ -251,7 +251,7 @@ def test_viewers_get_codes_and_devices_without_a_scripts_text():
 
 
 def test_a_script_can_give_a_warning_only_the_code_of_a_schedule():
-    """NOTICE-003."""
+    """Any code but `lr_schedule` becomes `script`; a mismatched list is ignored (NOTICE-003)."""
     world = World()
     world.open()
     texts, codes = ["a", "b", "c"], ["", "lr_schedule", "model_worse"]

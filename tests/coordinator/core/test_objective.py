@@ -65,7 +65,7 @@ PEAK = dict.fromkeys("ab", (0.5, 0.6, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7))
     ],
 )
 def test_objective_decides_when_to_stop_and_what_is_best(objective, script, until, rounds, best):
-    """EXP-025."""
+    """The request's objective, or else the script's, ranks versions and stops the run (EXP-025)."""
     state = run(PEAK, scripts={"a": script}, objective=objective, until=until)
     assert (state.rounds_completed, state.result.best.round) == (rounds, best)
 
@@ -79,7 +79,7 @@ def test_objective_decides_when_to_stop_and_what_is_best(objective, script, unti
     ],
 )
 def test_no_version_is_best_without_a_matching_objective(objective, scripts, note):
-    """EXP-025."""
+    """A missing, conflicting or misspelled objective yields a note instead (EXP-025)."""
     result = run(PEAK, scripts=scripts, objective=objective, rounds=1).result
     assert result.best is None
     assert note in result.note
@@ -97,14 +97,14 @@ def test_no_version_is_best_without_a_matching_objective(objective, scripts, not
     ],
 )
 def test_version_cannot_win_by_omitting_a_site(hard_site, best):
-    """EXP-026."""
+    """A NaN from a site loses, and a missing site is left out of the comparison (EXP-026)."""
     state = run({"a": [4, 3, 2, 1], "b": hard_site}, "loss", objective=None)
     assert state.result.best.round == best
 
 
 @pytest.mark.parametrize("criterion", ["loss", "target"])
 def test_nan_does_not_reach_a_target(criterion):
-    """EXP-026."""
+    """The mean of the other sites does not stop the run while one site reports NaN (EXP-026)."""
     state = run(
         {"a": [4, 3, 2, 1], "b": [9, NAN, 7, 6]}, "loss", objective=None, until={criterion: 3}
     )
@@ -112,7 +112,7 @@ def test_nan_does_not_reach_a_target(criterion):
 
 
 def test_sampled_fleet_has_a_best_version():
-    """EXP-026."""
+    """Versions are ranked although each round's scores come from one sampled device (EXP-026)."""
     assert run(PEAK, participants_per_round=1, k_of_n=1).result.best.round == 2
 
 
@@ -121,7 +121,7 @@ def test_sampled_fleet_has_a_best_version():
     [([0.5, 0.9, None, 0.7, 0.7], 1, "_v2"), ([0.9, None, None, None, None], 2, "_v0")],
 )
 def test_incomparable_scores_count_only_as_the_majority(large_site, best, skipped):
-    """EXP-026."""
+    """A score with far fewer samples is skipped until such scores are the majority (EXP-026)."""
     scores = {"a": PEAK["a"][:5], "b": large_site}
     state = run(scores, samples={"b": 10_000}, until={"patience": 2})
     assert (state.rounds_completed, state.result.best.round) == (4, best)
@@ -129,7 +129,7 @@ def test_incomparable_scores_count_only_as_the_majority(large_site, best, skippe
 
 
 def test_secure_sum_without_a_site_is_not_ranked():
-    """EXP-026."""
+    """A sum with fewer contributors cannot replace a full one, but a full one wins (EXP-026)."""
     full = Score("", "min:loss", Split.HELD_OUT, {"loss": 2, "num_samples": 4})
     full = replace(full, contributors=tuple("abcd"))
     partial = replace(full, metrics={"loss": 1, "num_samples": 3}, contributors=tuple("abc"))
@@ -138,7 +138,7 @@ def test_secure_sum_without_a_site_is_not_ranked():
 
 @pytest.mark.parametrize("on_worse", ["rollback", None])
 def test_version_that_fails_the_test_set_is_not_best(on_worse):
-    """EXP-027."""
+    """A collapse on the test set is reported, and rolled back only on request (EXP-027)."""
     world = connected_world()
     world.versions.append(version(1, "aa" * 32, "earlier"))
     world.index()
@@ -153,7 +153,7 @@ def test_version_that_fails_the_test_set_is_not_best(on_worse):
 
 
 def test_collapse_of_the_objective_is_rolled_back():
-    """EXP-027."""
+    """A collapse of a custom metric restores the last good version (EXP-027)."""
     world = connected_world()
     run(dict.fromkeys("ab", (0.7, 0.8, 0.1, 0.1)), world=world, on_worse="rollback")
     assert world.versions[-1].digest == world.versions[1].digest
@@ -164,7 +164,7 @@ def test_collapse_of_the_objective_is_rolled_back():
     [("max", 0.9, 0.7, -3), ("max", 30, 20, 10), ("min", 0.1, 0.9, 2), ("max", -1, 5, -20)],
 )
 def test_much_worse_follows_the_direction(direction, before, tolerated, much_worse):
-    """EXP-027."""
+    """Only a large change against the objective's direction counts as degradation (EXP-027)."""
     assert not describe_degradation({"m": before}, {"m": tolerated}, 100, f"{direction}:m")
     assert describe_degradation({"m": before}, {"m": much_worse}, 100, f"{direction}:m")
 

@@ -53,7 +53,7 @@ def connected_world() -> World:
 
 
 def test_degraded_training_is_reported_with_the_rollback_version() -> None:
-    """ROUND-060."""
+    """The outcome names the last good version, but nothing is rolled back unasked (ROUND-060)."""
     world = connected_world()
     run(world, "r1", GOOD, {"accuracy": 0.1, "loss": 2.3})
     assert (world.outcome("r1").worse_than, world.outcome("r1").message) == (None, None)
@@ -146,7 +146,7 @@ def test_a_training_loss_above_the_held_out_loss_rolls_nothing_back() -> None:
 
 
 def test_degraded_aggregate_is_reported_by_the_next_round() -> None:
-    """ROUND-060."""
+    """A bad evaluation of the base model warns, and a recovery ends the warning (ROUND-060)."""
     world = connected_world()
     run(world, "r1", GOOD, {"accuracy": 0.1})
     run(world, "r2", GOOD, GOOD)
@@ -188,7 +188,7 @@ def test_evaluations_from_different_devices_are_not_compared() -> None:
 
 
 def test_on_worse_rollback_restores_the_good_version() -> None:
-    """ROUND-061."""
+    """The last good version is published again, and the next round has no warning (ROUND-061)."""
     world = connected_world()
     run(world, "r1", GOOD)
     run(world, "r2", BAD, on_worse=OnWorse.ROLL_BACK)
@@ -203,7 +203,7 @@ def test_on_worse_rollback_restores_the_good_version() -> None:
 
 
 def test_experiment_continues_from_the_good_version_after_a_rollback() -> None:
-    """ROUND-061."""
+    """The round after a degraded one trains the good version, then its own result (ROUND-061)."""
     world = connected_world()
     run(world, "r1", GOOD)
     order = {"model_uri": world.versions[-1].topic, "on_worse": OnWorse.ROLL_BACK}
@@ -215,7 +215,7 @@ def test_experiment_continues_from_the_good_version_after_a_rollback() -> None:
 
 
 def test_newer_version_from_another_publisher_is_not_rolled_back() -> None:
-    """ROUND-061."""
+    """A degraded round only warns if another version has been published since (ROUND-061)."""
     world = connected_world()
     run(world, "r1", GOOD)
     world.server_away = True

@@ -23,7 +23,7 @@ def test_table_has_a_row_for_each_phase_and_reaches_all_but_the_first():
 
 
 def test_history_lists_the_phases_with_their_rounds():
-    """EXP-080."""
+    """The history records training, evaluation, the end and a resume in sequence (EXP-080)."""
     fleet = play(started(rounds=1, evaluate_every=1), evaluation=SCORE)
     evaluate(fleet)
     resume(fleet, rounds=2)
@@ -36,7 +36,7 @@ def test_history_lists_the_phases_with_their_rounds():
 
 
 def test_move_that_the_table_lacks_raises_with_the_history(monkeypatch):
-    """EXP-080."""
+    """An illegal transition's error names both phases and the earlier ones (EXP-080)."""
     fleet = play(started(rounds=2))
     monkeypatch.setitem(phases.TRANSITIONS, "training", {"next round": "training"})
     history = "training e:0001, training e:0002"
@@ -51,7 +51,7 @@ def test_phase_cannot_change_in_any_other_way(move, phase):
 
 
 def test_only_the_table_module_assigns_a_phase():
-    """EXP-080."""
+    """No core module but `phases.py` passes `phase=`, so none bypasses the table (EXP-080)."""
     writers = {
         path.name
         for path in Path(core.__file__).parent.rglob("*.py")

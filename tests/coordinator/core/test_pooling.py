@@ -63,7 +63,7 @@ def texts(report):
 
 
 def test_counts_are_published_only_as_totals():
-    """ROUND-160, ROUND-161, ROUND-162."""
+    """No message or record reveals one device's counts (ROUND-160, ROUND-161, ROUND-162)."""
     world = close_round(
         {
             "f1": values("ratio", 90, 100),
@@ -81,7 +81,7 @@ def test_counts_are_published_only_as_totals():
 
 
 def test_a_failed_round_deletes_each_devices_values():
-    """ROUND-160."""
+    """A device's pooled values are not retained once its round has failed (ROUND-160)."""
     world = World()
     world.open(k=2)
     world.deliver_update(replace(world.make_update("a"), pooled={"tp": values("total", 45)}))
@@ -92,7 +92,7 @@ def test_a_failed_round_deletes_each_devices_values():
 
 
 def test_one_devices_counts_are_withheld():
-    """ROUND-161."""
+    """A total from a single device is withheld with a notice, but a score is shown (ROUND-161)."""
     outcome = close_round({"tp": values("total", 45), "rmse": values("root", 8, 2)}).outcome()
     assert (outcome.base_evaluation, outcome.totals) == ({"rmse": 2, "num_samples": 100}, None)
     assert "withheld the total of tp" in texts(outcome)
@@ -110,7 +110,7 @@ def test_one_devices_counts_are_withheld():
     ],
 )
 def test_a_score_is_never_pooled_over_a_subset(first, second, reason):
-    """ROUND-160."""
+    """A missing, mismatched or undefined part gives a notice instead of a score (ROUND-160)."""
     outcome = close_round(*({"x": part} if part else {} for part in (first, second))).outcome()
     assert outcome.base_evaluation == {"num_samples": 200}
     assert texts(outcome).startswith(f"no pooled value for x: {reason}")
@@ -124,7 +124,7 @@ def test_an_auc_that_is_mostly_estimated_has_a_warning():
 
 
 def test_a_mean_that_resembles_a_pooled_score_is_labelled():
-    """ROUND-162."""
+    """A notice explains that a plain F1 is only a mean over the devices (ROUND-162)."""
     outcome = close_round({}, {}, means={"val/F1": 0.4, "accuracy": 1, "steps": 2}).outcome()
     assert texts(outcome).startswith("val/F1: mean over devices")
     lines = []
@@ -134,7 +134,7 @@ def test_a_mean_that_resembles_a_pooled_score_is_labelled():
 
 @pytest.mark.parametrize("count", [200, 300])
 def test_the_objective_survives_any_number_of_metrics(count):
-    """ROUND-021."""
+    """Metrics beyond the limit are dropped with a notice, but never the objective (ROUND-021)."""
     many = {f"class{n}x": 0.5 for n in range(count)}
     world = run_experiment(lambda v, _: ({**many, "score": v / 10}, {}), objective="max:score")
     state = world.experiment("e")
@@ -152,7 +152,7 @@ def f1(version, device):
 
 
 def test_a_pooled_objective_ranks_versions_and_local_baselines():
-    """ROUND-161, ROUND-162."""
+    """A pooled F1 selects the best version and each site's verdict (ROUND-161, ROUND-162)."""
     world = run_experiment(f1, objective="max:f1", local_baselines=True)
     best = world.experiment("e").result.best
     assert (best.round, best.value) == (1, 90 / 102)
@@ -197,7 +197,7 @@ def test_a_collapse_of_a_pooled_objective_is_reported():
     ],
 )
 def test_a_sum_grows_only_if_every_participant_supports_it(encoding, supporters, requested, notice):
-    """UPDATE-031."""
+    """Room for pooled values is requested only if devices and encoding allow it (UPDATE-031)."""
     world = test_experiments.connected_world()
     world.announce(*WHO)
     request = {"participants": WHO, "k_of_n": 4, "update_type": UpdateType.SUM, "rounds": 4}
@@ -212,7 +212,7 @@ def test_a_sum_grows_only_if_every_participant_supports_it(encoding, supporters,
 
 
 def test_a_sum_grows_when_a_script_adds_a_metric():
-    """UPDATE-031."""
+    """The room for pooled values follows the largest need and never shrinks (UPDATE-031)."""
     world = test_experiments.connected_world()
     world.announce(*WHO)
     request = {"participants": WHO, "k_of_n": 4, "update_type": UpdateType.SUM, "rounds": 4}
@@ -238,7 +238,7 @@ def test_a_sums_totals_are_pooled():
      {"data": "AAAA"}, {"data": "é"}, {"data": None}],
 )  # fmt: skip
 def test_malformed_values_are_unusable(change):
-    """UPDATE-030."""
+    """A bad kind, shape or encoding parses as empty, and a long name is dropped (UPDATE-030)."""
     fields = {"kind": "ratio", "shape": [2], "data": values("ratio", 1, 2).data}
     parsed = parse_pooled({TOTALS: {"good": fields, "bad": fields | change, "n" * 41: fields}})
     assert parsed == {"good": values("ratio", 1, 2), "bad": PooledValues()}

@@ -72,7 +72,7 @@ def measure(world: World, round_id: str, hyperparams: Any = NOISE, **more: Any) 
 
 
 def test_version_privacy_spend_includes_only_its_ancestors() -> None:
-    """DP-010."""
+    """Spend accumulates across a restart, and starts again from the initial version (DP-010)."""
     world = connected_world()
     assert train(world, "r1") == rounds(1)
     world.restart()
@@ -85,7 +85,7 @@ def test_version_privacy_spend_includes_only_its_ancestors() -> None:
 
 
 def test_non_private_version_and_its_descendants_have_no_epsilon() -> None:
-    """DP-011."""
+    """Only a rollback to a private ancestor restores the privacy guarantee (DP-011)."""
     world = connected_world()
     train(world, "r1")
     assert train(world, "plain", hyperparams={}) is None
@@ -97,7 +97,7 @@ def test_non_private_version_and_its_descendants_have_no_epsilon() -> None:
 
 
 def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> None:
-    """DP-012."""
+    """Spend that produced no version is held, then added to the next version (DP-012)."""
     world = connected_world()
     order(world, "fails")
     world.advance_time(61)
@@ -117,7 +117,7 @@ def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> 
 
 
 def test_a_round_that_was_never_launched_costs_nothing() -> None:
-    """DP-012."""
+    """A start that the manager rejects adds no privacy spend to the next version (DP-012)."""
     world = connected_world()
     order(world, "r")
     world.handle(RoundStartsRejected(world.now, {world.round().start_sha256: "no such field"}))
@@ -126,7 +126,7 @@ def test_a_round_that_was_never_launched_costs_nothing() -> None:
 
 
 def test_rollback_does_not_refund_privacy_spend() -> None:
-    """DP-012."""
+    """The restored version and the curve include the spend of the rejected round (DP-012)."""
     world = connected_world()
     more = {"hyperparams": NOISE, "on_worse": OnWorse.ROLL_BACK, "rounds": 4}
     made = start_experiment(world, **more)
@@ -164,7 +164,7 @@ def test_test_device_adds_noise_only_if_also_a_participant(
 
 
 def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
-    """DP-007."""
+    """A private round counts neither kind of result, and records `not_private` (DP-007)."""
     world = connected_world()
     order(world, "r")
     world.send_update("a", is_private=False)
@@ -204,7 +204,7 @@ def test_secure_sum_is_marked_private_by_an_extra_value(
 
 
 def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
-    """DP-006."""
+    """A noisy row count costs privacy but does not label the model version (DP-006)."""
     world = connected_world()
     measure(world, "rows", {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}, measure_on=MeasureOn.ALL)
     world.handle(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
@@ -229,7 +229,7 @@ def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
 def test_request_without_a_computable_privacy_cost_is_rejected(
     more: dict[str, Any], words: str
 ) -> None:
-    """DP-008, COMPAT-001."""
+    """Invalid or incompatible privacy options fail with the reason (DP-008, COMPAT-001)."""
     world = connected_world()
     order(world, "r", **more)
     assert world.outcome().reason == "bad_policy"

@@ -41,7 +41,7 @@ def listed(fleet):
 
 
 def test_failed_nights_are_one_problem_until_a_round_completes():
-    """WIRE-100, WIRE-102."""
+    """The problem survives a restart, and alerts once to open and close (WIRE-100, WIRE-102)."""
     fleet = start_nightly(rounds=9)
     for day in (10, 11):
         run_night(fleet, day, "crashes")
@@ -64,7 +64,7 @@ def test_failed_rounds_outlast_their_completed_experiment_by_a_day():
 
 
 def test_failed_rounds_that_fail_their_experiment_are_not_reported_as_cleared():
-    """WIRE-102."""
+    """`experiment_failed` replaces the problem without an all-clear alert (WIRE-102)."""
     fleet = start_nightly(rounds=2)
     run_night(fleet, 10, "crashes")
     listed(fleet)
@@ -126,7 +126,7 @@ def test_a_device_that_fails_in_every_round_is_a_problem_until_it_contributes(st
 
 @pytest.mark.parametrize(("minutes", "alerts"), [(60, 0), (62, 2)])
 def test_a_contributor_that_loses_its_dataset_is_a_problem_until_it_is_back(minutes, alerts):
-    """WIRE-102: it is alerted only once the manager's `dataset_missing` has expired."""
+    """The loss is alerted only once the manager's `dataset_missing` has expired (WIRE-102)."""
     fleet = Fleet()
     fleet.core = ProblemReportingCore(fleet.core, experiment_problems(SETTINGS))
     fleet.connect_and_sync("a", "b", mounts=("train",)).set_clock("2026-01-10T01:00+01:00")
@@ -150,7 +150,7 @@ def test_a_model_without_a_known_history_is_a_problem_until_it_is_adopted():
 
 
 def test_thirty_healthy_nights_have_no_problem_and_only_informational_alerts():
-    """EXP-085."""
+    """A candidate that loses within noise causes information, not a problem (EXP-085)."""
     accuracy = (0.9, 0.91, 0.9, 0.92, 0.91, 0.92, 0.9, 0.93, 0.92, 0.91)
     site = _Site(accuracy=accuracy)
     site.promote(0)
@@ -175,7 +175,7 @@ def test_thirty_healthy_nights_have_no_problem_and_only_informational_alerts():
 
 @pytest.mark.parametrize(("loss", "is_noise"), [(1.01, True), (1.5, False)])
 def test_a_metric_without_a_standard_error_has_relative_noise(loss, is_noise):
-    """EXP-085."""
+    """A loss that is 1% worse counts as noise, but one that is 50% worse does not (EXP-085)."""
     site = start_site(test_on="lab", objective="min:loss")
     site.step(lab={"loss": 1.0})
     while site.decision is None:

@@ -152,7 +152,7 @@ def test_only_a_bad_candidate_is_rolled_back_not_a_bad_incumbent():
     "reports", [{"b": None}, {"b": {"loss": 1}}, {"a": {"x": 1}, "b": {"x": 1}}]
 )
 def test_a_missing_score_promotes_nothing(earlier_rounds, reports):
-    """EXP-071."""
+    """If either version lacks a comparable score, the result is `unscored` and alerts (EXP-071)."""
     site = start_site(rounds=1)
     for _ in range(earlier_rounds):
         site.step()
@@ -178,7 +178,7 @@ def test_a_decision_without_the_broker_still_returns_to_the_incumbent():
     ("counts", "outcome"), [((100, 101, 101), "promoted"), (range(100, 106), "unscored")]
 )
 def test_scores_on_different_data_are_repeated(counts, outcome):
-    """EXP-071."""
+    """Scoring repeats until the sample counts match, or gives up as `unscored` (EXP-071)."""
     site = start_site(test_on="lab")
     for samples in (0, *counts):
         assert site.decision is None
@@ -187,7 +187,7 @@ def test_scores_on_different_data_are_repeated(counts, outcome):
 
 
 def test_a_manual_promotion_prevails():
-    """EXP-072, EXP-073."""
+    """A user's promotion supersedes the comparison and becomes the base (EXP-072, EXP-073)."""
     site = start_site(test_on="lab")
     site.night()
     site.promote(0)
@@ -220,7 +220,7 @@ def awaiting_the_model_server():
 
 @pytest.mark.parametrize("outcome", ["promoted", "unconfirmed"])
 def test_the_request_is_repeated_across_a_restart_until_its_deadline(outcome):
-    """EXP-072."""
+    """The same promotion request is sent until it is confirmed or times out (EXP-072)."""
     site = awaiting_the_model_server()
     site.restart()
     site.connect_and_sync()
@@ -231,7 +231,7 @@ def test_the_request_is_repeated_across_a_restart_until_its_deadline(outcome):
 
 @pytest.mark.parametrize(("samples", "outcome"), [(100, "promoted"), (101, "unscored")])
 def test_held_out_scores_stay_in_secure_sums(samples, outcome):
-    """EXP-074."""
+    """Both comparisons use secure sums, and unequal sample counts promote nothing (EXP-074)."""
     site = start_site(
         devices="abc",
         participants=tuple("abc"),
@@ -247,7 +247,7 @@ def test_held_out_scores_stay_in_secure_sums(samples, outcome):
 
 @pytest.mark.parametrize(("test_on", "per_night"), [(None, 3), ("lab", 1)])
 def test_rejected_rounds_and_comparisons_count_toward_epsilon(test_on, per_night):
-    """EXP-073, EXP-074."""
+    """Spend includes rejected candidates and held-out comparisons (EXP-073, EXP-074)."""
     site = start_site(hyperparams=NOISE, test_on=test_on)
     site.accuracy = (0.5, 0.4, 0.9, 0.8, 0.9)
     assert [site.night() for _ in range(4)] == ["rejected", "promoted"] * 2
@@ -259,7 +259,7 @@ def test_rejected_rounds_and_comparisons_count_toward_epsilon(test_on, per_night
 
 
 def test_a_private_experiment_never_continues_from_an_unprotected_version():
-    """EXP-073."""
+    """A promoted version without privacy does not become the next round's base (EXP-073)."""
     site = start_site(hyperparams=NOISE)
     site.night()
     site.versions.append(version(2, "aa" * 32, "other"))
@@ -272,5 +272,5 @@ def test_a_private_experiment_never_continues_from_an_unprotected_version():
     [{"hyperparams": {"holdout": 0}}, {"hyperparams": NOISE, "task_wasm_image": "program:p"}],
 )
 def test_a_request_without_any_score_is_rejected(fields):
-    """EXP-074."""
+    """Promotion is rejected without held-out data or with a private script (EXP-074)."""
     assert "promotion needs scores" in start_site(**fields).message

@@ -111,7 +111,7 @@ def finish(world: World) -> None:
 def test_only_invited_devices_are_aggregated_and_at_most_once(
     policy: dict[str, Any], history: list[Any], hold_base: bool
 ) -> None:
-    """ROUND-011."""
+    """In any history, one average takes a quorum of distinct invited devices (ROUND-011)."""
     world = World(hold_base=hold_base)
     world.open("r", INVITED, **policy)
     play(world, history)
@@ -131,7 +131,7 @@ def test_only_invited_devices_are_aggregated_and_at_most_once(
 def test_every_round_finishes_with_a_single_unchanging_outcome(
     policy: dict[str, Any], history: list[Any], hold_base: bool
 ) -> None:
-    """ROUND-017, ROUND-031."""
+    """In any history, a round ends once and leaves no timer (ROUND-017, ROUND-031)."""
     world = World(hold_base=hold_base)
     world.open("r", INVITED, **policy)
     play(world, history)
@@ -154,7 +154,7 @@ def test_every_round_finishes_with_a_single_unchanging_outcome(
 def test_every_update_is_accepted_or_refused_with_a_reason(
     policy: dict[str, Any], history: list[Any], hold_base: bool
 ) -> None:
-    """ROUND-012."""
+    """In any history, each update is either counted or dropped once with a reason (ROUND-012)."""
     world = World(hold_base=hold_base)
     world.open("r", INVITED, **policy)
     play(world, history)
@@ -168,7 +168,7 @@ def test_every_update_is_accepted_or_refused_with_a_reason(
 
 @given(st.permutations(INVITED), st.integers(2, 4))
 def test_aggregation_order_is_independent_of_arrival_order(order: list[str], k: int) -> None:
-    """ROUND-020."""
+    """Updates are averaged in a fixed sequence, however they arrive (ROUND-020)."""
     senders = [each for each in order if each in INVITED[:k]]
     world = World()
     world.open("r", INVITED, k)
@@ -182,7 +182,7 @@ def test_aggregation_order_is_independent_of_arrival_order(order: list[str], k: 
 @given(HISTORIES, HISTORIES)
 @examples(40)
 def test_concurrent_rounds_are_independent(one: list[Any], two: list[Any]) -> None:
-    """ROUND-035."""
+    """A round gives the same result alone as it does beside any other round (ROUND-035)."""
     world = World()
     world.open("r", INVITED, 2)
     world.start_round("s", INVITED, 2)

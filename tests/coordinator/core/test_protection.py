@@ -47,7 +47,7 @@ class _Protected(_Tables):
 
 @pytest.mark.parametrize(("user", "promote", "base"), [(CLEO, True, 0), (ADA, None, 1)])
 def test_only_an_analysts_experiment_follows_a_proposed_extension(user, promote, base):
-    """MODEL-107."""
+    """An administrator's experiment keeps its base when an analyst proposes another (MODEL-107)."""
     site = start(_Protected(requester=user), promote=promote)
     site.propose(0)
     site.pass_check()
@@ -59,7 +59,10 @@ def test_only_an_analysts_experiment_follows_a_proposed_extension(user, promote,
 def test_an_analysts_rollback_does_not_redirect_an_administrators_experiment(
     analyst, base, is_deferred
 ):
-    """MODEL-105, MODEL-107. A rollback that overtakes the index also keeps its analyst."""
+    """An analyst's rollback is only a proposal, so the base stays (MODEL-105, MODEL-107).
+
+    A rollback that overtakes the index also keeps its analyst.
+    """
     site = start(_Protected(requester=CLEO))
     site.pass_check()
     assert site.night() == "promoted"
@@ -75,7 +78,7 @@ def test_an_analysts_rollback_does_not_redirect_an_administrators_experiment(
 
 
 def test_an_administrator_can_repeat_an_analysts_rollback():
-    """MODEL-107: the second rollback is not redundant, because experiments ignore the first."""
+    """The second rollback is not redundant, because experiments ignore the first (MODEL-107)."""
     site = start(_Protected(requester=CLEO))
     site.pass_check()
     site.night()
@@ -86,7 +89,7 @@ def test_an_administrator_can_repeat_an_analysts_rollback():
 
 
 def test_a_resume_does_not_continue_from_a_proposal():
-    """MODEL-107."""
+    """A resumed experiment trains its own version, not an analyst's copy of it (MODEL-107)."""
     site = complete_unscheduled(site=_Protected())
     site.propose(1, "configure-threshold")
     assert resume(site, rounds=2) is None
@@ -96,7 +99,7 @@ def test_a_resume_does_not_continue_from_a_proposal():
 
 @pytest.mark.parametrize(("user", "newest"), [(None, 0), (CLEO, 0), (ADA, 1)])
 def test_a_proposal_is_the_newest_version_only_for_analysts(user, newest):
-    """MODEL-107."""
+    """Other users get the newest version that is not a proposal as their base (MODEL-107)."""
     site = _Protected().connect_and_sync()
     site.propose(0)
     line = site.current_index().models["global_model"]
@@ -105,14 +108,14 @@ def test_a_proposal_is_the_newest_version_only_for_analysts(user, newest):
 
 
 def test_an_analysts_experiment_that_would_promote_is_rejected_before_it_trains():
-    """MODEL-106."""
+    """On a protected model, the request fails and suggests omitting `--promote` (MODEL-106)."""
     site = start(_Protected(requester=ADA))
     assert (site.experiment("e").state, site.starts) == ("failed", {})
     assert "train without --promote" in site.experiment("e").message
 
 
 def test_an_experiment_that_would_promote_from_a_proposal_is_rejected_before_it_trains():
-    """MODEL-106."""
+    """Even an administrator's request fails, and the message names the proposer (MODEL-106)."""
     site = _Protected(requester=CLEO).connect_and_sync("a", "b")
     site.propose(0)
     site.start_experiment(promote=True, model_uri=site.versions[1].topic)
@@ -120,7 +123,7 @@ def test_an_experiment_that_would_promote_from_a_proposal_is_rejected_before_it_
 
 
 def test_an_analyst_cannot_resume_promoting_once_the_model_is_protected():
-    """MODEL-106."""
+    """A resume checks the model's current protection, not that at the start (MODEL-106)."""
     site = start(_Protected(requester=ADA, is_protected=False), rounds=1)
     site.pass_check()
     site.night()
@@ -130,7 +133,7 @@ def test_an_analyst_cannot_resume_promoting_once_the_model_is_protected():
 
 
 def test_a_skipped_proposal_is_explained_only_to_those_who_skip_it():
-    """MODEL-107."""
+    """Only an administrator who trains an older base is notified of the proposal (MODEL-107)."""
     site = start(_Protected(requester=CLEO))
     site.propose(0)
     index = site.current_index()

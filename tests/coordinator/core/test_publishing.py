@@ -22,7 +22,7 @@ def published(effects: list[Any], topic: str) -> list[Publish]:
 
 
 def test_round_with_quorum_aggregates_publishes_and_completes() -> None:
-    """ROUND-015, ROUND-031, ROUND-030."""
+    """Two of three updates yield a version and a full outcome (ROUND-015, ROUND-031, ROUND-030)."""
     world = World()
     world.open(k=2)
     assert world.state().state is RoundStatus.OPEN
@@ -46,7 +46,7 @@ def test_round_with_quorum_aggregates_publishes_and_completes() -> None:
 
 
 def test_metrics_are_sample_weighted_over_the_reporting_devices() -> None:
-    """ROUND-021."""
+    """Each metric is averaged only over the updates that contain it (ROUND-021)."""
     world = World()
     world.open(k=2)
     one, two = world.make_update("a"), world.make_update("b")
@@ -71,7 +71,7 @@ def test_only_the_256_most_heavily_weighted_metrics_are_published() -> None:
 
 
 def test_completion_waits_for_a_matching_index_on_the_current_connection() -> None:
-    """ROUND-031."""
+    """An index with another digest, or a mere reconnect, does not complete a round (ROUND-031)."""
     world = World(server_away=True)
     world.open(k=1)
     world.send_update("a")
@@ -102,7 +102,7 @@ def test_round_completes_after_a_day_long_model_server_outage() -> None:
 
 
 def test_model_is_resent_with_backoff_until_indexed() -> None:
-    """MODEL-037."""
+    """The pause doubles up to 30 s, and the state names the missing model server (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
     world.send_update("a")
@@ -140,7 +140,7 @@ def test_model_is_not_published_without_a_current_index() -> None:
 
 
 def test_task_events_before_the_index_do_not_delay_the_model_resend() -> None:
-    """MODEL-037."""
+    """After a reconnect, the model is sent again at its original time (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
     world.send_update("a")
@@ -154,7 +154,7 @@ def test_task_events_before_the_index_do_not_delay_the_model_resend() -> None:
 
 
 def test_overdue_model_resend_happens_when_the_index_arrives() -> None:
-    """MODEL-037."""
+    """A resend that fell due while disconnected follows the next index at once (MODEL-037)."""
     world = World(server_away=True)
     world.open(k=1)
     world.send_update("a")
@@ -180,7 +180,7 @@ def test_taken_version_number_is_replaced_by_the_next() -> None:
 
 
 def test_concurrent_rounds_publish_distinct_version_numbers() -> None:
-    """ROUND-035."""
+    """Two rounds on one base get versions 1 and 2 before either is indexed (ROUND-035)."""
     world = World(server_away=True)
     world.open("r", k=1)
     world.start_round("s", ("a", "b"), 1)
@@ -212,7 +212,7 @@ def test_models_are_not_cleaned_up_while_another_round_aggregates() -> None:
 
 
 def test_round_state_expires_only_after_the_round_finishes() -> None:
-    """ROUND-034."""
+    """Retained messages get an expiry only once the round has ended (ROUND-034)."""
     world = World(keep=RetentionLimits(expiry_s=77.0))
     made = world.open(k=1)
     assert {each.expiry_s for each in published(made, "fl/rounds/r/state")} == {None}

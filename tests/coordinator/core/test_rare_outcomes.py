@@ -32,7 +32,7 @@ def advice(state):
 
 @pytest.mark.parametrize("share", [0.02, 0.98])
 def test_a_rare_outcome_is_ranked_by_loss(share):
-    """EXP-028. One lucky row does not decide."""
+    """With a rare class the objective is the loss, so one lucky row does not decide (EXP-028)."""
     result = finish(share, [0.5, 0.99, 0.98, 0.98]).result
     assert (result.objective, result.best.round) == ("min:loss", 2)
 
@@ -48,7 +48,10 @@ def test_a_requested_accuracy_stays_the_objective(fields):
     [([0.5, 0.5, 0.1, 0.5], ("max:accuracy", 1)), ([0.1, 0.5, 0.5, 0.5], ("min:loss", 2))],
 )
 def test_only_the_first_evaluation_decides_the_objective(shares, expected):
-    """EXP-028. A later round may sample devices with skewed labels."""
+    """The first label share fixes the objective for the whole experiment (EXP-028).
+
+    A later round may sample devices with skewed labels.
+    """
 
     def reply(version, _):
         means = {"accuracy": [0.6, 0.99, 0.98, 0.98][version], "loss": LOSSES[version]}
@@ -59,7 +62,7 @@ def test_only_the_first_evaluation_decides_the_objective(shares, expected):
 
 
 def test_a_script_keeps_the_default_objective():
-    """EXP-028."""
+    """A program's experiment never switches to the loss because of a rare class (EXP-028)."""
     request = ExperimentStart(
         experiment_id="e",
         model_uri=BASE,
@@ -77,7 +80,10 @@ def test_a_script_keeps_the_default_objective():
     ("fields", "outcome"), [({}, "rejected"), ({"until": {"target": 0.999}}, "promoted")]
 )
 def test_a_promotion_uses_the_experiments_objective(fields, outcome):
-    """EXP-028. The candidate has the better accuracy and the worse loss."""
+    """With a rare class the loss decides, unless the request sets a target (EXP-028).
+
+    The candidate has the better accuracy and the worse loss.
+    """
     site = start_site(test_on="lab", **fields)
     while site.decision is None:
         start = site.starts.get(site.experiment("e").current_round)
@@ -88,7 +94,10 @@ def test_a_promotion_uses_the_experiments_objective(fields, outcome):
 
 
 def test_versions_without_a_verdict_are_ranked_by_accuracy():
-    """MODEL-022. Their best version stays the one that an earlier release selected."""
+    """Stored versions without an objective ignore a rare class (MODEL-022).
+
+    Their best version stays the one that an earlier release selected.
+    """
     scores = [{"accuracy": 0.99, "loss": 0.2}, {"accuracy": 0.98, "loss": 0.1}]
     versions = tuple(
         version(n).model_copy(update={"evaluation": score | {"positive_label_share": 0.02}})
@@ -105,7 +114,7 @@ def test_the_loss_breaks_ties_at_the_majority_share():
 
 
 def test_a_model_that_predicts_only_the_majority_class_gets_advice():
-    """NOTICE-007."""
+    """The notice suggests a threshold if it has probabilities, and cites the AUC (NOTICE-007)."""
     (text,) = advice(finish(0.02, extra={"mean_probability": 0.02}))
     assert "only the majority class (0.98)" in text
     assert "--positive CLASS --threshold 0.02`, where CLASS is the rarer class" in text
@@ -117,7 +126,7 @@ def test_a_model_that_predicts_only_the_majority_class_gets_advice():
 
 
 def test_a_useless_model_of_balanced_classes_is_not_called_usual():
-    """NOTICE-007."""
+    """With balanced classes, the notice suggests checking the inputs and training (NOTICE-007)."""
     (text,) = advice(finish(0.48, extra={"mean_probability": 0.48}))
     assert text.endswith("Check the inputs, and train longer or with another learning rate")
 
@@ -128,7 +137,7 @@ def derived(number, publish_id, parent, **fields):
 
 @pytest.mark.parametrize("evicted", [(), (0,), (0, 1)])
 def test_content_includes_the_configuration(evicted):
-    """MODEL-040."""
+    """A configured copy differs from its source, even after rollbacks or evictions (MODEL-040)."""
     versions = [
         version(0),
         derived(1, "configure-a", 0),
@@ -148,14 +157,14 @@ def test_content_includes_the_configuration(evicted):
 
 
 def test_round_of_an_experiment_named_configure_is_not_a_configured_copy():
-    """MODEL-122."""
+    """A round's id that starts with `configure-` does not make its content differ (MODEL-122)."""
     versions = version(0), derived(1, "configure-lr:0001", 0)
     assert has_same_content(ModelLine(latest=1, versions=versions), *versions)
 
 
 @pytest.mark.parametrize(("number", "is_needed"), [(0, True), (1, False)])
 def test_a_rollback_undoes_a_configuration(number, is_needed):
-    """MODEL-040."""
+    """Restoring a configured copy's source is needed although the tensors are equal (MODEL-040)."""
     world = World()
     world.connect()
     world.index()
@@ -166,7 +175,10 @@ def test_a_rollback_undoes_a_configuration(number, is_needed):
 
 
 def test_a_configured_version_is_not_confused_with_its_cached_source():
-    """MODEL-122. Both have the same tensors, but only one has the threshold."""
+    """Aggregation and rollback identify a version by its file's digest (MODEL-122).
+
+    A configured version has the same tensors as its source, but the source lacks the threshold.
+    """
     world = World()
     world.connect()
     world.index()

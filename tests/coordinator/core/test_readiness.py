@@ -19,7 +19,7 @@ SUM: dict[str, Any] = {"update_type": "sum", "at_least": 3}
 
 
 def test_each_round_invites_the_devices_online_at_its_start() -> None:
-    """RULE-001."""
+    """The participants and the quorum follow devices that come online or go offline (RULE-001)."""
     fleet = Fleet().connect_and_sync("a", "b")
     fleet.start_experiment()
     assert fleet.experiment("e").waits is False
@@ -89,7 +89,7 @@ def test_experiment_waits_for_enough_ready_devices_and_reports_why(
 
 
 def test_battery_and_load_are_ignored_by_default() -> None:
-    """RULE-002."""
+    """Without conditions, a busy device with a low battery is still invited (RULE-002)."""
     fleet = Fleet().connect_and_sync("a", "b", task_prefixes=frozenset({"backup"}))
     fleet.report_telemetry("a", unplugged=True, busy=True, low=True)
     fleet.start_experiment()
@@ -112,7 +112,7 @@ def test_restarted_coordinator_waits_for_all_device_states() -> None:
 
 
 def test_waiting_time_is_excluded_from_the_remaining_time_estimate() -> None:
-    """RULE-003."""
+    """A long wait for a device does not lengthen the estimated round time (RULE-003)."""
     fleet = Fleet().connect_and_sync("a", "b")
     fleet.start_experiment(rounds=4)
     fleet.take_offline("b")
@@ -129,7 +129,7 @@ def test_waiting_time_is_excluded_from_the_remaining_time_estimate() -> None:
 
 
 def test_stop_or_time_limit_ends_a_waiting_experiment() -> None:
-    """RULE-003."""
+    """A time limit fails a waiting experiment only if no round has completed (RULE-003)."""
     fleet = Fleet().connect_and_sync("a")
     fleet.start_experiment()
     fleet.handle(ExperimentStopRequested(fleet.now, "e", "enough"))
@@ -147,7 +147,7 @@ def test_stop_or_time_limit_ends_a_waiting_experiment() -> None:
 
 
 def test_participants_are_sampled_from_the_ready_devices() -> None:
-    """RULE-004."""
+    """`participants_per_round` limits a round to a sample, fair or uniform (RULE-004)."""
     fleet = Fleet().connect_and_sync(*"abcd")
     fleet.start_experiment(at_least=4, participants_per_round=2, k_of_n=2, choose="fair")
     fleet.train("e:0001")
@@ -205,7 +205,7 @@ def test_offline_device_is_dropped_after_a_grace_period() -> None:
 
 
 def test_round_waits_until_timeout_for_a_required_offline_device() -> None:
-    """RULE-005."""
+    """If the round needs an offline device, the experiment fails at the timeout (RULE-005)."""
     fleet = Fleet().connect_and_sync(*"ab")
     fleet.start_experiment(timeout_s=100.0)
     fleet.train("e:0001", "a")
@@ -217,7 +217,7 @@ def test_round_waits_until_timeout_for_a_required_offline_device() -> None:
 
 
 def test_draining_device_is_awaited_only_if_its_task_is_running() -> None:
-    """RULE-005."""
+    """A draining device without a task is given up, but one with a task is not (RULE-005)."""
     fleet = Fleet().connect_and_sync(*"abcd")
     fleet.start_experiment()
     fleet.task("c", TaskStatus.RUNNING, "e:0001")
@@ -238,7 +238,7 @@ def test_failed_device_does_not_end_the_experiment() -> None:
 
 
 def test_secure_sum_cancels_only_unfinished_tasks_of_offline_devices() -> None:
-    """RULE-005."""
+    """An offline device whose masked input was delivered keeps its task (RULE-005)."""
     fleet = Fleet().connect_and_sync(*"abcde", runtimes=("sums",))
     fleet.start_experiment(**SUM)
     fleet.task("d", TaskStatus.SUCCEEDED, "e:0001")
@@ -268,7 +268,7 @@ def test_secure_sum_cancels_only_unfinished_tasks_of_offline_devices() -> None:
     ],
 )
 def test_invalid_readiness_options_fail_the_experiment(order: dict[str, Any], why: str) -> None:
-    """RULE-006."""
+    """Contradictory selectors, quorums or schedules fail with the reason (RULE-006)."""
     fleet = Fleet().connect_and_sync("a", "b")
     fleet.start_experiment(**order)
     assert fleet.experiment("e").state is ExperimentStatus.FAILED
@@ -286,7 +286,7 @@ def test_secure_aggregation_with_too_few_devices_suggests_a_fix(who: str, fix: s
 
 
 def test_a_selector_matches_the_operators_labels() -> None:
-    """TASK-401."""
+    """An operator's labels override a device's labels until they are cleared (TASK-401)."""
     fleet = Fleet().connect_and_sync("a", "b", labels={"room": "attic"})
     fleet.handle(OperatorLabelsReceived(fleet.now, "a", {"room": "cellar"}))
     fleet.handle(OperatorLabelsReceived(fleet.now, "c", {"room": "attic"}))

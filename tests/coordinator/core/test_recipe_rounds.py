@@ -108,7 +108,7 @@ def test_a_local_baseline_repeats_the_recipe_without_scaffold():
 
 @pytest.mark.parametrize(("scale", "rmse"), [(20.0, 20.0), (None, None)])
 def test_a_regression_reports_its_rmse_in_the_labels_unit(scale, rmse):
-    """RECIPE-005."""
+    """A round reports an RMSE only if its base version has a label scale (RECIPE-005)."""
     world = start_experiment()
     current = world.current_index
 

@@ -24,7 +24,7 @@ SERIES = {"classes": 0, "has_scales": True}
 
 
 def test_a_scheduled_round_has_at_least_600_steps_of_the_recipe():
-    """RECIPE-003."""
+    """A scheduled round also uses half the learning rate and a weight decay (RECIPE-003)."""
     site = start(recipe=(RecipePart.CLIPPING, RecipePart.EQUAL_STEPS))
     site.pass_check()
     request = site.starts["e:0001"]
@@ -53,7 +53,10 @@ def decide_night(site, new, old, metric="loss"):
     ("metric", "scores"), [("loss", (0.5, 0.53, 0.56)), ("accuracy", (0.8, 0.77, 0.74))]
 )
 def test_a_schedule_tolerates_small_shortfalls_until_they_add_up(metric, scores):
-    """EXP-100. Regression: a stale version outlasted a week of candidates by tiny margins."""
+    """A slightly worse candidate is promoted while the total shortfall is small (EXP-100).
+
+    Regression: a stale version outlasted a week of candidates by tiny margins.
+    """
     site, (good, fair, poor) = start_schedule(), scores
     assert decide_night(site, good, poor, metric) == "promoted", "this gain excuses nothing later"
     assert "shortfall" not in site.decision.text
@@ -66,7 +69,7 @@ def test_a_schedule_tolerates_small_shortfalls_until_they_add_up(metric, scores)
 
 
 def test_a_schedule_tolerates_no_fall_to_the_majority_class():
-    """EXP-100."""
+    """A candidate at the baseline accuracy is rejected despite a small shortfall (EXP-100)."""
     site = start_schedule()
     site.pass_check()
     site.step()
@@ -81,12 +84,12 @@ def test_a_schedule_tolerates_no_fall_to_the_majority_class():
     ids=lambda fields: next(iter(fields)),
 )
 def test_other_schedules_tolerate_no_shortfall(fields):
-    """EXP-100."""
+    """Tolerance needs a refit and the recipe, and no objective or test device (EXP-100)."""
     assert decide_night(start_schedule(**fields), 0.501, 0.5) == "rejected"
 
 
 def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():
-    """TABLE-081."""
+    """A refit of the scales surveys the devices and rescales the model (TABLE-081)."""
     site = start(refit=SCALES)
     site.read(**SERIES)
     assert site.surveys[0]["hyperparams"]["roost.statistics"]
@@ -105,7 +108,7 @@ def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():
     ids=["earlier release", "private model", "no numbers", "owner's terms"],
 )
 def test_no_statistics_leave_a_device_unless_a_survey_is_allowed(fields, model):
-    """TABLE-081."""
+    """A survey needs a refit and scales, and privacy or an owner can forbid it (TABLE-081)."""
     site = start(**fields)
     site.read(**SERIES | model)
     assert (site.surveys, site.stored.phase.name) == ([], "training")
@@ -131,7 +134,7 @@ def compare(site, new=(2.0, 0.0), old=(2.0, 0.0), *, rescales=False):
 
 
 def test_a_forecast_is_fitted_to_all_rows_and_compared_on_rows_that_neither_version_has_seen():
-    """SERIES-030, SERIES-031."""
+    """The final fit is promoted, and its parent is compared next (SERIES-030, SERIES-031)."""
     site = start_series("mlp", work_s=5.0)
     compare(site, (1.0,), (2.0,))
     fit = site.step()
@@ -157,14 +160,14 @@ def test_a_final_fit_whose_parent_was_deleted_is_its_own_incumbent():
     ids=["new normal state", "within noise", "worse"],
 )
 def test_a_detector_loses_only_clearly_and_to_an_incumbent_that_fits(new, old, is_fitted):
-    """SERIES-031."""
+    """A worse detector passes within noise, or if the incumbent mostly alarms (SERIES-031)."""
     site = start_series()
     compare(site, new, old)
     assert ("e:0001.final" in site.starts) == is_fitted
 
 
 def test_a_detector_is_compared_with_the_incumbent_in_its_own_scales():
-    """SERIES-031."""
+    """After rescaling, the incumbent's rescaled extension is scored and trained (SERIES-031)."""
     site = start_series()
     incumbent = compare(site, rescales=True)
     assert (incumbent.model_uri[-2:], site.base_of(1)) == ("v1", 1)
@@ -176,7 +179,7 @@ def test_a_detector_is_compared_with_the_incumbent_in_its_own_scales():
     [(0.5, "promoted", [0, 2]), (0.87, "mostly_alarms", [0]), (None, "unscored", [0])],
 )
 def test_a_detector_that_flags_most_of_its_newest_rows_is_not_promoted(rate, outcome, served):
-    """SERIES-032."""
+    """A high anomaly rate blocks promotion and alerts; no rate means `unscored` (SERIES-032)."""
     site = start_series()
     compare(site)
     for device in "ab":
@@ -190,7 +193,7 @@ def test_a_detector_that_flags_most_of_its_newest_rows_is_not_promoted(rate, out
 
 
 def test_a_final_fit_needs_every_device():
-    """SERIES-030."""
+    """One failed device fails the final fit, although the training quorum is one (SERIES-030)."""
     site = start_series(k_of_n=1)
     site.read(is_private=True, **SERIES)
     site.step()
@@ -214,7 +217,7 @@ def test_a_stop_request_ends_a_final_fit_without_a_promotion(has_fit):
 
 
 def test_a_final_fit_is_a_secure_sum_like_its_experiment(monkeypatch):
-    """SERIES-030."""
+    """The final fit is masked, uses the wide encoding and needs all devices (SERIES-030)."""
     monkeypatch.setattr(
         "roost.coordinator.core.experiment.final_fit.all_support_wide", lambda *_: 1
     )
@@ -234,7 +237,7 @@ def test_a_final_fit_is_a_secure_sum_like_its_experiment(monkeypatch):
 
 @pytest.mark.parametrize(("accuracy", "warns"), [(0.41, True), (0.7, False)])
 def test_a_first_version_that_does_not_beat_the_majority_class_causes_a_warning(accuracy, warns):
-    """EXP-099."""
+    """The first version is still promoted, but a notice cites the baseline (EXP-099)."""
     site = start_site(None)
     site.step()
     metrics = {"accuracy": accuracy, "positive_label_share": 0.4}
@@ -246,7 +249,7 @@ def test_a_first_version_that_does_not_beat_the_majority_class_causes_a_warning(
 
 
 def test_a_completed_experiment_warns_of_the_majority_class_once():
-    """EXP-099."""
+    """The promotion and the end of the experiment share one `majority_class` notice (EXP-099)."""
     site = start_site(None, cron=None, rounds=1, test_on="lab")
     while not site.experiment("e").state.final:
         site.step(lab={"accuracy": 0.6, "positive_label_share": 0.4})
@@ -254,7 +257,7 @@ def test_a_completed_experiment_warns_of_the_majority_class_once():
 
 
 def test_one_device_that_flags_most_of_its_rows_prevents_the_promotion():
-    """SERIES-032."""
+    """The decision names the device, although the overall rate is below half (SERIES-032)."""
     site = start_series()
     compare(site)
     site.step()
@@ -265,7 +268,7 @@ def test_one_device_that_flags_most_of_its_rows_prevents_the_promotion():
 
 @pytest.mark.parametrize(("rate", "is_excessive"), [(0.1, False), (0.3, True)])
 def test_a_secure_sum_of_alarms_allows_half_of_one_devices_rows(rate, is_excessive):
-    """SERIES-032."""
+    """A sum hides each device's rate, so the limit is 0.5 divided by the devices (SERIES-032)."""
     round_ = SimpleNamespace(
         tally=SimpleNamespace(invited=3), policy=SimpleNamespace(is_summed=True)
     )
@@ -273,7 +276,7 @@ def test_a_secure_sum_of_alarms_allows_half_of_one_devices_rows(rate, is_excessi
 
 
 def test_a_candidate_without_a_final_fit_must_beat_the_final_fit_in_its_scales():
-    """SERIES-031."""
+    """The incumbent is the final fit itself for an experiment that only rescales (SERIES-031)."""
     site = start_series()
     compare(site)
     site.step()
@@ -290,7 +293,7 @@ def test_a_candidate_without_a_final_fit_must_beat_the_final_fit_in_its_scales()
 
 
 def test_a_detector_in_other_scales_is_not_compared(monkeypatch):
-    """SERIES-031."""
+    """The candidate is `unscored`, because losses in other scales are incomparable (SERIES-031)."""
     monkeypatch.setattr(promotion_scoring, "has_other_scales", lambda *_: True)
     site = start_series()
     site.read(is_private=True, **SERIES)
@@ -311,7 +314,7 @@ def test_a_detector_in_other_scales_is_not_compared(monkeypatch):
 def test_a_schedules_decay_spares_a_hard_label_a_rare_class_and_a_mean_risk(
     share, accuracy, parts, decay
 ):
-    """RECIPE-003."""
+    """The weight decay is lower for a high error, a rare class or SCAFFOLD (RECIPE-003)."""
     metrics = {"positive_label_share": share, "accuracy": accuracy}
     previous = RoundComplete.model_construct(metrics=metrics, samples=100_000, updates=1)
     position = RoundPosition("fl/models/m_v1", ("a",), previous=previous, is_scheduled=True)

@@ -46,7 +46,7 @@ def deliver_masked(fleet, devices, round_id="e:0001"):
 
 
 def test_experiment_that_needs_a_removed_device_fails_at_once_with_the_command_to_continue():
-    """EXP-087, ROUND-038."""
+    """The failure names the device and the resume command without it (EXP-087, ROUND-038)."""
     fleet = remove(play(started("abc"), evaluation=SCORE), "c")
     state = fleet.experiment("e")
     advice = "it needs the removed device c; continue with `roost experiment resume e --on a,b`"
@@ -58,7 +58,7 @@ def test_experiment_that_needs_a_removed_device_fails_at_once_with_the_command_t
 
 
 def test_resume_without_the_removed_device_keeps_the_record():
-    """EXP-086."""
+    """The experiment continues its versions and round count with a smaller quorum (EXP-086)."""
     fleet = remove(play(started("abc")), "c")
     assert resume_on(fleet, "ab") is None
     assert "a round now needs 2 updates from a, b" in notices(fleet)
@@ -69,14 +69,14 @@ def test_resume_without_the_removed_device_keeps_the_record():
 
 
 def test_resume_with_fewer_devices_keeps_the_privacy_spend():
-    """EXP-086."""
+    """The last version's spend includes the round that the removal failed (EXP-086)."""
     fleet = remove(play(private(total=50.0, devices="abc")), "c")
     resume_on(fleet, "ab")
     assert play(fleet, 2).versions[-1].privacy == rounds(4)
 
 
 def test_resume_that_still_needs_a_removed_device_is_refused_after_a_restart():
-    """EXP-087."""
+    """The removal is stored, and a lower quorum makes the resume acceptable (EXP-087)."""
     fleet = started("abc")
     stop(fleet)
     remove(fleet, "c").restart()
@@ -95,7 +95,7 @@ def test_resume_that_still_needs_a_removed_device_is_refused_after_a_restart():
     ],
 )
 def test_invalid_selection_is_refused_and_changes_nothing(fields, problem):
-    """EXP-086."""
+    """A resume with unknown devices or too high a quorum keeps the old participants (EXP-086)."""
     fleet = started()
     stop(fleet)
     assert problem in resume(fleet, v=2, **fields)
@@ -103,7 +103,7 @@ def test_invalid_selection_is_refused_and_changes_nothing(fields, problem):
 
 
 def test_device_that_is_enrolled_again_takes_part_again():
-    """ROUND-038."""
+    """A removed device that comes online again no longer blocks a resume (ROUND-038)."""
     fleet = remove(started("abc"), "c", "c")
     fleet.bring_online("c")
     assert resume(fleet) is None
@@ -121,7 +121,7 @@ def test_device_that_is_enrolled_again_takes_part_again():
     ids=str,
 )
 def test_later_rounds_do_not_invite_a_removed_device(fields):
-    """EXP-087."""
+    """If the quorum allows it, the experiment completes on the remaining devices (EXP-087)."""
     fleet = remove(started("abc", **fields), "c")
     fleet.train("e:0001", "a", "b")
     fleet.advance_time(2)
@@ -130,7 +130,7 @@ def test_later_rounds_do_not_invite_a_removed_device(fields):
 
 
 def test_samples_skip_a_removed_device():
-    """EXP-087."""
+    """Client sampling never draws a device that was removed between its turns (EXP-087)."""
     fleet = started("abc", participants_per_round=2, k_of_n=2, rounds=6)
     (spare,) = set("abc") - set(fleet.invited_names("e:0001"))
     play(remove(fleet, spare), 6)
@@ -138,7 +138,7 @@ def test_samples_skip_a_removed_device():
 
 
 def test_device_that_is_removed_after_its_update_fails_only_the_next_round():
-    """EXP-087."""
+    """The update still counts, so the current round completes before the failure (EXP-087)."""
     fleet = started()
     fleet.train("e:0001", "b")
     remove(fleet, "b").train("e:0001", "a")
@@ -147,7 +147,7 @@ def test_device_that_is_removed_after_its_update_fails_only_the_next_round():
 
 
 def test_scheduled_experiment_fails_without_waiting_for_its_next_time():
-    """EXP-087."""
+    """A removal fails the experiment at once, and a resume lowers `at_least` (EXP-087)."""
     fleet = started(at_least=2, cron="0 2 * * *")
     remove(fleet, "b").advance_time(0.1)
     assert fleet.experiment("e").removed_devices == ("b",)
@@ -156,7 +156,7 @@ def test_scheduled_experiment_fails_without_waiting_for_its_next_time():
 
 
 def test_round_continues_without_a_participant_that_was_removed_before_it_started():
-    """ROUND-038."""
+    """The device fails as `proplet_removed`, and its task is cancelled (ROUND-038)."""
     fleet = remove(Fleet().connect_and_sync("a", "b"), "b")
     fleet.start_round("r", "ab", 1)
     fleet.task("b", TaskStatus.QUEUED, "r")
@@ -165,7 +165,7 @@ def test_round_continues_without_a_participant_that_was_removed_before_it_starte
 
 
 def test_round_that_needs_a_removed_participant_does_not_open():
-    """ROUND-038."""
+    """The round fails before it loads its base, and names the removed device (ROUND-038)."""
     fleet = remove(Fleet().connect_and_sync("a", "b"), "b")
     fleet.start_round("r", "ab", 2)
     assert fleet.outcome("r").message == (
@@ -184,7 +184,7 @@ def test_device_that_a_fleet_page_omits_is_not_removed():
 
 
 def test_cleaning_the_broker_removes_no_device(tmp_path):
-    """UPKEEP-014."""
+    """A presence that a cleanup deletes does not interrupt the experiment (UPKEEP-014)."""
     fleet = started()
     harness, marks = AdapterHarness(tmp_path), (CLEANUP_PROPERTY,)
     deletion = decode_payload(harness, "proplets/b/presence", properties=marks)
@@ -193,13 +193,13 @@ def test_cleaning_the_broker_removes_no_device(tmp_path):
 
 
 def test_only_the_latest_removals_are_stored(monkeypatch):
-    """ROUND-038."""
+    """Beyond the limit, the oldest removed device is forgotten (ROUND-038)."""
     monkeypatch.setattr(removed_devices, "MAX_REMOVED", 2)
     assert remove(Fleet(), *"abc").states.get("removed", "") == ("b", "c")
 
 
 def test_sum_does_not_wait_for_a_removed_member_of_its_committee():
-    """ROUND-038."""
+    """The round fails at once, and a resume needs a replacement for the device (ROUND-038)."""
     fleet = remove(deliver_masked(started("abc", update_type="sum"), "abc"), "c")
     assert "too few devices remain to unmask" in fleet.outcome("e:0001").message
     assert "need 3 devices, so replace NEW" in fleet.message
@@ -209,7 +209,7 @@ def test_sum_does_not_wait_for_a_removed_member_of_its_committee():
 
 
 def test_open_sum_stays_masked_when_a_removal_fails_its_round():
-    """EXP-088."""
+    """The sum is abandoned, so a resume with other devices reveals nothing (EXP-088)."""
     fleet = remove(deliver_masked(started("abcde", update_type="sum"), "abc"), "e")
     assert cancellations(fleet)["e:0001:d"] == ABANDON_SUM
     assert resume_on(fleet, "abcd") is None
@@ -225,7 +225,7 @@ def test_version_whose_sum_was_unmasked_is_not_summed_again_without_one_device()
 
 
 def test_sum_over_enough_other_devices_reveals_no_single_update():
-    """EXP-088."""
+    """A resume must differ from an unmasked sum by at least three devices (EXP-088)."""
     fleet = remove(deliver_masked(started("abcde", update_type="sum"), "abcd"), "e")
     fleet.bring_online(*"xyz", runtimes=RUNTIMES)
     assert "could reveal the data of x" in resume_on(fleet, "abcdx")
@@ -243,7 +243,7 @@ def test_resume_with_the_same_devices_warns_of_an_earlier_sum_without_one():
 
 
 def test_added_device_brings_its_owners_requirement_of_secure_sums():
-    """EXP-086."""
+    """A resume adopts the new owner's minimum sum size, or is rejected below it (EXP-086)."""
     fleet = started("abc")
     stop(fleet)
     fleet.bring_online("d", runtimes=RUNTIMES, min_sum_devices={"train": 4})
@@ -264,7 +264,7 @@ def test_masked_fit_is_not_repeated_without_a_device_that_was_in_its_sums(tmp_pa
 
 
 def test_unmasked_fit_starts_again_without_a_removed_device(tmp_path):
-    """EXP-087."""
+    """The failure suggests a resume, which fits on the remaining device (EXP-087)."""
     fleet = remove(FitFleet(folder=tmp_path, names="ab").start_fit(), "b")
     assert fleet.message.endswith("`roost experiment resume e --on a`")
     assert resume_on(fleet, "a") is None
@@ -274,7 +274,7 @@ def test_unmasked_fit_starts_again_without_a_removed_device(tmp_path):
 
 @pytest.mark.parametrize(("devices", "counts_rows"), [("ab", False), ("abd", True)])
 def test_rows_are_counted_again_only_if_a_resume_adds_a_device(devices, counts_rows):
-    """EXP-086."""
+    """A private experiment that only loses a device needs no new row count (EXP-086)."""
     fleet = remove(play(private(total=50.0, devices="abc")), "c")
     fleet.bring_online("d")
     assert resume_on(fleet, devices) is None
@@ -284,7 +284,7 @@ def test_rows_are_counted_again_only_if_a_resume_adds_a_device(devices, counts_r
 
 
 def test_added_device_whose_owner_would_refuse_the_task_is_refused():
-    """EXP-086."""
+    """A resume cannot add a device that requires privacy to a non-private experiment (EXP-086)."""
     fleet = started()
     stop(fleet)
     fleet.bring_online("d", budgets=frozenset({"train"}))
@@ -292,7 +292,7 @@ def test_added_device_whose_owner_would_refuse_the_task_is_refused():
 
 
 def test_fair_sampling_still_waits_for_battery_after_a_removal():
-    """EXP-087."""
+    """The wait counts only the devices that remain (EXP-087)."""
     fleet = remove(started("abc", k_of_n=2, choose="fair"), "c")
     fleet.report_telemetry("a", low=True)
     fleet.train("e:0001", "a", "b")
@@ -319,7 +319,7 @@ def follow_advice(fleet, text):
 
 
 def test_every_unmasked_sum_since_the_last_version_restricts_a_resume():
-    """EXP-088."""
+    """A resume is rejected if it is too close to an earlier sum, not just the last (EXP-088)."""
     fleet = fail_after_unmasking(started("abcd", update_type="sum"), "abcd")
     fleet.bring_online(*"xyz", runtimes=RUNTIMES)
     assert resume_on(fleet, "abcdxyz") is None
@@ -328,7 +328,7 @@ def test_every_unmasked_sum_since_the_last_version_restricts_a_resume():
 
 
 def test_new_version_lifts_the_restriction(tmp_path):
-    """EXP-088."""
+    """The record of unmasked sums is cleared once the fit publishes a version (EXP-088)."""
     fleet = FitFleet(folder=tmp_path, names="abcd").start_fit().run_sums(3)
     stop(fleet)
     assert fleet.states.get("experiment", "e").devices.unmasked_sums == (tuple("abcd"),)
@@ -339,7 +339,7 @@ def test_new_version_lifts_the_restriction(tmp_path):
 
 
 def test_exposure_is_found_exactly_if_some_possible_sum_is_too_close():
-    """EXP-088."""
+    """`find_exposure` agrees with a brute-force search over all possible sums (EXP-088)."""
     fleet = fail_after_unmasking(started("abcd", update_type="sum"), "abcd")
     experiment = fleet.states.get("experiment", "e")
     for pool in (pool for size in range(3, 8) for pool in combinations("abcdxyz", size)):
@@ -358,14 +358,14 @@ def test_quorum_that_can_omit_the_added_devices_is_refused():
 
 
 def test_inherited_quorum_that_can_omit_a_device_gets_a_warning():
-    """EXP-088."""
+    """A resume with unchanged options is accepted, but warns of a possible exposure (EXP-088)."""
     fleet = fail_after_unmasking(started("abcd", update_type="sum", k_of_n=3), "abcd")
     assert resume(fleet) is None
     assert "could reveal the data of a" in notices(fleet)[0]
 
 
 def test_resume_with_a_selector_is_refused_after_a_summed_device_was_removed():
-    """EXP-088."""
+    """The next sum would lack only the removed device, and so reveal its data (EXP-088)."""
     fleet = Fleet().connect_and_sync(*"abcd", runtimes=RUNTIMES)
     fleet.start_experiment(participants=(), among={}, at_least=3, update_type="sum", timeout_s=30.0)
     remove(fail_after_unmasking(fleet, "abcd"), "d")
@@ -373,7 +373,7 @@ def test_resume_with_a_selector_is_refused_after_a_summed_device_was_removed():
 
 
 def test_round_is_not_repeated_automatically_without_a_removed_device_of_its_sum():
-    """EXP-088."""
+    """A scheduled experiment fails, because its next sum would expose the device (EXP-088)."""
     fleet = Fleet().connect_and_sync(*"abcd", runtimes=RUNTIMES)
     fleet.set_clock("2026-01-10T01:59:00+00:00")
     fleet.start_experiment(update_type="sum", at_least=3, cron="0 * * * *", timeout_s=30.0)
@@ -390,7 +390,7 @@ def test_round_is_not_repeated_automatically_without_a_removed_device_of_its_sum
     ids=str,
 )
 def test_command_in_a_refusal_resumes_with_the_devices_of_the_unmasked_sum(fields):
-    """EXP-088."""
+    """The suggested resume is accepted, and its round needs all four devices (EXP-088)."""
     fleet = started("abcde", {"runtimes": RUNTIMES}, update_type="sum", **fields)
     fail_after_unmasking(fleet, "abcd")
     assert follow_advice(fleet, resume_on(fleet, "abc")) is None
@@ -399,7 +399,7 @@ def test_command_in_a_refusal_resumes_with_the_devices_of_the_unmasked_sum(field
 
 
 def test_command_after_a_removal_is_not_one_that_would_be_refused():
-    """EXP-087, EXP-088."""
+    """The suggested resume respects an earlier unmasked sum (EXP-087, EXP-088)."""
     fleet = fail_after_unmasking(started("abcdef", update_type="sum"), "abcd")
     assert follow_advice(fleet, resume(remove(fleet, "f"))) is None
 
@@ -424,13 +424,13 @@ def test_first_sum_of_a_fit_counts_once_all_devices_have_submitted(tmp_path):
 
 
 def test_masked_fit_resumes_without_a_device_that_was_in_no_sum(tmp_path):
-    """EXP-088."""
+    """The suggested resume is accepted, because no total has been unmasked yet (EXP-088)."""
     fleet = remove(FitFleet(folder=tmp_path, names="abcd").start_fit(), "d")
     assert follow_advice(fleet, fleet.message) is None
 
 
 def test_scheduled_fit_resumes_with_a_warning_because_each_run_sums_the_tables_anyway(tmp_path):
-    """EXP-088."""
+    """A scheduled fit may resume without a device that was in its earlier sums (EXP-088)."""
     fleet = FitFleet(folder=tmp_path, names="abcd")
     fleet.set_clock("2026-01-10T01:59:00+00:00")
     fleet.start_fit(at_least=4, cron="0 * * * *", rounds=3).advance_time(60)
@@ -440,7 +440,7 @@ def test_scheduled_fit_resumes_with_a_warning_because_each_run_sums_the_tables_a
 
 
 def test_replacement_that_lacks_the_project_is_refused_with_the_way_to_send_it():
-    """EXP-086."""
+    """A resume is accepted only once the enrolled device has the project (EXP-086)."""
     digest = "ab" * 32
     card = {"runtimes": ("program",), "programs": (digest,)}
     fleet = remove(started("ab", card, task_wasm_image=f"program:{digest}"), "b")
@@ -452,7 +452,10 @@ def test_replacement_that_lacks_the_project_is_refused_with_the_way_to_send_it()
 
 @pytest.mark.parametrize("selection", [{}, {"participants": (), "among": {}}], ids=str)
 def test_running_fit_needs_all_its_devices_despite_at_least(tmp_path, selection):
-    """EXP-087. Regression: the advice was a resume that differencing rules out."""
+    """A removal after an unmasked sum fails the fit, and the message cites that sum (EXP-087).
+
+    Regression: the advice was a resume that differencing rules out.
+    """
     fleet = FitFleet(folder=tmp_path, names="abcd").start_fit(at_least=3, **selection)
     remove(fleet.run_sums(3), "d")
     assert fleet.message.startswith("it needs the removed device d; a secure sum over a, b, c, d")
@@ -460,7 +463,7 @@ def test_running_fit_needs_all_its_devices_despite_at_least(tmp_path, selection)
 
 
 def test_fit_with_at_least_resumes_without_a_device_that_was_in_no_sum(tmp_path):
-    """EXP-087."""
+    """The failure suggests the remaining devices, and that resume is accepted (EXP-087)."""
     fleet = remove(FitFleet(folder=tmp_path, names="abcd").start_fit(at_least=3), "d")
     assert fleet.message.endswith("`roost experiment resume e --on a,b,c`")
     assert follow_advice(fleet, fleet.message) is None

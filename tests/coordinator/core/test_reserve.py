@@ -30,7 +30,7 @@ def answer(fleet: Fleet, names: str) -> None:
 
 
 def test_reserve_is_not_invited_when_enough_devices_respond() -> None:
-    """RULE-010."""
+    """The outcome mentions no reserve if all participants deliver in time (RULE-010)."""
     fleet = opened()
     fleet.advance_time(29.0)
     assert fleet.state().must_answer == 1
@@ -40,7 +40,7 @@ def test_reserve_is_not_invited_when_enough_devices_respond() -> None:
 
 
 def test_first_online_reserve_replaces_a_participant_offline_at_start() -> None:
-    """RULE-010, RULE-012."""
+    """The reserve is called at once, and the outcome records why (RULE-010, RULE-012)."""
     fleet = opened("c", "x")
     assert [(e.participants, e.reserve_for) for e in fleet.starts.values()] == [(("y",), "r")]
     assert (list(fleet.state().reserve or ()), fleet.state().must_answer) == (["y"], 2)
@@ -167,7 +167,7 @@ def test_reserve_is_assigned_steps_when_work_s_is_set() -> None:
 
 
 def test_round_skips_stragglers_once_the_reserve_responds() -> None:
-    """RULE-013."""
+    """After `reserve_after_s`, a reserve's update completes the experiment's round (RULE-013)."""
     fleet = Fleet().connect_and_sync(*"abcxy")
     fleet.start_experiment(reserve=RESERVE, reserve_after_s=10.0)
     fleet.train("e:0001", "a")
@@ -177,7 +177,7 @@ def test_round_skips_stragglers_once_the_reserve_responds() -> None:
 
 
 def test_reserve_update_never_carries_over_to_a_later_round() -> None:
-    """RULE-013."""
+    """A late reserve's task is cancelled, even in an asynchronous experiment (RULE-013)."""
     fleet = Fleet().connect_and_sync(*"abcxy")
     fleet.start_experiment(reserve=RESERVE, reserve_after_s=10.0, k_of_n=2, max_staleness=3)
     fleet.train("e:0001", "a")
@@ -199,7 +199,7 @@ def test_reserve_update_never_carries_over_to_a_later_round() -> None:
     ],
 )
 def test_invalid_reserve_is_rejected_at_round_start(order: dict[str, Any], why: str) -> None:
-    """RULE-014."""
+    """A reserve that conflicts with the round's other options fails with the reason (RULE-014)."""
     fleet = Fleet().connect_and_sync(*"abcxy")
     fleet.start_round(who="abc", k=3, **{"reserve": RESERVE, **order})
     assert why in (fleet.outcome(order.get("round_id", "r")).message or "")

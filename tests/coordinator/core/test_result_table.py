@@ -88,7 +88,7 @@ def sites(world):
 
 
 def test_mean_counts_only_the_samples_behind_it():
-    """EXP-050."""
+    """A metric that only some devices report has its own, smaller sample count (EXP-050)."""
     world = run_rounds(
         start_experiment(objective="max:auc"),
         lambda start, d: score(start, d) | ({"auc": 0.5} if d == "a" else {}),
@@ -104,7 +104,7 @@ def test_mean_counts_only_the_samples_behind_it():
 
 
 def test_table_is_bounded(monkeypatch):
-    """EXP-051."""
+    """Beyond its limits, the table drops per-device rows and its oldest parts (EXP-051)."""
     for name, limit in {"PART_BYTES": 1, "MAX_PARTS": 2, "MAX_LISTED_DEVICES": 1}.items():
         monkeypatch.setattr(result_table, name, limit)
     world = run_rounds(start_experiment())
@@ -114,7 +114,7 @@ def test_table_is_bounded(monkeypatch):
 
 
 def test_record_lasts_as_long_as_its_versions(monkeypatch):
-    """EXP-052, EXP-015."""
+    """An experiment's results expire only after its versions are gone (EXP-052, EXP-015)."""
     monkeypatch.setattr(retention, "MAX_WITHOUT_VERSIONS", 1)
     world = run_rounds(start_experiment())
     for name in ("rejected-1", "rejected-2"):
@@ -134,7 +134,7 @@ def test_record_lasts_as_long_as_its_versions(monkeypatch):
 
 
 def test_best_version_is_compared_after_the_same_work():
-    """EXP-053, EXP-055."""
+    """Each site's local baseline is compared at the best version's round (EXP-053, EXP-055)."""
     world = run_rounds(
         start_experiment(local_baselines=True, hyperparams={"proximal_mu": 1}), until="e:0002.local"
     )
@@ -152,7 +152,7 @@ def test_best_version_is_compared_after_the_same_work():
 
 @pytest.mark.parametrize("seed", range(5))
 def test_sampled_device_repeats_only_its_own_rounds(seed):
-    """EXP-053."""
+    """A local baseline trains only in the rounds for which its device was sampled (EXP-053)."""
     options = {"participants_per_round": 1, "k_of_n": 1, "hyperparams": {"seed": seed}}
     world = run_rounds(start_experiment(local_baselines=True, rounds=6, **options))
     invited = {start.round_id: start.participants for start in requests(world)}
@@ -173,7 +173,7 @@ def test_sampled_device_repeats_only_its_own_rounds(seed):
     ],
 )
 def test_device_without_a_comparable_score_gets_a_reason(answer, note):
-    """EXP-054, EXP-055."""
+    """The site gets a note instead of a verdict; other sites keep theirs (EXP-054, EXP-055)."""
 
     def reply(start, device):
         is_affected = device == "b" and start.round_id.endswith(".local")
@@ -246,7 +246,7 @@ def test_impossible_baselines_are_refused_before_training(fields):
 
 
 def test_one_shared_outlier_does_not_keep_the_initial_version_best():
-    """EXP-026."""
+    """One shared device of three is too few to decide a comparison of two scores (EXP-026)."""
 
     def reply(start, device):
         version = int(start.model_uri.rpartition("_v")[2])
@@ -269,7 +269,7 @@ def test_evicted_steps_leave_the_curve_unchanged():
 
 
 def test_end_time_is_wall_clock_time():
-    """WIRE-068."""
+    """An experiment's end time includes a step of the system clock (WIRE-068)."""
     world = start_experiment()
     world.states.put(STATE_KEY, ClockSteps(((0, 3600),)))
     run_rounds(world)

@@ -91,7 +91,7 @@ def cancellations(fleet):
 
 @pytest.mark.parametrize("keep", [RetentionLimits(), RetentionLimits(rounds=0)])
 def test_failed_experiment_finishes_its_rounds_under_new_ids_and_keeps_its_curve(keep):
-    """EXP-081."""
+    """A resume after a restart trains the last version and reports the failure (EXP-081)."""
     fleet = time_out(play(started(keep=keep)))
     fleet.restart()
     fleet.connect_and_sync("a", "b")
@@ -110,7 +110,10 @@ def test_failed_experiment_finishes_its_rounds_under_new_ids_and_keeps_its_curve
 
 
 def test_best_version_is_scored_again_after_the_data_has_changed():
-    """EXP-026. Regression: its score on the earlier rows beat a better version."""
+    """A score on the changed rows replaces the leading version's earlier score (EXP-026).
+
+    Regression: the score on the earlier rows beat a better version.
+    """
     fleet = play(started(rounds=1), evaluation=SCORE)
     evaluate(fleet)
     assert resume(fleet, rounds=3) is None
@@ -121,7 +124,10 @@ def test_best_version_is_scored_again_after_the_data_has_changed():
 
 
 def test_best_version_of_a_large_fleet_keeps_its_score_when_the_sample_count_changes():
-    """EXP-026. Its scores name no devices, so another count may only mean other devices."""
+    """Above the limit for paired scores, a new sample count replaces no score (EXP-026).
+
+    A large fleet's scores name no devices, so another count may only mean other devices.
+    """
     devices = [f"d{number}" for number in range(MAX_PAIRED_DEVICES + 1)]
     fleet = play(started(devices, rounds=1), evaluation=SCORE)
     evaluate(fleet)
@@ -132,7 +138,7 @@ def test_best_version_of_a_large_fleet_keeps_its_score_when_the_sample_count_cha
 
 
 def test_completed_experiment_needs_a_larger_total():
-    """EXP-081, EXP-082."""
+    """A resume is accepted only with more rounds than have been completed (EXP-081, EXP-082)."""
     fleet = play(started(), 3)
     assert "has already completed 3 rounds; extend it" in resume(fleet)
     assert "such as --rounds 5" in resume(fleet, rounds=2)
@@ -144,7 +150,7 @@ def test_completed_experiment_needs_a_larger_total():
 
 
 def test_repeated_request_does_not_resume_again():
-    """EXP-082."""
+    """A resume request takes effect once per request id (EXP-082)."""
     fleet = time_out(started())
     resume(fleet, request_id="once")
     resume(time_out(fleet), request_id="once")
@@ -161,7 +167,7 @@ def test_record_of_an_experiment_without_versions_no_longer_expires():
 
 
 def test_refusals_name_the_obstacle():
-    """EXP-082."""
+    """Each rejected resume reports its cause, such as a busy model or a lost version (EXP-082)."""
     fleet = started()
     assert "it has not ended" in resume(fleet)
     assert fleet.status().last_refusal is None, "the command that started it would exit"
@@ -189,7 +195,7 @@ def test_request_that_is_no_longer_valid_is_refused():
 
 
 def test_only_its_owner_resumes_a_known_experiment():
-    """EXP-082."""
+    """Another analyst's request and an unknown id are rejected without any change (EXP-082)."""
     fleet = time_out(started())
     resume(fleet, Requester.parse("analyst/eve"))
     assert "resume experiment 'e'" in fleet.states.get(STATUS, "").last_refusal
@@ -199,7 +205,7 @@ def test_only_its_owner_resumes_a_known_experiment():
 
 
 def test_met_criterion_is_dropped_and_the_others_restart():
-    """EXP-081."""
+    """A resume drops a reached target, and resets the time limit and the patience (EXP-081)."""
     until = {"accuracy": 0.7, "seconds": 100, "patience": 2}
     fleet = play(started(rounds=9, until=until), evaluation=SCORE)
     evaluate(fleet)
@@ -211,7 +217,7 @@ def test_met_criterion_is_dropped_and_the_others_restart():
 
 
 def test_rollback_since_the_end_becomes_the_base():
-    """EXP-081."""
+    """A resumed experiment trains the version that a user has restored meanwhile (EXP-081)."""
     fleet = time_out(play(started(), 2))
     roll_back(fleet, 1)
     resume(fleet)
@@ -219,7 +225,7 @@ def test_rollback_since_the_end_becomes_the_base():
 
 
 def test_threshold_stored_since_the_end_is_inherited():
-    """EXP-081."""
+    """A resumed experiment trains the configured copy of its last version (EXP-081)."""
     fleet = time_out(play(started(), 2))
     copy = version(3, fleet.versions[2].digest, "configure-a").model_copy(update={"parent": 2})
     fleet.versions.append(copy)
@@ -229,7 +235,7 @@ def test_threshold_stored_since_the_end_is_inherited():
 
 
 def test_versions_of_another_run_do_not_become_the_base():
-    """EXP-081."""
+    """A resumed experiment trains its own last version, not the model's newest (EXP-081)."""
     fleet = time_out(play(started()))
     fleet.start_round("r", "a", 1, model_uri=fleet.versions[1].topic)
     send_noisy_update(fleet, "r", is_private=False)
@@ -250,7 +256,7 @@ def test_nightly_experiment_continues_from_the_version_in_production():
 
 
 def test_experiment_whose_version_was_rejected_continues_from_the_version_in_production():
-    """EXP-081."""
+    """A resume skips the rejected candidate, and its notice names the base (EXP-081)."""
     site = start_site(rounds=1, cron=None)
     site.accuracy = (0.9, 0.1, 0.1)
     assert site.night() == "rejected"
@@ -271,7 +277,7 @@ def test_resuming_a_version_that_was_never_compared_warns_that_it_is_not_in_prod
 
 @pytest.mark.parametrize("keep", [RetentionLimits(spools=1), RetentionLimits(rounds=1)])
 def test_last_version_is_evaluated_although_other_rounds_have_ended_since(keep):
-    """EXP-012."""
+    """Tight retention limits do not prevent a failed experiment's last evaluation (EXP-012)."""
     fleet = play(started(keep=keep), evaluation=SCORE)
     for name in ("r1", "r2"):
         fleet.advance_time(1)
@@ -281,7 +287,7 @@ def test_last_version_is_evaluated_although_other_rounds_have_ended_since(keep):
 
 
 def test_estimate_disappears_when_a_round_far_outlasts_the_earlier_ones():
-    """ROUND-144."""
+    """After twice the usual round time, a message replaces the remaining time (ROUND-144)."""
     fleet = started(timeout_s=9000.0)
     fleet.advance_time(400)
     play(fleet).advance_time(700)
@@ -299,7 +305,7 @@ def test_local_baselines_are_not_repeated():
 
 
 def test_private_experiment_runs_only_the_rounds_that_its_epsilon_still_covers():
-    """EXP-083."""
+    """A failed round's spend shortens the resumed run, and a notice reports that (EXP-083)."""
     fleet = time_out(play(private()))
     resume(fleet)
     assert "covers only 1 of the 2 remaining rounds" in notices(fleet)[0]
@@ -312,7 +318,7 @@ def test_private_experiment_runs_only_the_rounds_that_its_epsilon_still_covers()
 
 @pytest.mark.parametrize(("factor", "level"), [(2.0, "info"), (1.05, "warning")])
 def test_extending_a_private_experiment_needs_a_new_total_and_stays_within_it(factor, level):
-    """EXP-083."""
+    """The noise is recalibrated to the new epsilon, with a warning if it is tight (EXP-083)."""
     fleet, total = play(private(), 3), factor * rounds(3).epsilon
     assert "more rounds need a larger total: add --epsilon" in resume(fleet, rounds=6)
     assert "leaves too little" in resume(fleet, rounds=6, epsilon=rounds(2).epsilon)
@@ -338,7 +344,7 @@ def list_row_counts(fleet):
 
 
 def test_resume_with_a_new_device_counts_the_rows_again_within_the_same_epsilon():
-    """EXP-068."""
+    """The new row count and the remaining rounds together stay within the total (EXP-068)."""
     fleet = fail_private_run_and_add_device()
     (count,), spent = list_row_counts(fleet), fleet.experiment("e").privacy
     assert (fleet.invited_names(count), fleet.experiment("e").waiting.reason) == (
@@ -363,7 +369,7 @@ def test_resume_with_a_new_device_counts_the_rows_again_within_the_same_epsilon(
 
 
 def test_experiment_keeps_its_noise_if_the_row_count_of_a_resume_fails():
-    """EXP-068."""
+    """A later resume trains with the original privacy settings (EXP-068)."""
     fleet = time_out(fail_private_run_and_add_device())
     assert "did not report their noisy row counts" in fleet.message
     assert resume(fleet) is None
@@ -373,7 +379,7 @@ def test_experiment_keeps_its_noise_if_the_row_count_of_a_resume_fails():
 
 @pytest.mark.parametrize("selection", [{}, {"v": 2, "participants": ("a",)}])
 def test_resume_without_a_new_device_counts_no_rows(selection):
-    """EXP-068."""
+    """A resume with the same or fewer devices starts training without a wait (EXP-068)."""
     fleet = time_out(play(private(total=50.0)))
     assert (resume(fleet, **selection), list_row_counts(fleet)) == (None, [])
     assert not fleet.experiment("e").waits
@@ -390,7 +396,10 @@ def test_resume_without_a_new_device_counts_no_rows(selection):
     ],
 )
 def test_a_new_selector_counts_rows_only_if_it_may_add_devices(before, after, is_counted):
-    """EXP-068. Regression: a narrower selector spent budget on a count."""
+    """A wider or different selector needs a row count, but a narrower one does not (EXP-068).
+
+    Regression: a narrower selector spent budget on a count.
+    """
     earlier = private(total=50.0).states.get("experiment", "e").request
     earlier = earlier.model_copy(update={"among": before})
     facts = PlanRequest.of(Occasion.RESUME, {**dict(earlier), "among": after}, earlier=earlier)
@@ -398,14 +407,14 @@ def test_a_new_selector_counts_rows_only_if_it_may_add_devices(before, after, is
 
 
 def test_new_total_must_fit_the_owners_budgets():
-    """EXP-083."""
+    """A resume is rejected if its epsilon exceeds a device's remaining budget (EXP-083)."""
     card = {"budget_details": {"train": Budget(epsilon=2, delta=1e-5)}}
     fleet = play(private(card=card), 3)
     assert "exceeds the remaining privacy budget" in resume(fleet, rounds=6, epsilon=20.0)
 
 
 def test_spend_that_a_fresh_run_cleared_is_counted_again():
-    """EXP-083."""
+    """A resume restores its failed round's spend if the shared record has lost it (EXP-083)."""
     fleet = time_out(private(total=50.0))
     fleet.states.put((STATUS, ""), replace(fleet.states.get(STATUS, ""), spent_beside={}))
     resume(fleet)
@@ -419,7 +428,7 @@ def test_experiment_with_its_own_noise_and_no_total_repeats_the_lost_round():
 
 
 def test_stop_now_cancels_the_round_publishes_nothing_and_keeps_the_spend():
-    """EXP-084."""
+    """The cancelled round blames no device, and its spend counts after a resume (EXP-084)."""
     fleet = play(private(total=50.0), evaluation=SCORE)
     send_noisy_update(fleet, "e:0002", "a")
     stop(fleet, now=False)
@@ -438,7 +447,7 @@ def test_stop_now_cancels_the_round_publishes_nothing_and_keeps_the_spend():
 
 
 def test_stop_now_abandons_a_secure_sum():
-    """EXP-084."""
+    """An immediate stop cancels the open task so that the sum is never unmasked (EXP-084)."""
     fleet = started("abcd", update_type="sum")
     for device in "abc":
         fleet.task(device, TaskStatus.SUCCEEDED, "e:0001")
@@ -447,7 +456,7 @@ def test_stop_now_abandons_a_secure_sum():
 
 
 def test_stop_now_cancels_a_round_whose_request_is_in_transit():
-    """EXP-084."""
+    """A round whose start arrives after the immediate stop is cancelled too (EXP-084)."""
     world = connected_world()
     effects = start_experiment(world)
     stop(world)
@@ -456,7 +465,7 @@ def test_stop_now_cancels_a_round_whose_request_is_in_transit():
 
 
 def test_stop_now_lets_a_version_that_was_sent_count():
-    """EXP-084."""
+    """The experiment stops only once the version that it has sent is indexed (EXP-084)."""
     fleet = started()
     fleet.server_away = True
     play(fleet, evaluation=SCORE)
@@ -469,7 +478,7 @@ def test_stop_now_lets_a_version_that_was_sent_count():
 
 
 def test_stop_now_cancels_the_final_evaluation_and_keeps_the_outcome():
-    """EXP-084."""
+    """An immediate stop during the last evaluation leaves the experiment completed (EXP-084)."""
     fleet = play(started(), 3, evaluation=SCORE)
     assert fleet.experiment("e").measuring
     stop(fleet)
@@ -477,7 +486,10 @@ def test_stop_now_cancels_the_final_evaluation_and_keeps_the_outcome():
 
 
 def test_resume_that_counts_rows_again_reports_no_noise_before_the_count():
-    """EXP-083. Regression: it reported a noise multiplier that the count then replaced."""
+    """The notice defers the noise to the new row count (EXP-083).
+
+    Regression: the notice reported a noise multiplier that the count then replaced.
+    """
     fleet = time_out(play(private()))
     fleet.bring_online("c")
     assert resume(fleet, v=2, participants=("a", "b", "c"), epsilon=50.0) is None

@@ -63,7 +63,7 @@ def with_two_versions():
 
 @pytest.mark.parametrize(("base", "is_reported"), [(0, True), (1, False)])
 def test_a_round_on_an_older_version_says_so(capsys, base, is_reported):
-    """ROUND-163."""
+    """A notice and the log name the latest version only if the base is older (ROUND-163)."""
     fleet = with_two_versions()
     fleet.start_round("r", "ab", model_uri=fleet.versions[base].topic)
     notices = " ".join(notice.text for notice in fleet.state("r").notices)
@@ -84,7 +84,7 @@ def send_start(fleet, **fields):
     ["latest", "global_model", "global_model@latest", "fl/models/latest", f"{BASE[:-2]}latest"],
 )
 def test_the_refusal_of_an_alias_prints_a_message_that_trains_the_latest_version(alias):
-    """ROUND-163."""
+    """An alias is rejected with an experiment request that works as printed (ROUND-163)."""
     fleet = with_two_versions()
     message = send_start(fleet, model_uri=alias)
     assert "name the topic of one model version" in message
@@ -97,13 +97,13 @@ def test_the_refusal_of_an_alias_prints_a_message_that_trains_the_latest_version
 
 
 def test_the_refusal_describes_a_request_that_is_too_long_to_print():
-    """ROUND-163."""
+    """For a long request, the error names the fields to change instead (ROUND-163)."""
     message = send_start(with_two_versions(), model_uri="latest", hyperparams={"a": "x" * 600})
     assert "with experiment_id and rounds instead of round_id" in message
 
 
 def test_the_refusal_of_an_unknown_name_lists_the_latest_versions():
-    """ROUND-163."""
+    """The error for an unknown model's alias names the topics that can be trained (ROUND-163)."""
     message = send_start(with_two_versions(), model_uri="pumps@latest")
     assert "The latest versions are: fl/models/global_model_v1" in message
 

@@ -30,7 +30,7 @@ def published(effects: list[Any], topic: str) -> list[Publish]:
     ],
 )
 def test_impossible_policy_fails_the_round_immediately(order: dict[str, Any], says: str) -> None:
-    """ROUND-002."""
+    """Empty or repeated participants or an unreachable quorum give `bad_policy` (ROUND-002)."""
     world = World()
     world.connect()
     world.announce("a", "b", "c")
@@ -43,7 +43,7 @@ def test_impossible_policy_fails_the_round_immediately(order: dict[str, Any], sa
 
 
 def test_ids_exceeding_the_task_id_limit_fail_the_round() -> None:
-    """ROUND-002."""
+    """A round whose task ids would exceed 200 characters fails as `bad_policy` (ROUND-002)."""
     world = World()
     world.connect()
     long_id = ":".join(["r" * 60] * 3)
@@ -54,7 +54,7 @@ def test_ids_exceeding_the_task_id_limit_fail_the_round() -> None:
 
 
 def test_malformed_start_fails_its_round_with_the_reason() -> None:
-    """ROUND-004."""
+    """The error names the field, and a later start with that id changes nothing (ROUND-004)."""
     world = World()
     world.connect()
     event = RoundRequestInvalid(world.now, "r", "aa" * 32, MALFORMED, "field 'k_of_n' is missing")
@@ -69,7 +69,7 @@ def test_malformed_start_fails_its_round_with_the_reason() -> None:
 
 
 def test_unknown_model_fails_the_round_after_ten_connected_seconds() -> None:
-    """ROUND-006."""
+    """A disconnect restarts the wait, and the error lists the known versions (ROUND-006)."""
     world = World()
     world.connect()
     world.announce("a", "b", "c")
@@ -103,7 +103,7 @@ def test_a_model_that_is_listed_in_time_opens_the_round() -> None:
 
 
 def test_unknown_participant_fails_the_round_and_lists_known_proplets() -> None:
-    """ROUND-007."""
+    """The round waits 2 s for presences, but only just after connecting (ROUND-007)."""
     world = World()
     world.connect()
     world.announce("a", "b")
@@ -151,7 +151,7 @@ def test_long_list_of_unknown_participants_is_truncated() -> None:
 
 
 def test_round_stays_preparing_while_disconnected_until_timeout() -> None:
-    """ROUND-005."""
+    """A round that starts without a broker connection fails only at its timeout (ROUND-005)."""
     world = World()
     world.start_round(timeout_s=30.0)
     world.advance_time(29.0)
@@ -161,7 +161,7 @@ def test_round_stays_preparing_while_disconnected_until_timeout() -> None:
 
 
 def test_repeated_start_is_idempotent_and_republishes_the_outcome() -> None:
-    """ROUND-003."""
+    """An identical start trains nothing, and repeats the outcome of an ended round (ROUND-003)."""
     world = World()
     world.open(k=1)
     made = world.start_round(k=1)
@@ -175,7 +175,7 @@ def test_repeated_start_is_idempotent_and_republishes_the_outcome() -> None:
 
 
 def test_another_start_with_the_same_id_is_refused() -> None:
-    """ROUND-003."""
+    """A changed start gives `round_reused`, even after its round has been evicted (ROUND-003)."""
     world = World(keep=RetentionLimits(rounds=1, spools=1))
     world.open(k=1)
     world.start_round(k=2)
@@ -197,7 +197,7 @@ def test_another_start_with_the_same_id_is_refused() -> None:
 
 
 def test_old_rounds_are_evicted_but_their_ids_are_remembered() -> None:
-    """ROUND-034."""
+    """Beyond the retention limit, a round's records, topics and files are removed (ROUND-034)."""
     world = World(keep=RetentionLimits(rounds=2, spools=1))
     world.open("r0", k=1)
     world.send_update("a", "r0")
@@ -248,7 +248,7 @@ def test_presence_affects_only_rounds_that_are_preparing() -> None:
 
 
 def test_repeated_start_logs_the_current_round_status() -> None:
-    """ROUND-003."""
+    """The log entry for a duplicate start shows that the round is open (ROUND-003)."""
     world = World()
     world.open(k=1)
     (said,) = [each for each in world.start_round(k=1) if isinstance(each, Note)]
@@ -272,7 +272,7 @@ def test_early_timeout_on_an_unlisted_model_reports_unknown_model() -> None:
 
 
 def test_early_timeout_names_the_missing_precondition() -> None:
-    """ROUND-005."""
+    """The error names the missing connection, device or model version (ROUND-005)."""
     world = World()
     world.start_round("alone", timeout_s=3.0)
     world.advance_time(3.0)
@@ -304,7 +304,7 @@ def test_failed_round_log_omits_empty_fields() -> None:
 
 
 def test_participants_of_an_unopened_round_are_marked_not_asked() -> None:
-    """ROUND-032."""
+    """If a round never opens, only an unknown participant gets its own verdict (ROUND-032)."""
     world = World()
     world.open("r", ("a", "b"), k=3)
     assert world.outcome().verdicts == {"a": "not_asked", "b": "not_asked"}

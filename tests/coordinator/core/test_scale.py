@@ -81,7 +81,7 @@ def events_of(world: World, who: str) -> list[Any]:
 
 @pytest.mark.parametrize("number", range(5))
 def test_participant_event_cost_is_independent_of_round_size(number: int) -> None:
-    """ROUND-036."""
+    """One device's event reads and writes as much with 100 devices as with 30 (ROUND-036)."""
     costs = []
     for who in (MANY[:30], MANY):
         world = opened(who)
@@ -95,7 +95,7 @@ def test_participant_event_cost_is_independent_of_round_size(number: int) -> Non
 
 
 def test_presence_processing_is_linear_in_the_participant_count() -> None:
-    """ROUND-036."""
+    """A preparing round reads at most four device records per presence on average (ROUND-036)."""
     world = World()
     world.connect()
     world.index()
@@ -110,7 +110,7 @@ def test_presence_processing_is_linear_in_the_participant_count() -> None:
 
 
 def test_state_publishing_is_throttled_and_includes_the_last_change() -> None:
-    """ROUND-030."""
+    """A large round batches its state changes, and publishes none when idle (ROUND-030)."""
     world = opened(MANY)
     before = len(world.published_on(STATE))
     for each in MANY[1:50]:
@@ -143,7 +143,7 @@ def test_very_large_rounds_publish_their_state_less_often() -> None:
 
 
 def test_status_change_is_published_immediately() -> None:
-    """ROUND-030."""
+    """Even a large round publishes each new status without throttling (ROUND-030)."""
     world = opened(MANY[:30])
     for each in MANY[1:30]:
         world.send_update(each)
@@ -153,7 +153,7 @@ def test_status_change_is_published_immediately() -> None:
 
 
 def test_small_round_publishes_every_state_change() -> None:
-    """ROUND-030."""
+    """A round with up to 20 participants publishes its state after each update (ROUND-030)."""
     assert MAX_UNTHROTTLED_PARTICIPANTS == 20
     world = opened(MANY[:MAX_UNTHROTTLED_PARTICIPANTS])
     before = len(world.published_on(STATE))
@@ -214,7 +214,7 @@ def test_arriving_presences_extend_the_wait_for_participants() -> None:
 
 
 def test_task_states_before_the_start_are_retained_only_for_participants() -> None:
-    """ROUND-019."""
+    """An early state of an uninvited device is dropped, and the rest at the end (ROUND-019)."""
     world = World()
     world.connect()
     world.announce("a", "b")
@@ -251,7 +251,7 @@ def test_largest_outcome_is_under_two_megabytes() -> None:
 @given(st.lists(st.sampled_from(MANY[:30]), max_size=60), st.integers(1, 30))
 @examples(50)
 def test_last_published_state_matches_the_current_state(senders: list[str], k: int) -> None:
-    """ROUND-030."""
+    """For any sequence of updates, throttling never leaves a stale state (ROUND-030)."""
     world = World()
     world.open("r", MANY[:30], k)
     for number, each in enumerate(senders):

@@ -26,7 +26,7 @@ def set_wall_clock(fleet: Fleet, time: str) -> None:
 
 
 def test_single_round_starts_at_each_scheduled_time() -> None:
-    """RULE-007."""
+    """The state shows the next scheduled time, and no round starts before it (RULE-007)."""
     fleet = nightly_fleet()
     assert fleet.message == "waiting until 2026-01-10T02:00:00+01:00"
     fleet.advance_time(HOUR - 1)
@@ -51,7 +51,7 @@ def test_first_published_state_includes_the_next_round_time() -> None:
 
 
 def test_scheduled_time_before_the_request_is_skipped() -> None:
-    """RULE-007."""
+    """An experiment that starts ten minutes after its time waits for the next day (RULE-007)."""
     assert (
         nightly_fleet("2026-01-10T02:10+01:00").message == "waiting until 2026-01-11T02:00:00+01:00"
     )
@@ -70,7 +70,7 @@ def test_daylight_saving_neither_skips_nor_repeats_a_round() -> None:
 
 @pytest.mark.parametrize(("back_at", "rounds"), [("10T02:50", 1), ("10T03:10", 0), ("14T12:00", 0)])
 def test_round_missed_during_downtime_runs_only_within_an_hour(back_at: str, rounds: int) -> None:
-    """RULE-008."""
+    """A round that is over an hour late is skipped, and the message reports it (RULE-008)."""
     fleet = nightly_fleet()
     fleet.restart()
     fleet.connect_and_sync("a", "b")
@@ -176,7 +176,7 @@ def test_failed_scheduled_rounds_count_toward_the_total(nights, status):
 
 @pytest.mark.parametrize("reconnects", [True, False])
 def test_round_that_is_due_at_a_restart_waits_for_devices_to_reconnect(reconnects: bool) -> None:
-    """RULE-003."""
+    """The round waits briefly, then starts with the devices that are online (RULE-003)."""
     fleet = nightly_fleet(at_least=1, k_of_n=1)
     fleet.advance_time(HOUR - 1)
     fleet.restart()
@@ -191,7 +191,7 @@ def test_round_that_is_due_at_a_restart_waits_for_devices_to_reconnect(reconnect
 
 
 def test_round_id_that_another_request_used_costs_one_scheduled_round() -> None:
-    """RULE-007."""
+    """The scheduled round counts as failed, and the experiment uses the next id (RULE-007)."""
     fleet = nightly_fleet(rounds=3)
     fleet.start_round("e:0001", ("a", "b"), 1)
     fleet.send_update("a", "e:0001")

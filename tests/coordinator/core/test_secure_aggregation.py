@@ -63,7 +63,7 @@ def test_secure_total_is_aggregated_as_a_single_update(first: Any) -> None:
 
 
 def test_sum_with_k_of_n_devices_completes_and_names_the_missing_device() -> None:
-    """UPDATE-017."""
+    """A total that meets the quorum completes the round without the fourth device (UPDATE-017)."""
     world = world_with_open_round(k=3)
     total(world)
     end(world, ("d",))
@@ -136,7 +136,7 @@ def test_a_total_is_fetched_once() -> None:
 
 
 def test_round_fails_after_a_grace_period_without_a_sum_server() -> None:
-    """UPDATE-017."""
+    """A round without a total outlives its timeout, then suspects the sum server (UPDATE-017)."""
     world = world_with_open_round()
     world.task("a", TaskStatus.SUCCEEDED)
     world.advance_time(61)
@@ -167,7 +167,7 @@ def test_received_total_survives_a_restart() -> None:
     ],
 )
 def test_incompatible_options_are_rejected_as_bad_policy(more: dict[str, Any], why: str) -> None:
-    """UPDATE-018."""
+    """A secure sum needs a large enough quorum and a strategy that works on totals (UPDATE-018)."""
     world = world_with_open_round(**more)
     assert world.outcome().reason == "bad_policy"
     assert why in str(world.outcome().message)
@@ -331,7 +331,7 @@ def test_summed_evaluations_reveal_a_degraded_base_model(accuracy, worse_than) -
 
 @pytest.mark.parametrize("k", [3, 4])
 def test_device_whose_input_was_excluded_is_not_blamed(k: int) -> None:
-    """SUM-084."""
+    """The verdict shows that the update arrived; a failed round cites the cause (SUM-084)."""
     world = world_with_open_round(k=k)
     world.task("d", TaskStatus.SUCCEEDED)
     world.handle(SecureSumFinished(world.now, "r", ("d",), excluded=("d",), exclusion="version 1"))
@@ -341,7 +341,7 @@ def test_device_whose_input_was_excluded_is_not_blamed(k: int) -> None:
 
 
 def test_quorum_that_the_mask_graph_cannot_support_is_rejected() -> None:
-    """SUM-083."""
+    """A sum over 65 devices rejects a quorum of 22 and names the smallest valid one (SUM-083)."""
     world = World()
     world.open(who=tuple(f"d{n}" for n in range(65)), k=22, update_type=UpdateType.SUM)
     assert "raise k_of_n to 23 or more" in str(world.outcome().message)

@@ -56,7 +56,7 @@ def one_round(world: World, step_s: Mapping[str, float]) -> dict[str, float]:
 
 
 def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
-    """WORK-001, WORK-004."""
+    """Each device's steps follow its measured speed, so both take 40 s (WORK-001, WORK-004)."""
     world = connected_world()
     start_experiment(world, **FITS)
     took = [one_round(world, {"a": 0.1, "b": 0.1 if n < 5 else 0.5}) for n in range(1, 8)]
@@ -72,7 +72,7 @@ def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
 
 
 def test_device_speeds_are_published_and_reused_by_the_next_experiment() -> None:
-    """WORK-005."""
+    """Speeds survive a restart and set the steps of a new experiment's first round (WORK-005)."""
     world = connected_world()
     start_experiment(world, **{**FITS, "rounds": 1})
     one_round(world, {"a": 0.1, "b": 0.7})
@@ -145,7 +145,7 @@ def test_work_time_shorter_than_a_single_step_is_reported() -> None:
 
 
 def test_speed_comes_from_task_duration_under_secure_aggregation() -> None:
-    """WORK-008."""
+    """A masked update has no timing, so the task's run time sets the next steps (WORK-008)."""
     world = connected_world()
     world.announce("c")
     world.start_round(k=3, update_type="sum", work_s=40.0, steps=dict.fromkeys("abc", 10))
@@ -163,7 +163,7 @@ def test_start_with_work_s_but_no_steps_is_rejected() -> None:
 
 
 def test_oldest_speed_records_are_evicted_with_their_topics() -> None:
-    """WORK-005."""
+    """Beyond the limit on speed records, the oldest one's retained topic is cleared (WORK-005)."""
     world = connected_world()
     for number in range(device_speeds.MAX_SPEED_RECORDS + 1):
         world.now += 1
@@ -205,7 +205,7 @@ def test_run_time_prefers_device_usage_and_is_unknown_if_interrupted(
     [("waiting for 9 s", "waiting in a job queue"), ("left after 9 s", "running")],
 )
 def test_status_tells_a_queued_job_from_a_running_one(queue: str, activity: str) -> None:
-    """PROJ-083."""
+    """A running task whose job waits in a cluster's queue is reported as waiting (PROJ-083)."""
     launch = Launch(topic=START, sha256="0" * 64, key="r")
     state = TaskState(
         task_id="r:a", state=TaskStatus.RUNNING, progress={"queue": queue}, launch=launch

@@ -151,6 +151,6 @@ def test_every_strategy_and_setting_is_documented() -> None:
 def test_unknown_strategy_or_setting_is_rejected_with_the_choices(
     name: str, settings: dict[str, float], why: str
 ) -> None:
-    """ROUND-070."""
+    """Loading a strategy with a bad name or setting raises an explanatory error (ROUND-070)."""
     with pytest.raises(RejectedError, match=why):
         load(name, settings)

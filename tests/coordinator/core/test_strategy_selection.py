@@ -40,7 +40,7 @@ def test_round_without_a_strategy_publishes_no_strategy_fields() -> None:
 
 
 def test_outcome_reports_the_strategy_settings_and_resume_flag() -> None:
-    """ROUND-070."""
+    """The aggregation and the outcome get the settings with defaults filled in (ROUND-070)."""
     world = World()
     world.open(k=1, strategy="fedavgm", strategy_settings={"momentum": 0.5})
     world.answers = False
@@ -56,7 +56,7 @@ def test_outcome_reports_the_strategy_settings_and_resume_flag() -> None:
 
 
 def test_strategy_states_are_retained_for_all_indexed_versions() -> None:
-    """ROUND-071."""
+    """Cleanup retains each version's optimizer state; a plain round cleans none (ROUND-071)."""
     world = World()
     world.open(k=1, strategy="fedavgm")
     world.send_update("a")
@@ -95,7 +95,7 @@ def test_strategy_states_are_retained_for_all_indexed_versions() -> None:
 def test_invalid_strategy_options_fail_the_round_before_training(
     fields: dict[str, Any], why: str
 ) -> None:
-    """ROUND-070."""
+    """A bad name, setting, quorum or update type gives `bad_policy` with the reason (ROUND-070)."""
     world = World()
     who = [f"p{number}" for number in range(fields.get("k", 2))]
     world.open(who=who, **fields)
@@ -122,7 +122,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_custom_strategy_files_are_loaded_or_rejected_with_a_reason(folder: Path) -> None:
-    """ROUND-070."""
+    """A file needs to import and to define a strategy with numeric settings (ROUND-070)."""
     ours = "from roost.coordinator.core.strategies import Strategy\n"
     (folder / "own_one.py").write_text(f"{ours}class One(Strategy):\n    pass\n")
     (folder / "own_worded.py").write_text(f"{ours}class One(Strategy):\n    mode: str = 'x'\n")

@@ -133,7 +133,7 @@ def study_with_new_model(**options):
 
 
 def test_wait_survives_downtime_and_starts_from_the_newest_version():
-    """EXP-060: the wait counts toward no time limit."""
+    """Days of waiting for approvals count toward no time limit (EXP-060)."""
     study = fleet().submit(until={"seconds": 60}).report("a", "ready").report("b", "offline")
     assert (study.shown.state, study.shown.waits, study.shown.waiting.reason) == (
         "running",
@@ -150,7 +150,7 @@ def test_wait_survives_downtime_and_starts_from_the_newest_version():
 
 @pytest.mark.parametrize(("promote", "base"), [(True, 1), (None, 2)])
 def test_promoting_experiment_starts_from_the_version_in_production(promote, base):
-    """EXP-066: version 1 is promoted during the wait, and version 2 is newer."""
+    """A version promoted during the wait is the base, although another is newer (EXP-066)."""
     study = fleet().submit(promote=promote)
     study.versions += [version(1), version(2)]
     promotion = Promotion(sequence=1, version=1, sha256=CODE, time="2026-01-01T00:00:00Z")
@@ -168,7 +168,7 @@ def test_promoting_experiment_starts_from_the_version_in_production(promote, bas
     ],
 )
 def test_owner_can_fix_a_fault_after_a_review(state, card, code):
-    """EXP-061."""
+    """A device's fault is fatal only if the experiment never waited for an owner (EXP-061)."""
     study = fleet().submit().report("ab", "ready").report("c", state, **card)
     assert study.shown.waiting.devices == {"c": code}
     assert study.report("c", "ready").invited_names("e:0001") == "abc"
@@ -178,7 +178,7 @@ def test_owner_can_fix_a_fault_after_a_review(state, card, code):
 
 
 def test_rejection_and_expiry_fail_and_free_the_id():
-    """EXP-061, EXP-065."""
+    """An owner's rejection or a week's wait fails; the user may resubmit (EXP-061, EXP-065)."""
     study = fleet().submit().report("b", "rejected")
     assert "b: rejected by the owner" in study.message
     study.report("b", "pending").submit().submit(rounds=3, user=Requester.parse("analyst/eve"))
@@ -189,7 +189,10 @@ def test_rejection_and_expiry_fail_and_free_the_id():
 
 
 def test_failure_before_the_first_round_is_a_problem():
-    """EXP-003. Regression: nobody was told, although the user need not wait for the owners."""
+    """An owner's rejection opens an urgent problem, but the wait itself does not (EXP-003).
+
+    Regression: nobody was told, although the user need not wait for the owners.
+    """
     study = fleet().submit()
     assert not any(f.is_urgent for f in find_faults(TypedChanges(study.states), study.now))
     study.report("b", "rejected")
@@ -230,7 +233,7 @@ def test_policy_from_the_review_enables_secure_aggregation(fields):
 
 
 def test_resubmission_conflict_and_stop():
-    """EXP-065."""
+    """A rival request fails, and only the owner's stop cancels the pending tasks (EXP-065)."""
     study = (
         study_with_new_model().submit("new", steps={"nonce": "again"}).submit(experiment_id="other")
     )
@@ -249,7 +252,7 @@ def test_resubmission_conflict_and_stop():
 
 
 def test_model_is_created_once_despite_a_restart_at_each_step():
-    """EXP-062."""
+    """The same request is repeated, and only the chosen device's first model is used (EXP-062)."""
     study = study_with_new_model(server_away=True)
     task_id = study.shown.waiting.task_id
     study.reboot("ready", DAY_S)
@@ -270,7 +273,7 @@ def test_model_is_created_once_despite_a_restart_at_each_step():
 
 
 def test_creation_with_a_default_timeout_follows_its_task():
-    """ROUND-140."""
+    """The initial model's task may run for hours without being replaced (ROUND-140)."""
     study = study_with_new_model()
     assert json.loads(study.published_on("fl/first/start")[-1])["timeout_s"] == DAY_S
     order_id = study.order_id
@@ -314,7 +317,7 @@ def test_failed_creation_names_the_device_and_the_cause(state, fields, text):
 
 
 def test_another_device_creates_the_model_after_a_failure():
-    """EXP-062."""
+    """The next device creates the initial model, and a notice reports the failure (EXP-062)."""
     study = study_with_new_model()
     study.set_task("failed", reason="exit_code", message="Read-only file system")
     study.reboot("ready")
@@ -327,7 +330,7 @@ def test_another_device_creates_the_model_after_a_failure():
 
 
 def test_creation_fails_once_every_device_has_tried():
-    """EXP-062."""
+    """The error cites the last device's failure and lists the other devices (EXP-062)."""
     study = study_with_new_model()
     for device in "abc":
         task_id = study.shown.waiting.task_id
@@ -383,7 +386,7 @@ def test_rejected_or_deleted_model_fails():
 
 
 def test_changed_code_gets_a_model_only_if_its_shapes_differ():
-    """EXP-063."""
+    """New code reuses the base model, unless other shapes need a model named after it (EXP-063)."""
     assert fleet("ready").submit("fresh").starts  # A user pushed this model.
     same, guarded, changed = (
         fleet("ready", versions=[version(0), version(1)]).submit("fresh") for _ in range(3)
@@ -401,7 +404,7 @@ def test_changed_code_gets_a_model_only_if_its_shapes_differ():
 
 
 def test_changed_settings_get_a_model_only_if_its_shapes_differ():
-    """EXP-063: the first experiment trained the same project with a width of 16."""
+    """Settings that change the shapes get a separate model, which later runs find (EXP-063)."""
 
     def restart_with(width, origin="initial-1"):
         study = fleet("ready", versions=[version(0, publish_id=origin)])
@@ -435,7 +438,7 @@ def test_request_is_validated_again_for_the_devices_that_remain():
 
 
 def test_noise_is_calibrated_from_one_row_count():
-    """EXP-064."""
+    """One noisy count precedes training, and the experiment fails without it (EXP-064)."""
     study = fleet("ready", launches=False).submit(epsilon=2, evaluate_every=1)
     study.launches = True
     study.reboot("ready")
@@ -457,7 +460,7 @@ def test_noise_is_calibrated_from_one_row_count():
 
 
 def test_budget_that_was_spent_during_the_review_fails_before_the_count():
-    """EXP-064."""
+    """A request that cannot meet its privacy terms fails before any round starts (EXP-064)."""
     budget = {"train": Budget(epsilon=0.2, delta=1e-5)}
     poor = fleet().submit(epsilon=2).report("abc", "ready", budget_details=budget)
     plain = fleet("ready", versions=[version(0), version(1)]).submit(epsilon=2)

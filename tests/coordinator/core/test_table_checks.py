@@ -133,7 +133,7 @@ def start(site=None, **fields):
 
 
 def test_a_new_class_extends_the_model_before_the_same_night_runs():
-    """TABLE-073, TABLE-077."""
+    """The survey's new class yields a version that the round trains (TABLE-073, TABLE-077)."""
     site = start(_Tables(accuracy=(0.5, 0.5, 0.1, 0.9)), test_on=None)
     site.read()
     [survey] = site.surveys
@@ -165,7 +165,10 @@ def complete_unscheduled(**fields):
 
 
 def test_a_resumed_experiment_gains_a_new_class_and_is_surveyed_only_once():
-    """EXP-068, TABLE-073. Regression: `resume` failed on tables that `start` could train."""
+    """A resume surveys the tables before its first round only (EXP-068, TABLE-073).
+
+    Regression: `resume` failed on tables that `start` could train.
+    """
     site = complete_unscheduled()
     assert resume(site, rounds=3) is None
     site.pass_check(extends=True)
@@ -175,7 +178,7 @@ def test_a_resumed_experiment_gains_a_new_class_and_is_surveyed_only_once():
 
 
 def test_a_resumed_experiment_is_surveyed_after_it_has_waited_for_its_devices():
-    """TABLE-073."""
+    """The survey starts only once enough devices are online, and includes them all (TABLE-073)."""
     site = complete_unscheduled(at_least=2)
     site.take_offline("b")
     resume(site, rounds=2)
@@ -195,7 +198,10 @@ def test_the_survey_of_a_resumed_experiment_does_not_wait_for_an_offline_partici
 
 @pytest.mark.parametrize("guest", [*earlier_guest_images()][1:])
 def test_a_guest_from_before_surveys_is_not_surveyed_and_causes_one_notice(guest):
-    """TABLE-080. Regression: the survey's task crashed on every device, before every round."""
+    """Rounds on an older guest run without a survey (TABLE-080).
+
+    Regression: the survey's task crashed on every device, before every round.
+    """
     site = start(task_wasm_image=guest)
     for _ in range(2):
         site.read()
@@ -205,7 +211,7 @@ def test_a_guest_from_before_surveys_is_not_surveyed_and_causes_one_notice(guest
 
 
 def test_a_device_that_allows_only_an_earlier_guest_is_left_out_of_the_survey():
-    """TABLE-080."""
+    """The survey uses the current guest, so only devices that allow it are asked (TABLE-080)."""
     earlier = [*earlier_guest_images()][1]
     site = start(task_wasm_image=f"{default_image()} {earlier}")
     site.await_check()
@@ -241,7 +247,7 @@ def test_other_models_are_not_surveyed():
     [(NOISE, {}), ({}, {"min_sum_devices": {"room": 3}}), ({}, {"budgets": frozenset({"room"})})],
 )
 def test_a_private_experiment_names_the_manual_step_and_continues_from_it(noise, terms):
-    """TABLE-074."""
+    """Privacy forbids a survey, so the problem suggests `roost model extend` (TABLE-074)."""
     site = start(hyperparams={**TABLE, **noise})
     site.read(terms)
     for device in "ab":
@@ -271,7 +277,10 @@ def conforming(tag="trial@0 (digest)"):
 
 @pytest.mark.parametrize("is_resumed", [False, True])
 def test_a_model_that_may_not_be_surveyed_gains_the_classes_of_the_dictionary(is_resumed):
-    """TABLE-073. Regression: only a start applied the dictionary."""
+    """The published dictionary extends the model at a start and at a resume (TABLE-073).
+
+    Regression: only a start applied the dictionary.
+    """
     site = complete_unscheduled(site=_Study()) if is_resumed else start(_Study())
     assert not is_resumed or resume(site, rounds=2) is None
     site.read(conforming())
@@ -285,7 +294,7 @@ def test_a_model_that_may_not_be_surveyed_gains_the_classes_of_the_dictionary(is
 
 
 def test_a_private_experiment_keeps_its_guarantee_when_its_first_version_is_extended():
-    """TABLE-073, DP-012."""
+    """The extension of an untrained version has an empty privacy record (TABLE-073, DP-012)."""
     site = start(_Study(), hyperparams={**TABLE, **NOISE})
     site.read(conforming())
     site.conclude(digest=sha("x"), summary="adds the class jam")
@@ -294,14 +303,14 @@ def test_a_private_experiment_keeps_its_guarantee_when_its_first_version_is_exte
 
 @pytest.mark.parametrize("tag", ["", "file (digest)", "trial@1 (digest)", "other@0 (digest)"])
 def test_a_dictionary_that_is_not_published_is_not_applied(tag):
-    """TABLE-073."""
+    """Without a matching published dictionary, the round trains the unchanged model (TABLE-073)."""
     site = start(_Study())
     site.read(conforming(tag))
     assert (site.check, site.base_of(1)) == (None, 0)
 
 
 def test_a_dictionary_is_not_applied_for_a_guest_from_before_extensions():
-    """TABLE-073."""
+    """An older guest trains the unchanged model, although a dictionary is published (TABLE-073)."""
     site = start(_Study(), task_wasm_image=f"blob:operator/{GUESTS_WITHOUT_SURVEY[0]:0<64}")
     site.read(conforming())
     assert (site.check, site.base_of(1)) == (None, 0)
@@ -395,7 +404,7 @@ def test_only_extensions_of_a_version_are_followed():
     ],
 )
 def test_a_model_trained_on_one_class_is_not_promoted(metrics, outcome):
-    """EXP-075."""
+    """Label shares that show one class block promotion and send one alert (EXP-075)."""
     site = start(_Tables(architecture=None))
     for number in (1, 2):
         site.advance_time(300 * number + 980 - site.now)
@@ -407,7 +416,10 @@ def test_a_model_trained_on_one_class_is_not_promoted(metrics, outcome):
 
 
 def test_a_schema_with_one_class_is_surveyed_with_statistics_and_not_promoted():
-    """EXP-075, TABLE-073. The updates have no label shares, as with differential privacy."""
+    """A schema with one class blocks promotion by itself (EXP-075, TABLE-073).
+
+    The updates have no label shares, as with differential privacy.
+    """
     site = start()
     site.read(classes=1, needs_statistics=True)
     assert site.surveys[0]["hyperparams"]["roost.statistics"]
@@ -418,7 +430,7 @@ def test_a_schema_with_one_class_is_surveyed_with_statistics_and_not_promoted():
 
 @pytest.mark.parametrize("earlier", [1.0, 0.5])
 def test_a_class_that_an_ancestor_learned_counts(earlier):
-    """EXP-075."""
+    """A round with one class is promoted if its base was trained on another class (EXP-075)."""
     site = start(_Tables(architecture=None))
     metrics = with_baseline({"positive_label_share": earlier})
     site.versions[0] = site.versions[0].model_copy(update={"metrics": metrics})
@@ -431,7 +443,7 @@ def test_a_class_that_an_ancestor_learned_counts(earlier):
 
 
 def test_a_detector_that_lacks_a_device_of_the_incumbent_is_not_promoted():
-    """EXP-076."""
+    """The decision names the missing device, even without the incumbent's round (EXP-076)."""
     site = start(_Tables(architecture="gaussian"), k_of_n=1, hyperparams={})
     site.advance_time(1280 - site.now)
     send_noisy_update(site, "e:0001", "a")
@@ -449,7 +461,7 @@ def test_a_detector_that_lacks_a_device_of_the_incumbent_is_not_promoted():
 
 
 def test_a_detector_is_still_guarded_once_the_incumbents_participants_are_evicted():
-    """EXP-076."""
+    """A candidate that lacks a device stays `unscored` over many later rounds (EXP-076)."""
     site = start(_Tables(architecture="gaussian"), k_of_n=1, rounds=10, hyperparams={})
     site.advance_time(1280 - site.now)
     send_noisy_update(site, "e:0001", "a")
@@ -462,7 +474,7 @@ def test_a_detector_is_still_guarded_once_the_incumbents_participants_are_evicte
 
 
 def test_a_comparison_sends_no_new_hyperparameter_to_a_fallback_guest(monkeypatch):
-    """TABLE-076."""
+    """`roost.all_rows` is omitted if any owner allows only the fallback image (TABLE-076)."""
     monkeypatch.setattr(promotion_scoring, "allows_only_fallback", lambda *args: args[2] == "b")
     site = start(_Tables(accuracy=(0.5, 0.5, 0.9)), test_on=None)
     site.pass_check(extends=True)
@@ -474,19 +486,19 @@ def test_a_comparison_sends_no_new_hyperparameter_to_a_fallback_guest(monkeypatc
     "fields", [{"strategy": "fedadam"}, {"update_type": "I8"}, {"participants_per_round": 1}]
 )
 def test_a_detector_is_only_averaged_exactly(fields):
-    """SERIES-024."""
+    """A detector rejects a server optimizer, quantization and client sampling (SERIES-024)."""
     site = start(_Tables(architecture="gaussian"), k_of_n=1, **fields)
     assert "needs the exact average" in site.experiment("e").message
 
 
 def test_a_fit_on_one_class_is_not_promoted():
-    """EXP-075."""
+    """A fit whose counts show a single class is recognized as single-class (EXP-075)."""
     training = Mock(round=Mock(fit=FitStatus(is_single_class=True)))
     assert is_single_class(Mock(), training, Mock())
 
 
 def test_trees_of_a_regression_are_surveyed_for_categories_or_get_a_notice():
-    """TABLE-078."""
+    """A survey asks for categories; a private model gets the manual command instead (TABLE-078)."""
     site = start()
     site.read(classes=0, extensible_inputs=("ward",))
     assert site.surveys[0]["hyperparams"]["roost.categories"] == ["ward"]
@@ -502,7 +514,10 @@ def steps_of(site, number):
 
 @pytest.mark.parametrize(("rows", "steps"), [(10, 300), (9_599, 300), (9_600, None)])
 def test_an_extended_model_trains_for_fixed_steps_unless_an_epoch_is_longer(rows, steps):
-    """TABLE-079. Epochs would multiply the work of a table that has grown since the last round."""
+    """After an extension, a round has 300 steps unless an epoch has at least as many (TABLE-079).
+
+    Epochs would multiply the work of a table that has grown since the last round.
+    """
     site = start(_Tables(accuracy=(0.9,) * 6), promote=None, strategy="fedadam")
     site.pass_check()
     assert steps_of(site, 1) is None
@@ -527,14 +542,14 @@ def test_an_extended_model_trains_for_fixed_steps_unless_an_epoch_is_longer(rows
     ],
 )
 def test_later_rounds_of_an_extended_model_keep_the_users_settings(fields, steps):
-    """TABLE-079."""
+    """Default steps apply unless the user set epochs, rate, work time or a program (TABLE-079)."""
     site = start(**fields)
     site.read(is_extended=True, is_private=True)
     assert steps_of(site, 1) == steps
 
 
 def test_default_steps_do_not_replace_the_epochs_that_a_strategy_sets(folder):
-    """TABLE-079."""
+    """Only the device that the strategy leaves unconfigured gets the default steps (TABLE-079)."""
     configure = "{'epochs': 3} if client.id == 'a' else {}"
     text = TEMPLATE.format(base="ClientStrategy", select="['a', 'b']", configure=configure)
     (folder / "epochs_for_a.py").write_text(text)
@@ -570,7 +585,7 @@ def shares(*values):
     ],
 )
 def test_an_extended_model_is_promoted_once_the_test_has_its_new_class(lacking, reason, complete):
-    """EXP-077."""
+    """Promotion is held, with one alert, until the evaluation contains the new class (EXP-077)."""
     site = start(_Tables(accuracy=(0.9,) * 7, new_classes=JAM), test_on=None)
     for extends in (True, False):
         site.pass_check(extends=extends)
@@ -592,7 +607,10 @@ def test_an_extended_model_is_promoted_once_the_test_has_its_new_class(lacking, 
     ],
 )
 def test_a_later_extension_without_a_class_holds_only_an_unpromoted_class(first, second):
-    """EXP-077. Every descendant inherits the metadata, also after a new category or scale."""
+    """A new class blocks promotion only until a version with that class is promoted (EXP-077).
+
+    Every descendant inherits the metadata, also after a new category or scale.
+    """
     site = start(_Tables(accuracy=(0.9,) * 7, new_classes=JAM), test_on=None)
     site.pass_check(extends=True)
     site.compare(**first)
@@ -601,7 +619,7 @@ def test_a_later_extension_without_a_class_holds_only_an_unpromoted_class(first,
 
 
 def test_a_first_promotion_needs_the_new_class_too():
-    """EXP-077."""
+    """Without an incumbent, a candidate is still held until its new class is tested (EXP-077)."""
     site = _Tables(new_classes=JAM).connect_and_sync("a", "b")
     site.start_experiment(promote=True, rounds=1)
     assert site.compare(positive_label_share=0.0) == "untested_class"
@@ -609,7 +627,7 @@ def test_a_first_promotion_needs_the_new_class_too():
 
 @pytest.mark.parametrize(("share", "has_notice"), [(0.0, True), (0.2, False)])
 def test_any_other_promotion_on_one_class_gets_a_notice(share, has_notice):
-    """EXP-077."""
+    """Without a new class, an evaluation on one class only adds a notice (EXP-077)."""
     site = start()
     site.pass_check()
     assert site.compare(positive_label_share=share) == "promoted"

@@ -63,7 +63,7 @@ def test_timeout_message_includes_the_base_model_error() -> None:
 
 
 def test_closing_a_round_cancels_only_unneeded_tasks() -> None:
-    """ROUND-015."""
+    """Unfinished tasks without an update are cancelled, even if they appear later (ROUND-015)."""
     world = World()
     world.open(who=("a", "b", "c", "d"), k=1)
     world.task("a", TaskStatus.RUNNING)
@@ -79,7 +79,7 @@ def test_closing_a_round_cancels_only_unneeded_tasks() -> None:
 
 
 def test_failures_that_make_k_unreachable_end_the_round_after_two_seconds() -> None:
-    """ROUND-016."""
+    """The round fails as `quorum_unreachable`, with a verdict for each device (ROUND-016)."""
     world = World()
     world.open(k=2)
     world.task("a", TaskStatus.FAILED, reason="trap")
@@ -99,7 +99,7 @@ def test_failures_that_make_k_unreachable_end_the_round_after_two_seconds() -> N
 
 
 def test_failure_detail_appears_in_state_message_and_verdict() -> None:
-    """ROUND-016, ROUND-030, ROUND-032."""
+    """A task's error text is shown with its reason (ROUND-016, ROUND-030, ROUND-032)."""
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5)
     said = 'error: HYPERPARAMS: unknown key "epoch".'
@@ -118,7 +118,7 @@ def test_failure_detail_appears_in_state_message_and_verdict() -> None:
 
 
 def test_outcome_message_lists_three_failure_reasons_and_counts_the_rest() -> None:
-    """ROUND-016."""
+    """Devices are grouped by reason, which keeps the message short (ROUND-016)."""
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5)
     for who, reason in zip("abcde", ("trap", "exit_code", "trap", "lost", "internal"), strict=True):
@@ -144,7 +144,7 @@ def test_only_the_first_fifty_failures_include_details() -> None:
 
 
 def test_repeated_failure_counts_once_with_its_first_reason() -> None:
-    """ROUND-016."""
+    """Later states of a failed task change neither its reason nor the failure count (ROUND-016)."""
     world = World()
     world.open(k=2)
     world.task("a", TaskStatus.FAILED, reason="trap")
@@ -154,7 +154,7 @@ def test_repeated_failure_counts_once_with_its_first_reason() -> None:
 
 
 def test_continuous_task_successes_do_not_delay_resend_requests() -> None:
-    """ROUND-018."""
+    """Earlier tasks are asked to resend while later tasks are still succeeding (ROUND-018)."""
     world = World()
     names = [f"p{number}" for number in range(30)]
     world.open(who=names, k=30)
@@ -171,7 +171,7 @@ def test_continuous_task_successes_do_not_delay_resend_requests() -> None:
 
 
 def test_timeout_reports_the_status_of_each_task() -> None:
-    """ROUND-017, ROUND-032."""
+    """Each verdict shows how far the device's task had progressed (ROUND-017, ROUND-032)."""
     world = World()
     world.open(who=("a", "b", "c", "d"), k=2, timeout_s=10.0)
     world.task("a", TaskStatus.DISPATCHED)
@@ -207,7 +207,7 @@ def test_timeout_gives_wait_reasons_for_only_fifty_tasks() -> None:
 
 
 def test_awaited_offline_devices_are_reported_in_state_and_outcome() -> None:
-    """ROUND-016, ROUND-030, ROUND-032."""
+    """Only devices that owe an update are listed as offline (ROUND-016, ROUND-030, ROUND-032)."""
     world = World()
     world.open(who=("a", "b", "c", "d"), k=4, timeout_s=10.0)
     for who in "ab":
@@ -234,7 +234,7 @@ def test_awaited_offline_devices_are_reported_in_state_and_outcome() -> None:
 
 
 def test_update_within_the_grace_period_prevents_round_failure() -> None:
-    """ROUND-016."""
+    """An update that arrives just after its task's failure still counts (ROUND-016)."""
     world = World()
     world.open(k=2)
     world.task("a", TaskStatus.FAILED)
@@ -282,7 +282,7 @@ def test_too_few_updates_at_the_timeout_fail_the_round() -> None:
 def test_on_timeout_aggregate_completes_only_with_min_updates(
     count: int, status: RoundStatus
 ) -> None:
-    """ROUND-017."""
+    """At the timeout, two of three updates complete the round, but one fails it (ROUND-017)."""
     world = World()
     world.open(k=3, timeout_s=10.0, on_timeout="aggregate", min_updates=2)
     for each in ("a", "b")[:count]:
@@ -292,7 +292,7 @@ def test_on_timeout_aggregate_completes_only_with_min_updates(
 
 
 def test_on_timeout_aggregate_completes_early_when_no_device_is_pending() -> None:
-    """ROUND-016."""
+    """The round does not wait for its timeout once all devices delivered or failed (ROUND-016)."""
     world = World()
     world.open(k=3, timeout_s=60.0, on_timeout="aggregate", min_updates=2)
     world.send_update("a")
@@ -305,7 +305,7 @@ def test_on_timeout_aggregate_completes_early_when_no_device_is_pending() -> Non
 
 
 def test_on_timeout_aggregate_fails_early_when_min_updates_is_unreachable() -> None:
-    """ROUND-016."""
+    """Two failures among three devices end a round that needs two updates in 2 s (ROUND-016)."""
     world = World()
     world.open(k=3, timeout_s=60.0, on_timeout="aggregate", min_updates=2)
     world.task("b", TaskStatus.FAILED)
@@ -315,7 +315,7 @@ def test_on_timeout_aggregate_fails_early_when_min_updates_is_unreachable() -> N
 
 
 def test_missing_tasks_and_updates_are_requested_again_with_backoff() -> None:
-    """ROUND-018."""
+    """The start repeats while a task is unknown; resend requests end at the update (ROUND-018)."""
     world = World()
     world.open(k=3, timeout_s=300.0)
     world.task("a", TaskStatus.RUNNING)
@@ -344,7 +344,7 @@ def test_start_is_not_resent_while_disconnected() -> None:
 
 
 def test_update_awaiting_validation_gets_no_resend_request() -> None:
-    """ROUND-018."""
+    """An update that waits for the base model is not treated as lost (ROUND-018)."""
     world = World(hold_base=True)
     world.open(k=3)
     world.send_update("a")
@@ -412,7 +412,7 @@ def test_unknown_round_grace_period_restarts_on_reconnect() -> None:
 
 
 def test_aggregation_failure_fails_the_round_with_its_reason() -> None:
-    """ROUND-022."""
+    """The round reports the aggregation's error and ignores later results (ROUND-022)."""
     world = World(answers=False)
     world.open(k=1)
     world.handle(BaseModelRead(world.now, "r", "shapes", ()))
@@ -474,7 +474,7 @@ def refused(world: World, start: str | None = None) -> list[Any]:
 
 @pytest.mark.parametrize("preparing", [False, True])
 def test_start_rejected_by_the_manager_fails_the_round_immediately(preparing: bool) -> None:
-    """ROUND-024."""
+    """A rejection of the round's own start gives `not_launched`; others are ignored (ROUND-024)."""
     world = World()
     world.open(k=1)
     if preparing:
@@ -502,7 +502,7 @@ def test_a_round_without_tasks_reports_a_missing_binding(unbound: bool) -> None:
 
 
 def test_manager_rejection_is_ignored_once_a_task_exists() -> None:
-    """ROUND-024."""
+    """A task proves that the start was launched, so the round stays open (ROUND-024)."""
     world = World()
     world.open(k=1)
     world.task("b", TaskStatus.QUEUED)
@@ -532,7 +532,7 @@ def test_earlier_manager_rejection_counts_only_if_listed_after_three_seconds(
 
 
 def test_cleared_presence_evicts_the_proplet_unless_in_an_open_round() -> None:
-    """ROUND-037."""
+    """A device is forgotten when its presence is cleared and no round needs it (ROUND-037)."""
     world = World()
     world.open(k=1)
     world.announce("idle")
@@ -546,7 +546,7 @@ def test_cleared_presence_evicts_the_proplet_unless_in_an_open_round() -> None:
 
 
 def test_proplet_limit_ignores_new_names_without_evicting_known_proplets() -> None:
-    """ROUND-037."""
+    """At the limit, new devices are logged and ignored until a known one is cleared (ROUND-037)."""
     world = World(keep=RetentionLimits(proplets=5))
     world.announce("real")
     world.announce(*(f"forged-{number}" for number in range(50)))
@@ -581,7 +581,7 @@ DIVERGED = [
 
 @pytest.mark.parametrize("said", DIVERGED)
 def test_single_diverged_device_does_not_fail_the_round(said: str) -> None:
-    """ROUND-074."""
+    """The quorum is counted without the device whose training diverged (ROUND-074)."""
     world = World()
     world.open(k=3)
     world.task("a", TaskStatus.FAILED, reason="exit_code", detail=said)

@@ -59,7 +59,7 @@ def cancelled(world):
 
 
 def test_failed_task_is_retried_and_the_other_updates_are_kept():
-    """ROUND-150, ROUND-151, ROUND-154."""
+    """A retry after 5 s completes the round with a warning (ROUND-150, ROUND-151, ROUND-154)."""
     world = open_round()
     world.send_update("a")
     hold(world, "b")
@@ -82,7 +82,7 @@ def test_failed_task_is_retried_and_the_other_updates_are_kept():
 
 
 def test_evaluation_is_retried():
-    """ROUND-150."""
+    """A failed evaluation task gets a retry, whose result completes the round (ROUND-150)."""
     world = connected_world()
     fields = {"participants": ("a",), "k_of_n": 1, "task_wasm_image": IMAGE, "model_uri": BASE}
     world.submit_start(EvaluationStart(round_id="r", **fields))
@@ -95,7 +95,7 @@ def test_evaluation_is_retried():
 
 
 def test_plain_bug_fails_within_a_minute_and_names_every_device():
-    """ROUND-151."""
+    """Retries follow after 5 s and 20 s, and a third failure ends the round (ROUND-151)."""
     world = open_round()
     for attempt, pause_s in ((1, 5), (2, 20)):
         for name in "abc":
@@ -110,7 +110,7 @@ def test_plain_bug_fails_within_a_minute_and_names_every_device():
 
 
 def test_slow_crash_on_every_device_is_not_retried_further():
-    """ROUND-152."""
+    """If every device crashes after a long run, the round fails without a retry (ROUND-152)."""
     world = open_round()
     for name in "abc":
         hold(world, name, run_time_s=3600.0)
@@ -120,7 +120,7 @@ def test_slow_crash_on_every_device_is_not_retried_further():
 
 @pytest.mark.parametrize("order", [1, -1])
 def test_refusal_fails_the_round_immediately(order):
-    """ROUND-152."""
+    """An owner's refusal dooms the round, so another device's retry is cancelled (ROUND-152)."""
     world = open_round()
     steps = (
         lambda: hold(world, "a"),
@@ -134,14 +134,14 @@ def test_refusal_fails_the_round_immediately(order):
 
 
 def test_divergence_is_not_retried():
-    """ROUND-152."""
+    """A task whose training diverged is cancelled instead of held for a retry (ROUND-152)."""
     world = open_round()
     hold(world, "a", detail="training diverged")
     assert cancelled(world) == {"a"}
 
 
 def test_no_retry_starts_after_the_timeout():
-    """ROUND-152."""
+    """The round fails early if the pause before a retry would outlast its timeout (ROUND-152)."""
     world = open_round(timeout_s=4.0)
     hold(world, "a")
     world.advance_time(2)
@@ -150,7 +150,7 @@ def test_no_retry_starts_after_the_timeout():
 
 @pytest.mark.parametrize("policy", [{"k": 2}, {"at_least": 2}, {"on_timeout": OnTimeout.AGGREGATE}])
 def test_failure_that_the_round_survives_is_not_retried(policy):
-    """ROUND-150."""
+    """An unneeded task stays held, and is cancelled when the round closes (ROUND-150)."""
     world = open_round(**policy)
     hold(world, "a")
     world.advance_time(60)
@@ -169,7 +169,7 @@ def test_failure_that_the_round_survives_is_not_retried(policy):
     ],
 )
 def test_earlier_failure_is_retried_once_the_round_needs_it(lose):
-    """ROUND-150."""
+    """A held task is retried when another device refuses or goes offline (ROUND-150)."""
     world = open_round(at_least=2)
     hold(world, "a")
     world.advance_time(60)
@@ -197,7 +197,7 @@ def test_only_the_latest_fifty_failures_stay_undecided():
 
 @pytest.mark.parametrize("down_s", [1, 60])
 def test_retry_survives_a_restart_during_the_pause_and_a_lost_request(down_s):
-    """ROUND-153."""
+    """The retry is requested repeatedly after a restart, but counts only once (ROUND-153)."""
     world = open_round()
     hold(world, "a")
     world.restart()
@@ -225,7 +225,7 @@ def test_failure_is_given_up_after_a_restart_once_its_state_is_back():
 
 
 def test_secure_sum_stays_open_for_a_retry():
-    """ROUND-150, ROUND-153."""
+    """A sum that needs a failed device includes its retried input (ROUND-150, ROUND-153)."""
     world = open_round("abcd", 4, update_type=UpdateType.SUM, max_samples=100)
     hold(world, "a")
     for name in "bcd":
@@ -242,7 +242,7 @@ def test_secure_sum_stays_open_for_a_retry():
     ("sum_of", "retries", "given_up"), [(3, [], {"a"}), (4, [("a", 1)], set())]
 )
 def test_secure_sum_closes_without_a_failure_that_it_does_not_need(sum_of, retries, given_up):
-    """ROUND-150."""
+    """A failed task is retried only if the sum would be too small without it (ROUND-150)."""
     policy = {"on_timeout": OnTimeout.AGGREGATE, "sum_of": sum_of}
     world = open_round("abcd", 4, update_type=UpdateType.SUM, **policy)
     hold(world, "a")
@@ -285,7 +285,7 @@ def announce_budget(world, name, affordable_rounds):
 
 
 def test_private_retry_costs_the_model_nothing_more():
-    """DP-020."""
+    """A private round with a retry spends as much as one without (DP-020)."""
     world = open_round("a", 1, hyperparams=NOISE)
     announce_budget(world, "a", 1)
     hold(world, "a")
@@ -296,7 +296,7 @@ def test_private_retry_costs_the_model_nothing_more():
 
 
 def test_private_task_that_may_have_released_something_is_not_retried():
-    """DP-020."""
+    """An internal error may follow a release, so a private task with one is cancelled (DP-020)."""
     world = open_round(k=1, hyperparams=NOISE)
     hold(world, "a", reason="internal")
     world.send_update("b", round_id="other")
@@ -306,7 +306,7 @@ def test_private_task_that_may_have_released_something_is_not_retried():
 
 
 def test_private_round_that_fails_during_a_retry_is_charged():
-    """DP-020."""
+    """The failed round still reports the privacy spend of one round (DP-020)."""
     world = open_round("ab", 2, hyperparams=NOISE)
     hold(world, "a", reason="input_unavailable")
     world.advance_time(6)
@@ -328,7 +328,7 @@ def test_private_retry_needs_budget_for_the_remaining_rounds(affordable_rounds, 
 
 
 def test_private_retry_of_the_last_evaluation_needs_budget_only_for_itself():
-    """DP-020."""
+    """A budget for one more run suffices, because no round follows the evaluation (DP-020)."""
     world = connected_world()
     fields = {"rounds": 1, "evaluate_every": 1, "participants": ("a",), "hyperparams": NOISE}
     deliver_starts(world, start_experiment(world, **fields))

@@ -32,7 +32,7 @@ def advice(world: World) -> str:
     ],
 )
 def test_more_time_is_advised_only_for_a_participant_that_was_working(task, expected) -> None:
-    """ROUND-033."""
+    """Only a task that was running, queued or out of time suggests `--round-time` (ROUND-033)."""
     world = World()
     world.open(who=("a",), k=1, timeout_s=10.0)
     world.advance_time(9.5)
@@ -43,7 +43,7 @@ def test_more_time_is_advised_only_for_a_participant_that_was_working(task, expe
 
 
 def test_task_that_hit_its_own_limit_earlier_does_not_need_a_longer_round() -> None:
-    """ROUND-033."""
+    """The advice omits `--round-time` if the task ended well before the timeout (ROUND-033)."""
     world = World()
     world.open(who=("a", "b"), k=1, timeout_s=10.0)
     world.task("a", TaskStatus.FAILED, reason="time_limit")
@@ -59,7 +59,7 @@ def test_task_that_hit_its_own_limit_earlier_does_not_need_a_longer_round() -> N
     ],
 )
 def test_fewer_updates_are_advised_if_some_arrived(status, expected) -> None:
-    """ROUND-033."""
+    """If one of two updates arrived, the advice also suggests a lower quorum (ROUND-033)."""
     world = World()
     world.open(who=("a", "b"), k=2, timeout_s=10.0)
     world.send_update("a")
@@ -69,7 +69,7 @@ def test_fewer_updates_are_advised_if_some_arrived(status, expected) -> None:
 
 
 def test_fewer_updates_are_not_advised_below_the_minimum_of_the_strategy() -> None:
-    """ROUND-033."""
+    """The advice omits a lower quorum if Multi-Krum needs every participant (ROUND-033)."""
     world = World()
     world.open(who=tuple("abcde"), k=5, timeout_s=10.0, strategy="multikrum")
     world.send_update("a")
@@ -79,7 +79,7 @@ def test_fewer_updates_are_not_advised_below_the_minimum_of_the_strategy() -> No
 
 @pytest.mark.parametrize("has_last_will", [True, False])
 def test_crashed_device_is_not_reported_as_running(has_last_will: bool) -> None:
-    """ROUND-032."""
+    """The verdict shows that the device is offline, with or without a last will (ROUND-032)."""
     world = World()
     world.open(who=("a",), k=1, timeout_s=10.0)
     if has_last_will:

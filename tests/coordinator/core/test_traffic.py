@@ -56,7 +56,10 @@ def test_straggler_model_download_is_not_counted_twice() -> None:
 
 
 def test_frozen_part_counts_as_cached_once_a_device_has_used_it() -> None:
-    """MODEL-066. Device c runs a release without the cache."""
+    """A frozen part is cached per device and digest, unless it is too large (MODEL-066).
+
+    Device c runs a release without the cache.
+    """
     world = connected_world()
     world.hold_base = True
     for name in "ab":

@@ -27,7 +27,7 @@ def complete(*unchanged: str, provenance: Provenance | None = None) -> World:
 
 
 def test_round_completes_with_a_warning_if_no_parameters_changed() -> None:
-    """ROUND-032."""
+    """The round publishes its version, and names the devices that changed nothing (ROUND-032)."""
     outcome = complete("a", "b", "c").outcome()
     assert outcome.unchanged == ("a", "b", "c")
     assert outcome.message is not None
@@ -36,7 +36,7 @@ def test_round_completes_with_a_warning_if_no_parameters_changed() -> None:
 
 
 def test_no_other_cause_is_blamed_if_the_schedule_has_run_out() -> None:
-    """CSTATE-005."""
+    """The warning about unchanged parameters cites only the exhausted schedule (CSTATE-005)."""
     report = Provenance.parse({"is_schedule_exhausted": True})
     message = complete("a", "b", "c", provenance=report).outcome().message
     assert "schedule has run out" in message

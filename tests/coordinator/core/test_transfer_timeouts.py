@@ -210,7 +210,7 @@ def test_an_extension_survives_a_restart() -> None:
 def test_progress_reports_keep_the_duration_between_timeout_and_deadline(
     reports: list[Any],
 ) -> None:
-    """ROUND-121."""
+    """No transfer reports can shorten a round or extend it past its deadline (ROUND-121)."""
     fleet = open_round(timeout_s=100, deadline_s=500)
     for wait_s, direction, done in reports:
         fleet.advance_time(wait_s)

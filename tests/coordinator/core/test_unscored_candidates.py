@@ -50,7 +50,7 @@ def only_problem(site):
     ],
 )
 def test_runs_without_samples_are_one_problem_until_a_candidate_is_scored(fields, cause, fix):
-    """EXP-098."""
+    """The problem names its cause and fix, and alerts once to open and once to close (EXP-098)."""
     site = start(**fields)
     for _ in range(2):
         run_without_samples(site)
@@ -62,7 +62,7 @@ def test_runs_without_samples_are_one_problem_until_a_candidate_is_scored(fields
 
 
 def test_a_removed_test_device_is_named_until_the_experiment_is_stopped():
-    """EXP-098."""
+    """The problem reports the removal, and closes when the experiment ends (EXP-098)."""
     site = remove(start(test_on="lab"), "lab")
     site.step()
     site.advance_time(5)
@@ -73,7 +73,7 @@ def test_a_removed_test_device_is_named_until_the_experiment_is_stopped():
 
 @pytest.mark.parametrize(("cron", "rounds"), [(None, 1), ("* * * * *", 1), ("* * * * *", 2)])
 def test_an_unscored_last_candidate_alerts_unless_its_problem_has(cron, rounds):
-    """EXP-098."""
+    """Missing samples cause exactly one alert, however many rounds have run (EXP-098)."""
     site = start(cron=cron, rounds=rounds, test_on="lab")
     for _ in range(rounds):
         run_without_samples(site)

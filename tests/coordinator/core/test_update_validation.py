@@ -26,7 +26,7 @@ REFUSALS = [
 
 @pytest.mark.parametrize(("fault", "reason"), REFUSALS)
 def test_invalid_update_is_rejected_with_its_reason(fault: dict[str, Any], reason: str) -> None:
-    """ROUND-012."""
+    """A rejected update is counted and deleted, and the round stays open (ROUND-012)."""
     world = World()
     world.open(k=1, max_samples=1000)
     made = world.send_update("a", **fault)
@@ -70,7 +70,7 @@ def test_the_cap_on_samples_is_inclusive() -> None:
 
 
 def test_shape_mismatch_error_names_up_to_three_tensors() -> None:
-    """ROUND-062."""
+    """The error describes the first three differences and counts the rest (ROUND-062)."""
     world = World()
     world.open(k=1)
     other = (("w", (3, 2)), ("x", ()), ("y", ()), ("z", (1,)))
@@ -97,7 +97,7 @@ def test_update_overflowing_the_base_dtype_is_rejected_without_failing_the_round
 
 
 def test_uninvited_and_duplicate_updates_do_not_count() -> None:
-    """ROUND-011."""
+    """Both are rejected, and uninvited senders share one entry in the verdicts (ROUND-011)."""
     world = World()
     world.open(k=2)
     world.send_update("stranger")
@@ -116,7 +116,7 @@ def test_uninvited_and_duplicate_updates_do_not_count() -> None:
 
 
 def test_every_accepted_or_rejected_update_is_logged() -> None:
-    """WIRE-022."""
+    """Each update causes one log entry, which gives the reason for a rejection (WIRE-022)."""
     world = World()
     world.open(k=2)
     said = [
@@ -161,7 +161,7 @@ def test_update_after_the_round_fails_is_rejected_as_late() -> None:
 
 
 def test_update_for_an_unknown_round_is_dropped_and_counted() -> None:
-    """ROUND-011."""
+    """Readable or not, the update is counted as `unknown_round` (ROUND-011)."""
     world = World()
     world.connect()
     made = world.send_update("a", "nowhere")
@@ -171,7 +171,7 @@ def test_update_for_an_unknown_round_is_dropped_and_counted() -> None:
 
 
 def test_updates_are_validated_in_arrival_order_once_the_base_is_loaded() -> None:
-    """ROUND-013."""
+    """Updates wait for the base model, but a duplicate is rejected at once (ROUND-013)."""
     world = World(hold_base=True)
     world.open(k=2)
     world.send_update("b", shapes="x")
@@ -192,7 +192,7 @@ def test_updates_are_validated_in_arrival_order_once_the_base_is_loaded() -> Non
 
 
 def test_held_updates_beyond_the_quorum_are_rejected_as_late() -> None:
-    """ROUND-013."""
+    """Of the updates that waited for the base model, the earliest fill the quorum (ROUND-013)."""
     world = World(hold_base=True)
     world.open(k=2)
     for each in ("c", "a", "b"):
@@ -215,7 +215,7 @@ def test_updates_still_held_at_timeout_are_rejected_as_late() -> None:
 
 
 def test_large_update_is_fetched_unless_uninvited_or_oversized() -> None:
-    """ROUND-011."""
+    """A manifest's sender and size are checked before its update is downloaded (ROUND-011)."""
     world = World()
     world.open(k=2)
     manifest = Manifest(owner="a", sha256="ab" * 32, size=1_050_000)
@@ -250,7 +250,7 @@ def test_large_update_offered_before_the_base_is_known_is_requested_again() -> N
 
 
 def test_not_invited_takes_precedence_over_content_errors() -> None:
-    """ROUND-011."""
+    """An uninvited device's unreadable update is rejected for its sender alone (ROUND-011)."""
     world = World()
     world.open(k=2)
     world.handle(UpdateUnreadable(world.now, "r", "stranger", BAD_UPDATE, "x"))
