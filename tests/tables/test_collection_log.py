@@ -216,3 +216,9 @@ def test_commits_are_synced_again_after_the_unsynced_acceptance(tmp_path):
     with closing(Inbox.open(tmp_path / "inbox.db")) as inbox:
         inbox.accept(1, 0.0)
         assert inbox.database.execute("PRAGMA synchronous").fetchone() == (full,)
+
+
+def test_a_backlog_of_several_batches_is_merged_at_once(collector):
+    """Otherwise a fast feed would fill the inbox, which then rejects readings."""
+    with patch("roost.tables.collecting.collector._MAX_BATCH", 10):
+        assert send(collector, *range(400, 440)) == (440, 0, 0)

@@ -83,7 +83,8 @@ class Collector:
         if not (payloads := self.inbox.read(_MAX_BATCH, after=log.last_id)):
             return True
         rows, columns = self._describe_table()
-        is_large = log.size + len(payloads) >= min(MAX_LOG_SHARE * rows, _MAX_LOG_READINGS)
+        unread = self.inbox.last_id() - min(payloads) + 1  # A fast feed exceeds one batch.
+        is_large = log.size + unread >= min(MAX_LOG_SHARE * rows, _MAX_LOG_READINGS)
         readings, rejections = _parse(payloads)
         rejections |= self._screen(readings, columns)
         accepted = readings.keys() - rejections.keys()
