@@ -21,6 +21,7 @@ from roost.chassis.logs import LAST_LOG_FILE
 from roost.client.errors import UsageError
 from roost.client.formatting.quantities import format_count
 from roost.doctor import disk_space, log_parser, service_logs, success_messages
+from roost.doctor.earlier_guests import check_own_rules
 from roost.doctor.finding import (
     PROBLEM,
     SET_CLOCK_REMEDY,
@@ -180,6 +181,13 @@ def check_data_folder(device: EnrolledDevice) -> Iterator[Finding]:
             since=modified_at(default),
             why=f"its ROOST_DATA_DIR, {default}, does not exist",
         )
+
+
+def check_guests(device: EnrolledDevice) -> Iterator[Finding]:
+    """Warn about the datasets that allow only an earlier guest."""
+    selector = f"--dir {shlex.quote(str(device.board.root))}"
+    with suppress(UsageError):  # The proplet reports an invalid file, and others may not read it.
+        yield from check_own_rules(device.name, device.data / RULES_FILE_NAME, selector)
 
 
 def _lost_mounts(device: EnrolledDevice, now: datetime) -> Iterator[Finding]:

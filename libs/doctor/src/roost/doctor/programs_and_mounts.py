@@ -12,6 +12,7 @@ from pathlib import Path
 from roost.client.errors import UsageError
 from roost.client.formatting.timestamps import format_local_time
 from roost.doctor import disk_space, success_messages
+from roost.doctor.earlier_guests import check_own_rules
 from roost.doctor.finding import (
     PROBLEM,
     WARNING,
@@ -23,7 +24,6 @@ from roost.doctor.finding import (
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.site.context import SiteContext
-from roost.site.device import mount_rules
 from roost.site.device.allowed_programs import (
     all_program_files,
     outdated_library_warning,
@@ -174,18 +174,10 @@ def _is_truncated(file: Path) -> bool:
 
 
 def check_private_data(call: SiteContext) -> Iterator[Finding]:
-    """Check local proplets' mounts, and warn if they allow only an older training guest."""
+    """Check local proplets' mounts, and warn if they allow only an earlier guest."""
     for proplet in call.state.proplet_names():
         yield from check_mounts(proplet, call.state.proplet(proplet) / "data")
-        what = f"data of {proplet}"
         try:
-            grants = mount_rules.grants_for_old_guests(call.state.mount_rules(proplet))
-            for mount in dict.fromkeys(grant.mount for grant in grants):
-                command = f"roost data allow --on {proplet} --dataset {mount} --renew"
-                message = (
-                    f"only an earlier training guest may read {mount!r}, so rounds there use it "
-                    "and lack newer features"
-                )
-                yield Finding(what, WARNING, f"{message}; run `{command}` to allow the current one")
+            yield from check_own_rules(proplet, call.state.mount_rules(proplet), f"--on {proplet}")
         except UsageError as error:
-            yield Finding(what, PROBLEM, str(error))
+            yield Finding(f"data of {proplet}", PROBLEM, str(error))

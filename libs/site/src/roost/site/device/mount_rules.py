@@ -7,7 +7,7 @@ that a proplet never reads a partial one.
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
@@ -89,20 +89,6 @@ def read_rules(file: Path) -> tuple[DataAccessGrant, ...]:
 def state_dir_of_rules_file(file: Path) -> Path:
     """Return the state folder of the proplet that owns a rules file, in the standard layout."""
     return file.absolute().parent.parent / "state"
-
-
-def grants_for_old_guests(file: Path) -> Iterator[DataAccessGrant]:
-    """Yield grants that open a mount to earlier releases' training guests but not the current.
-
-    Raises:
-        UsageError: If the file is invalid or unreadable.
-    """
-    grants = read_rules(file)
-    released = {file_sha256(guest) for guest in released_guests()}
-    open_now = {grant.mount for grant in grants if grant.images & {ANY, guest_digest()}}
-    for grant in grants:
-        if grant.images & released and grant.mount not in open_now:
-            yield grant
 
 
 def extend_grants_to_images(file: Path, mount: str, images: list[str]) -> bool:
