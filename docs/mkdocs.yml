@@ -150,6 +150,12 @@ nav:
       - reference/simulation.md
       - reference/strategy-api.md
       - reference/rest-api.md
+      - reference/models.md
+      - reference/scripts-and-projects.md
+      - reference/sensor-feeds.md
+      - reference/tasks.md
+      - reference/devices.md
+      - reference/administration.md
       - reference/data-formats.md
       - reference/mappings.md
       - reference/statistics.md

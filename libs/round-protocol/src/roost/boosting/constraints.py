@@ -57,8 +57,8 @@ def inherit_constraints(
 ) -> dict[str, Any]:
     """Return a fit's hyperparameters, with the inherited constraints as the default (BOOST-012).
 
-    The base version's own constraints come before the last fit's, so that a rejected fit does not
-    change what a schedule promotes. The directions are reversed if the base version has the other
+    The base version's own constraints come before the last fit's, so that a rejected fit cannot
+    remove them from a schedule. The directions are reversed if the base version has the other
     positive class, so that they keep their meaning.
 
     Args:

@@ -138,7 +138,8 @@ _PROPOSAL_TIMEOUT_S: Final = 40.0
 @click.option(
     "--drop-last",
     metavar="N|DURATION",
-    help="Delete the N rows stored last, or those stored within a duration such as 12h or 2d.",
+    help="Delete the N rows stored last, or those stored within a duration such as 12h or 2d. "
+    "A row is stored up to one --interval after it arrives.",
 )
 @click.option("--rejected", is_flag=True, help="List the recently rejected readings.")
 @click.option("--stop", is_flag=True, help="Stop collecting, and keep the dataset.")
