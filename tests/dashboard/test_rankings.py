@@ -7,7 +7,7 @@ from roost.protocol.round.objective import VersionRank
 from roost.protocol.round.topics import MODEL_INDEX
 
 from tests.coordinator.core.test_experiments import connected_world, start_experiment
-from tests.coordinator.core.test_objective import NAN, PEAK, run, run_round
+from tests.coordinator.core.test_objective import NAN, PEAKING_SCORES, run, run_round
 
 from . import messages
 
@@ -43,7 +43,7 @@ def test_running_experiment_shows_its_metric(harness, objective, detail):
     world = connected_world()
     start_experiment(world, rounds=9, k_of_n=2, objective=objective)
     for _ in range(4):
-        run_round(world, PEAK)
+        run_round(world, PEAKING_SCORES)
     shown = show(harness, world)
     assert detail in shown["verdict"]["detail"]
     assert bool(shown["best"]) == bool(objective)

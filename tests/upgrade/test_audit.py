@@ -26,7 +26,7 @@ from roost.site.audit_report import read_audit
 from roost.site.paths import SitePaths
 from roost.site.state_dir import StateDir
 
-from tests.coordinator.core.test_attribution import ADAS_START, start_experiment_as
+from tests.coordinator.core.test_attribution import ADA_START_TOPIC, start_experiment_as
 from tests.coordinator.core.test_experiments import connected_world
 from tests.coordinator.world import sha
 from tests.manager.world import IMAGE, make_world
@@ -46,7 +46,7 @@ def record(file: Path) -> None:
     schedule = {"cron": "@daily", "task": {"image": IMAGE}}
     manager.receive("tasks/schedules/s/set", schedule, requester=ADA)
     start_experiment_as(coordinator, ADA)
-    text = coordinator.published_on(ADAS_START)[0].decode()
+    text = coordinator.published_on(ADA_START_TOPIC)[0].decode()
     start = RoundStart.decode(text.encode())
     coordinator.handle(RoundRequested(coordinator.now, start, text, sha(text), ADA))
     states = {

@@ -11,7 +11,7 @@ import pytest
 from roost.chassis.storage.serialization import Serializer
 from roost.coordinator.core.handle import CoordinatorCore
 
-from tests.coordinator.core.test_transfer_timeouts import MB, UP, open_round, transfer
+from tests.coordinator.core.test_transfer_timeouts import MB, UPLOAD, open_round, transfer
 from tests.coordinator.fleet import Fleet
 from tests.upgrade.test_waiting_states import load
 
@@ -22,7 +22,7 @@ SERIALIZER = Serializer(CoordinatorCore.kinds, ())
 def record(file: Path) -> None:
     """Record a round with a timeout of 100 s, which an upload has extended to 360 s."""
     fleet = open_round(timeout_s=100, deadline_s=500)
-    transfer(fleet, UP, 0, 50 * MB, MB)
+    transfer(fleet, UPLOAD, 0, 50 * MB, MB)
     states = [
         (kind, id_, json.loads(SERIALIZER.dump_state((kind, id_), state)))
         for kind in CoordinatorCore.kinds
@@ -42,7 +42,7 @@ def test_the_extension_and_the_hard_limit_still_apply(recorded: Path) -> None:
         fleet.states.put((kind, id_), state)
     fleet.connect_and_sync("a", "b")
     fleet.advance_time(200.0)
-    transfer(fleet, UP, 50 * MB, 100 * MB, MB)
+    transfer(fleet, UPLOAD, 50 * MB, 100 * MB, MB)
     fleet.advance_time(1000.0)
     assert fleet.outcome().duration_s == 500
 

@@ -13,7 +13,7 @@ from roost.model_server.core.handle import ModelServerCore
 from roost.model_server.core.model_index import best_version
 
 from tests.coordinator.core.test_experiments import connected_world, start_experiment
-from tests.coordinator.core.test_objective import PEAK, run_round
+from tests.coordinator.core.test_objective import PEAKING_SCORES, run_round
 from tests.model_server.test_verdicts import announce, train
 from tests.model_server.world import CoreHarness
 from tests.upgrade.test_waiting_states import dump, load
@@ -25,7 +25,7 @@ def past_the_peak(scripts):
     world = connected_world()
     start_experiment(world, rounds=9, k_of_n=2, until={"patience": 2})
     for _ in range(4):
-        run_round(world, PEAK, scripts=scripts)
+        run_round(world, PEAKING_SCORES, scripts=scripts)
     return world
 
 
@@ -48,7 +48,7 @@ def test_recorded_scores_still_decide(path):
     recording, world = json.loads(path.read_text()), past_the_peak({})
     for kind, id_, state in load(CoordinatorCore, recording["experiments"]):
         world.states.put((kind, id_), state)
-    run_round(world, PEAK)
+    run_round(world, PEAKING_SCORES)
     assert (world.experiment("e").state, world.experiment("e").result.best.round) == (
         "completed",
         2,

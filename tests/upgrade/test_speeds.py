@@ -13,7 +13,7 @@ from roost.coordinator.core.handle import CoordinatorCore
 from roost.coordinator.core.round.device_speeds import KIND
 
 from tests.coordinator.core.test_experiments import connected_world, start_experiment
-from tests.coordinator.core.test_step_assignment import FITS, next_start, one_round
+from tests.coordinator.core.test_step_assignment import WORK_TIME_FIELDS, next_start, one_round
 
 FOLDER = Path(__file__).parent / "speeds"
 BODIES = Serializer(CoordinatorCore.kinds, ())
@@ -22,7 +22,7 @@ BODIES = Serializer(CoordinatorCore.kinds, ())
 def record(file: Path) -> None:
     """Keep them after four rounds in which b was ten times slower than a."""
     world = connected_world()
-    start_experiment(world, **FITS)
+    start_experiment(world, **WORK_TIME_FIELDS)
     for _ in range(4):
         one_round(world, {"a": 0.1, "b": 1.0})
     known = world.states.all(KIND).items()
@@ -37,7 +37,7 @@ def test_recorded_device_speeds_set_the_steps_of_the_next_experiment(recorded: P
     world = connected_world()
     for id_, body in json.loads(recorded.read_text()).items():
         world.states.put((KIND, id_), BODIES.load_state(KIND, json.dumps(body).encode()))
-    start_experiment(world, **FITS)
+    start_experiment(world, **WORK_TIME_FIELDS)
     assert next_start(world).steps == {"a": 390, "b": 39}
 
 

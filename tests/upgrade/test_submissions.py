@@ -11,7 +11,7 @@ import pytest
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.protocol.task.privacy_budgets import Budget
 
-from tests.coordinator.core.test_submission import WEIGHTS, fleet, study_with_new_model
+from tests.coordinator.core.test_submission import WEIGHTS_DIGEST, fleet, study_with_new_model
 from tests.upgrade.test_waiting_states import dump, load
 
 FOLDER = Path(__file__).parent / "submissions"
@@ -36,7 +36,7 @@ if __name__ == "__main__":
         "model": study_with_new_model(server_away=True),
         "rows": fleet().submit(epsilon=2).report("abc", "ready", budget_details=budgets),
     }
-    steps["model"].fetched(digest=WEIGHTS)
+    steps["model"].fetched(digest=WEIGHTS_DIGEST)
     rows = {
         step: [row for row in dump(CoordinatorCore, study.states) if row[0] == "experiment"]
         for step, study in steps.items()

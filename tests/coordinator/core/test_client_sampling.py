@@ -15,12 +15,12 @@ from tests.coordinator.world import World
 
 from .test_evaluation_rounds import connected_world, run_rounds, start_experiment
 
-LOW, CHARGING = PowerState(low=True), PowerState(charging=True)
+LOW_BATTERY, CHARGING = PowerState(low=True), PowerState(charging=True)
 
 
 def test_low_battery_device_is_ineligible_even_while_charging() -> None:
     """Only a reported low battery excludes a device; an unknown power state does not (EXP-010)."""
-    power = {"a": LOW, "b": CHARGING, "c": PowerState(low=True, charging=True)}
+    power = {"a": LOW_BATTERY, "b": CHARGING, "c": PowerState(low=True, charging=True)}
     assert with_sufficient_power(("a", "b", "c", "d"), power) == ["b", "d"]
 
 
@@ -74,15 +74,17 @@ def power(world: World, who: str, what: PowerState) -> None:
 def test_round_waits_until_enough_devices_have_battery_charge() -> None:
     """The experiment reports the wait, then invites the first device that recovers (EXP-010)."""
     world = connected_world()
-    power(world, "a", LOW)
-    power(world, "b", LOW)
+    power(world, "a", LOW_BATTERY)
+    power(world, "b", LOW_BATTERY)
     assert not run_rounds(world, start_experiment(world, rounds=1, choose="fair"), {})
     assert "0 of 2 participants have at least 20%" in (world.experiment("e").message or "")
     world.advance_time(5.0)
     power(world, "b", PowerState())
-    starts = [e for e in world.advance_time(5.0) if isinstance(e, Publish) and e.topic == START]
+    starts = [
+        e for e in world.advance_time(5.0) if isinstance(e, Publish) and e.topic == START_TOPIC
+    ]
     assert RoundStart.decode(starts[0].payload).participants == ("b",)
     assert world.experiment("e").message is None
 
 
-START = "fl/rounds/start"
+START_TOPIC = "fl/rounds/start"

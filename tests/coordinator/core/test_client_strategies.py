@@ -16,7 +16,7 @@ from .test_strategy_selection import folder
 
 __all__ = ["folder"]
 
-TEMPLATE = """import numpy as np
+STRATEGY_TEMPLATE = """import numpy as np
 from roost.coordinator.core.strategies import ClientStrategy, Strategy
 class Mine({base}):
     def select(self, plan):
@@ -42,7 +42,7 @@ def start(folder):
             fields.pop("base", "ClientStrategy"),
             fields.pop("world", None) or connected_world(),
         )
-        text = TEMPLATE.format(base=base, select=select, configure=configure)
+        text = STRATEGY_TEMPLATE.format(base=base, select=select, configure=configure)
         (folder / "mine.py").write_text(text)
         world.announce("c", "d")
         defaults = {"participants": tuple("abcd"), "k_of_n": 4, "strategy": "mine"}
@@ -191,6 +191,8 @@ def test_strategy_that_was_replaced_during_the_experiment_is_reported(start, mon
 
 
 def test_existing_strategy_may_have_its_own_select_method(folder):
-    text = TEMPLATE.format(base="Strategy", select="1", configure="1").replace("plan", "block")
+    text = STRATEGY_TEMPLATE.format(base="Strategy", select="1", configure="1").replace(
+        "plan", "block"
+    )
     (folder / "mine.py").write_text(text)
     assert not load("mine").addresses_clients

@@ -9,10 +9,10 @@ from roost.protocol.round.provenance import ModelCode, Provenance
 
 from tests.coordinator.core.test_experiments import connected_world
 
-A, B, C = (letter * 64 for letter in "abc")
+DIGEST_A, DIGEST_B, DIGEST_C = (letter * 64 for letter in "abc")
 
 
-def code(sources=A, project=None, **libraries):
+def code(sources=DIGEST_A, project=None, **libraries):
     return Provenance(sources=sources, project=project, libraries=libraries)
 
 
@@ -31,34 +31,41 @@ def test_version_records_the_code_and_a_rollback_restores_it():
     """A version stores its devices' code digest, which a rollback copies with it (CODE-005)."""
     world = connected_world()
     assert train(world, "e:0001", code(torch="2.9.0+cpu"), code(torch="2.9.1")) is None
-    assert train(world, "f:0001", code(B), code(B)) is None
+    assert train(world, "f:0001", code(DIGEST_B), code(DIGEST_B)) is None
     assert train(world, "g:0001", None, None) is None
     world.handle(RollbackRequested(world.now, Rollback(version=1)))
     digests = [version.code and version.code.short_digests for version in world.versions]
-    assert digests == [None, A[:12], B[:12], None, A[:12]]
-    assert world.versions[4].code.describe() == f"{A[:12]} on a, b; torch 2.9.0+cpu/2.9.1"
+    assert digests == [None, DIGEST_A[:12], DIGEST_B[:12], None, DIGEST_A[:12]]
+    assert world.versions[4].code.describe() == f"{DIGEST_A[:12]} on a, b; torch 2.9.0+cpu/2.9.1"
 
 
 @pytest.mark.parametrize(
-    ("usual", "other"), [(code(), code(B)), (code(A, C), code(B, C)), (code(C, A), code(None, B))]
+    ("usual", "other"),
+    [
+        (code(), code(DIGEST_B)),
+        (code(DIGEST_A, DIGEST_C), code(DIGEST_B, DIGEST_C)),
+        (code(DIGEST_C, DIGEST_A), code(None, DIGEST_B)),
+    ],
 )
 def test_different_code_is_reported_in_every_round(usual, other):
     """Each round warns with the digests and the devices that run each of them (CODE-006)."""
     world = connected_world()
     for round_id in ("e:0001", "e:0002"):
         warning = train(world, round_id, other, usual, usual)
-        assert f"different code ({A[:12]} on b, c; {B[:12]} on a)" in warning
+        assert f"different code ({DIGEST_A[:12]} on b, c; {DIGEST_B[:12]} on a)" in warning
 
 
 def test_withheld_sources_of_the_same_project_are_no_difference():
-    assert train(connected_world(), "r", code(A, C), code(None, C)) is None
+    assert train(connected_world(), "r", code(DIGEST_A, DIGEST_C), code(None, DIGEST_C)) is None
 
 
 def test_sampled_device_with_other_code_is_reported():
     """With one device per round, no single round sees the difference."""
     world = connected_world()
     train(world, "e:0001", code())
-    assert f"({B[:12]} on a) than the previous one ({A[:12]})" in train(world, "e:0002", code(B))
+    assert f"({DIGEST_B[:12]} on a) than the previous one ({DIGEST_A[:12]})" in train(
+        world, "e:0002", code(DIGEST_B)
+    )
 
 
 def test_libraries_and_missing_reports_are_reported_once_per_experiment():
@@ -78,7 +85,8 @@ def test_record_is_bounded_for_any_number_of_variants():
 
 
 @pytest.mark.parametrize(
-    "content", ["x", {"sources": "x"}, {"other": 1}, {"sources": A, "libraries": {"a": "\x1b[2J"}}]
+    "content",
+    ["x", {"sources": "x"}, {"other": 1}, {"sources": DIGEST_A, "libraries": {"a": "\x1b[2J"}}],
 )
 def test_invalid_report_is_ignored(content):
     """A malformed provenance report or model label parses as None (CODE-001)."""

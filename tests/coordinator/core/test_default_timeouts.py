@@ -23,7 +23,11 @@ from tests.coordinator.world import BASE, IMAGE, World, sha
 
 HOUR_S, DAY_S = 3600.0, 86_400.0
 DEVICES = ("a", "b", "c")
-DEFAULT: dict[str, Any] = {"timeout_s": 300.0, "deadline_s": DAY_S, "timeout_is_default": True}
+DEFAULT_TIMEOUT_FIELDS: dict[str, Any] = {
+    "timeout_s": 300.0,
+    "deadline_s": DAY_S,
+    "timeout_is_default": True,
+}
 
 
 def connected(devices: tuple[str, ...] = DEVICES) -> World:
@@ -43,13 +47,18 @@ def run_tasks(world: World, round_id: str) -> World:
 
 def training(**fields: Any) -> World:
     world = connected()
-    world.start_round("r", DEVICES, 3, **{**DEFAULT, **fields})
+    world.start_round("r", DEVICES, 3, **{**DEFAULT_TIMEOUT_FIELDS, **fields})
     return run_tasks(world, "r")
 
 
 def evaluating(round_id: str = "r", devices: tuple[str, ...] = DEVICES, **fields: Any) -> World:
     world = connected(devices)
-    request = {"round_id": round_id, "model_uri": BASE, "task_wasm_image": IMAGE, **DEFAULT}
+    request = {
+        "round_id": round_id,
+        "model_uri": BASE,
+        "task_wasm_image": IMAGE,
+        **DEFAULT_TIMEOUT_FIELDS,
+    }
     request |= {"participants": devices, "k_of_n": len(devices), "on_timeout": "aggregate"}
     world.submit_start(EvaluationStart.decode(json.dumps(request | fields).encode()))
     return run_tasks(world, round_id)
@@ -290,7 +299,7 @@ def test_status_names_the_awaited_devices_after_five_minutes() -> None:
 def test_status_of_an_experiment_ignores_a_round_that_only_shares_its_prefix() -> None:
     world = connected()
     start_experiment(world)
-    world.start_round("e:other", DEVICES, 3, **DEFAULT)
+    world.start_round("e:other", DEVICES, 3, **DEFAULT_TIMEOUT_FIELDS)
     world.advance_time(300)
     assert world.experiment("e").message is None
 
@@ -324,8 +333,8 @@ def test_handwritten_experiment_waits_unless_it_sets_its_own_times(
 def test_scheduled_round_stops_waiting_before_its_next_time(cron: str, duration_s: float) -> None:
     """The wait ends ahead of the next scheduled round, but not before the timeout (ROUND-143)."""
     world = connected()
-    start_experiment(world, cron=cron, at_least=3, **DEFAULT)
-    world.start_round("e:0001", DEVICES, 3, **DEFAULT)
+    start_experiment(world, cron=cron, at_least=3, **DEFAULT_TIMEOUT_FIELDS)
+    world.start_round("e:0001", DEVICES, 3, **DEFAULT_TIMEOUT_FIELDS)
     world.answers = False
     world.advance_time(duration_s)
     assert (world.outcome("e:0001").reason, world.outcome("e:0001").duration_s) == (
@@ -337,4 +346,4 @@ def test_scheduled_round_stops_waiting_before_its_next_time(cron: str, duration_
 def test_older_coordinator_takes_the_marker_for_an_unknown_field_not_a_typo() -> None:
     known = dict(ExperimentStart.known_fields())
     del known["timeout_is_default"]
-    assert check_fields(DEFAULT, known) == ("timeout_is_default",)
+    assert check_fields(DEFAULT_TIMEOUT_FIELDS, known) == ("timeout_is_default",)

@@ -28,8 +28,8 @@ from roost.wire.blob import Manifest
 
 from tests.coordinator.world import BASE, IMAGE, World, sha
 
-GOOD = {"accuracy": 0.9, "num_samples": 30}
-BAD = {"accuracy": 0.5, "num_samples": 10}
+GOOD_METRICS = {"accuracy": 0.9, "num_samples": 30}
+BAD_METRICS = {"accuracy": 0.5, "num_samples": 10}
 
 
 def opened(**more: Any) -> World:
@@ -53,9 +53,9 @@ def measure(world: World, who: str, evaluation: dict[str, float], round_id: str 
 def test_evaluation_round_records_metrics_without_creating_a_version() -> None:
     """The sample-weighted metrics label the base version, and nothing is averaged (ROUND-066)."""
     world = opened()
-    measure(world, "a", GOOD)
+    measure(world, "a", GOOD_METRICS)
     assert world.state().evaluation == {}
-    measure(world, "b", BAD)
+    measure(world, "b", BAD_METRICS)
     outcome = world.outcome()
     assert (outcome.outcome, outcome.model_topic) == (RoundStatus.COMPLETED, None)
     assert outcome.measure_on is MeasureOn.HELD_OUT
@@ -72,7 +72,7 @@ def test_evaluation_round_waits_for_the_index_unless_the_version_is_gone() -> No
     """The round completes without its metrics in the index if its version is gone (ROUND-066)."""
     world = opened(k_of_n=1)
     world.server_away = True
-    measure(world, "a", GOOD)
+    measure(world, "a", GOOD_METRICS)
     assert world.state().state is RoundStatus.PUBLISHING
     world.index()
     assert world.state().state is RoundStatus.PUBLISHING
@@ -85,8 +85,8 @@ def test_empty_holdout_fails_the_round_only_if_all_devices_lack_samples() -> Non
     """Empty devices are ignored; if all are empty, the error names `holdout` (ROUND-066)."""
     world = opened()
     measure(world, "a", {"num_samples": 0})
-    measure(world, "b", GOOD)
-    assert world.outcome().base_evaluation == GOOD
+    measure(world, "b", GOOD_METRICS)
+    assert world.outcome().base_evaluation == GOOD_METRICS
     world = opened()
     measure(world, "a", {"num_samples": 0})
     measure(world, "b", {"num_samples": 0})
@@ -105,7 +105,7 @@ def test_result_of_the_wrong_kind_for_the_round_is_rejected() -> None:
     assert world.state().refusals == {"bad_update": 2}
     training = World()
     training.open()
-    measure(training, "a", GOOD)
+    measure(training, "a", GOOD_METRICS)
     assert "no parameters" in (training.state().last_refusal or "")
 
 
@@ -139,8 +139,10 @@ def run_rounds(
     measures only if there are accuracies of trainers.
     """
     played = []
-    while starts := [e for e in effects if isinstance(e, Publish) and e.topic in STARTS]:
-        start = STARTS[starts[-1].topic].decode(starts[-1].payload)
+    while starts := [
+        e for e in effects if isinstance(e, Publish) and e.topic in START_TYPE_BY_TOPIC
+    ]:
+        start = START_TYPE_BY_TOPIC[starts[-1].topic].decode(starts[-1].payload)
         played.append(f"{start.round_id} {','.join(start.participants)}")
         effects = world.submit_start(start)
         for who in start.participants:
@@ -162,7 +164,7 @@ def run_rounds(
     return list(dict.fromkeys(played))  # an order that had no answer in time comes again
 
 
-STARTS: dict[str, type[RoundStart]] = {
+START_TYPE_BY_TOPIC: dict[str, type[RoundStart]] = {
     "fl/rounds/start": RoundStart,
     "fl/rounds/evaluate": EvaluationStart,
 }
@@ -254,16 +256,18 @@ def test_stop_takes_effect_after_the_running_evaluation() -> None:
     """The experiment stops with the user's reason once the evaluation has reported (EXP-004)."""
     world = connected_world()
     effects = start_experiment(world, rounds=9, evaluate_every=1)
-    (start,) = [each for each in effects if isinstance(each, Publish) and each.topic in STARTS]
+    (start,) = [
+        each for each in effects if isinstance(each, Publish) and each.topic in START_TYPE_BY_TOPIC
+    ]
     world.submit_start(RoundStart.decode(start.payload))
     (start,) = [
         each
         for each in world.send_update("a", "e:0001")
-        if isinstance(each, Publish) and each.topic in STARTS
+        if isinstance(each, Publish) and each.topic in START_TYPE_BY_TOPIC
     ]
     world.submit_start(EvaluationStart.decode(start.payload))
     world.handle(ExperimentStopRequested(world.now, "e", "enough"))
-    measure(world, "a", GOOD, "e:0001.evaluation")
+    measure(world, "a", GOOD_METRICS, "e:0001.evaluation")
     state = world.experiment("e")
     assert (state.state, state.message) == (ExperimentStatus.STOPPED, "enough")
 
@@ -311,7 +315,7 @@ def test_final_evaluation_uses_a_short_timeout() -> None:
     effects = start_experiment(world, rounds=1, timeout_s=3600.0)
     effects = world.submit_start(start_of(effects))
     for who in ("a",):
-        arrival = replace(world.make_update(who, "e:0001"), evaluation=GOOD)
+        arrival = replace(world.make_update(who, "e:0001"), evaluation=GOOD_METRICS)
         effects = world.deliver_update(arrival)
     world.submit_start(start_of(effects))
     world.advance_time(31.0)
@@ -321,15 +325,19 @@ def test_final_evaluation_uses_a_short_timeout() -> None:
 
 def start_of(effects: list[Any]) -> RoundStart:
     """Return the round that was ordered."""
-    (start,) = [each for each in effects if isinstance(each, Publish) and each.topic in STARTS]
-    return STARTS[start.topic].decode(start.payload)
+    (start,) = [
+        each for each in effects if isinstance(each, Publish) and each.topic in START_TYPE_BY_TOPIC
+    ]
+    return START_TYPE_BY_TOPIC[start.topic].decode(start.payload)
 
 
 def test_lost_final_evaluation_request_is_resent_unless_its_id_is_taken() -> None:
     """The request repeats after 5 s, but a used round id ends the evaluation (EXP-012)."""
     world = connected_world()
     effects = world.submit_start(start_of(start_experiment(world, rounds=1)))
-    effects = world.deliver_update(replace(world.make_update("a", "e:0001"), evaluation=GOOD))
+    effects = world.deliver_update(
+        replace(world.make_update("a", "e:0001"), evaluation=GOOD_METRICS)
+    )
     ordered = start_of(effects)
     assert start_of(world.advance_time(5.0)) == ordered
     world.states.put(("past", ordered.round_id), UsedRoundIdRecord("x", "completed"))
@@ -362,7 +370,9 @@ def test_stopped_experiment_gets_a_final_evaluation(planned: dict[str, int]) -> 
     world = connected_world()
     effects = world.submit_start(start_of(start_experiment(world, rounds=9, **planned)))
     world.handle(ExperimentStopRequested(world.now, "e", "enough"))
-    effects = world.deliver_update(replace(world.make_update("a", "e:0001"), evaluation=GOOD))
+    effects = world.deliver_update(
+        replace(world.make_update("a", "e:0001"), evaluation=GOOD_METRICS)
+    )
     assert world.experiment("e").state is ExperimentStatus.STOPPED
     kind = "evaluation" if planned else "last"
     assert start_of(effects).round_id == f"e:0001.{kind}"
@@ -380,7 +390,9 @@ def test_failed_experiment_gets_a_final_evaluation_on_remaining_devices() -> Non
     world = connected_world()
     effects = world.submit_start(start_of(start_experiment(world, k_of_n=2, timeout_s=60.0)))
     for who in ("a", "b"):
-        effects = world.deliver_update(replace(world.make_update(who, "e:0001"), evaluation=GOOD))
+        effects = world.deliver_update(
+            replace(world.make_update(who, "e:0001"), evaluation=GOOD_METRICS)
+        )
     world.submit_start(start_of(effects))
     world.handle(PropletPresenceReceived(world.now, "b", offline=True))
     (measuring,) = [
@@ -391,8 +403,8 @@ def test_failed_experiment_gets_a_final_evaluation_on_remaining_devices() -> Non
     assert (measuring.round_id, measuring.participants) == ("e:0001.last", ("a",))
     assert world.experiment("e").state is ExperimentStatus.FAILED
     world.submit_start(measuring)
-    measure(world, "a", GOOD, "e:0001.last")
+    measure(world, "a", GOOD_METRICS, "e:0001.last")
     state = world.experiment("e")
     assert (state.state, state.measuring) == (ExperimentStatus.FAILED, False)
     assert "e:0002: failed, timed_out" in (state.message or "")
-    assert world.versions[1].evaluation == GOOD
+    assert world.versions[1].evaluation == GOOD_METRICS

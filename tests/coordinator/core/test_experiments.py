@@ -30,7 +30,7 @@ from roost.wire.refusal import RETAINED_REQUEST
 
 from tests.coordinator.world import BASE, IMAGE, World, sha, version
 
-START = "fl/rounds/start"
+START_TOPIC = "fl/rounds/start"
 
 
 def experiment_request(**more: Any) -> ExperimentStart:
@@ -67,7 +67,7 @@ def connected_world(keep: RetentionLimits | None = None) -> World:
 
 def deliver_starts(world: World, effects: list[Any]) -> list[RoundStart]:
     """Deliver the published start requests back to the coordinator."""
-    starts = [each for each in effects if isinstance(each, Publish) and each.topic == START]
+    starts = [each for each in effects if isinstance(each, Publish) and each.topic == START_TOPIC]
     ordered = [RoundStart.decode(each.payload) for each in starts]
     for start in ordered:
         world.submit_start(start)
@@ -132,10 +132,10 @@ def test_resent_start_has_the_same_sampled_participants() -> None:
     world.announce("c")
     start_experiment(world, participants=("a", "b", "c"), participants_per_round=2)
     again = [each for each in world.advance_time(5.0) if isinstance(each, Publish)]
-    starts = {each.payload for each in world.effects_of(Publish) if each.topic == START}
+    starts = {each.payload for each in world.effects_of(Publish) if each.topic == START_TOPIC}
     assert len(starts) == 1
     (invited,) = [
-        RoundStart.decode(each.payload).participants for each in again if each.topic == START
+        RoundStart.decode(each.payload).participants for each in again if each.topic == START_TOPIC
     ]
     assert len(invited) == 2
 
@@ -201,7 +201,7 @@ def test_experiment_completes_when_the_stopping_criterion_is_met(
 
 def deliver_is_next(effects: list[Any]) -> bool:
     """Tell whether another round was ordered."""
-    return any(isinstance(each, Publish) and each.topic == START for each in effects)
+    return any(isinstance(each, Publish) and each.topic == START_TOPIC for each in effects)
 
 
 def test_failed_round_fails_the_experiment() -> None:
@@ -293,10 +293,10 @@ def test_lost_start_is_resent_unchanged_until_the_round_is_known() -> None:
     (first,) = [
         each
         for each in start_experiment(world)
-        if isinstance(each, Publish) and each.topic == START
+        if isinstance(each, Publish) and each.topic == START_TOPIC
     ]
     again = [each for each in world.advance_time(11.0) if isinstance(each, Publish)]
-    assert [each.payload for each in again if each.topic == START] == [first.payload] * 2
+    assert [each.payload for each in again if each.topic == START_TOPIC] == [first.payload] * 2
     world.submit_start(RoundStart.decode(first.payload))
     assert not deliver_starts(world, world.advance_time(2.9))
     world.send_update("a", "e:0001")
@@ -311,7 +311,7 @@ def test_start_is_not_resent_while_disconnected() -> None:
     assert not [each for each in world.advance_time(3600.0) if isinstance(each, Publish)]
     world.connect()
     again = [each for each in world.advance_time(5.0) if isinstance(each, Publish)]
-    assert [each.topic for each in again] == [START]
+    assert [each.topic for each in again] == [START_TOPIC]
 
 
 def test_round_id_used_by_another_request_fails_the_experiment() -> None:
@@ -516,17 +516,21 @@ def test_rejected_requests_are_counted_in_the_coordinator_state() -> None:
     assert world.notes().count("order.refused") == 2
 
 
-SHORT = "fl/models/I8/global_model_v"
+QUANTIZED_TOPIC_PREFIX = "fl/models/I8/global_model_v"
 
 
 def test_participants_can_fetch_a_quantized_model_in_every_round() -> None:
     """Their deltas are applied to the unquantized model (MODEL-005, EXP-001)."""
     world = connected_world()
-    effects = start_experiment(world, model_uri=f"{SHORT}0", update_type="I8", rounds=2)
+    effects = start_experiment(
+        world, model_uri=f"{QUANTIZED_TOPIC_PREFIX}0", update_type="I8", rounds=2
+    )
     for number in (1, 2):
-        (start,) = [each for each in effects if isinstance(each, Publish) and each.topic == START]
+        (start,) = [
+            each for each in effects if isinstance(each, Publish) and each.topic == START_TOPIC
+        ]
         ordered = RoundStart.decode(start.payload)
-        assert ordered.model_uri == f"{SHORT}{number - 1}"
+        assert ordered.model_uri == f"{QUANTIZED_TOPIC_PREFIX}{number - 1}"
         world.submit_start(ordered)
         round_id = f"e:000{number}"
         assert world.state(round_id).model_uri == f"fl/models/global_model_v{number - 1}"
@@ -540,7 +544,7 @@ def test_participants_can_fetch_a_quantized_model_in_every_round() -> None:
 def test_quantized_model_requires_a_delta_update_type() -> None:
     """Otherwise the quantization error would accumulate with each round (MODEL-005)."""
     world = connected_world()
-    start_experiment(world, model_uri=f"{SHORT}0")
+    start_experiment(world, model_uri=f"{QUANTIZED_TOPIC_PREFIX}0")
     assert "update_type" in (world.experiment("e").message or "")
-    world.start_round("r", ("a", "b"), 1, model_uri=f"{SHORT}0")
+    world.start_round("r", ("a", "b"), 1, model_uri=f"{QUANTIZED_TOPIC_PREFIX}0")
     assert "update_type" in (world.outcome("r").message or "")

@@ -16,7 +16,7 @@ from tests.coordinator.fleet import Fleet
 from tests.support.audit import ADA, CLEO
 from tests.support.problems import last_list
 
-from .test_problems import DAY, SETTINGS
+from .test_problems import DAY_S, SETTINGS
 from .test_protection import _Protected
 from .test_resume import SCORE, play, resume, stop, time_out
 
@@ -49,11 +49,11 @@ def test_a_failure_alerts_at_once_with_one_remedy_and_ends_after_a_week():
     assert "start a new round" in fleet.experiment("e").message
     fleet.restart()
     fleet.connect_and_sync("a", "b")
-    fleet.now += 6 * DAY
+    fleet.now += 6 * DAY_S
     assert failed(fleet) == ["e"]
     (alert,) = alerts(fleet)
     assert ("new round" in alert, alert.count("roost experiment resume e")) == (False, 1)
-    fleet.now += DAY
+    fleet.now += DAY_S
     assert failed(fleet) == []
     assert alerts(fleet)[-1].endswith(": nobody responded to the failure for a week")
 
@@ -159,7 +159,7 @@ def test_the_closing_alert_does_not_credit_a_proposal():
     site.versions[1] = site.versions[1].model_copy(update={"proposed_by": "ada"})
     site.index()
     assert failed(site) == ["e"]
-    site.now += 7 * DAY
+    site.now += 7 * DAY_S
     assert failed(site) == []
     assert alerts(site)[-1].endswith("for a week")
 

@@ -28,15 +28,14 @@ from tests.support.hypothesis_settings import examples
 
 from .test_experiments import start_experiment
 
-FOUR = ("a", "b", "c", "d")
-S = TaskStatus
+DEVICES = ("a", "b", "c", "d")
 
 
 class AsyncExperiment:
     """An experiment of four that waits for two updates a round."""
 
     def __init__(self, keep: RetentionLimits | None = None, **more: Any) -> None:
-        fields = {"participants": FOUR, "k_of_n": 2, "rounds": 5, "max_staleness": 2, **more}
+        fields = {"participants": DEVICES, "k_of_n": 2, "rounds": 5, "max_staleness": 2, **more}
         self.world = World(keep=keep or RetentionLimits())
         self.world.connect()
         self.world.announce(*fields["participants"])
@@ -55,7 +54,7 @@ class AsyncExperiment:
                     self.starts.append(start)
                 self.waiting += self.world.submit_start(start)
         for who in self.starts[-1].participants:
-            self.task(who, S.RUNNING, len(self.starts))
+            self.task(who, TaskStatus.RUNNING, len(self.starts))
         return self.starts[-1].participants
 
     def task(self, who: str, status: TaskStatus, number: int) -> None:
@@ -67,7 +66,7 @@ class AsyncExperiment:
         round_id, base = f"e:{number:04d}", self.starts[number - 1].model_uri
         arrival = replace(self.world.make_update(who, round_id), base_model_uri=base, **more)
         self.waiting += self.world.deliver_update(arrival)
-        self.task(who, S.SUCCEEDED, number)
+        self.task(who, TaskStatus.SUCCEEDED, number)
 
     def cancelled(self) -> list[str]:
         """Return the tasks that were cancelled."""
@@ -89,7 +88,7 @@ def test_stale_update_counts_in_the_next_round() -> None:
     run.send_update("b", 1)
     assert run.cancelled() == []
     assert run.next_round() == ("a", "b")
-    assert run.world.state("e:0002").missing == FOUR
+    assert run.world.state("e:0002").missing == DEVICES
     run.send_update("d", 1)
     assert run.world.state("e:0002").staleness == {"d": 1}
     run.send_update("a", 2)
@@ -127,7 +126,7 @@ def test_update_arriving_between_rounds_is_held_for_the_next_round(restart: bool
     if restart:
         run.world.restart()
         run.world.connect()
-        run.world.announce(*FOUR)
+        run.world.announce(*DEVICES)
         run.world.index()
     assert run.next_round() == ("a", "b")
     assert run.staleness() == [1, 1]
@@ -141,7 +140,7 @@ def test_straggler_beyond_max_staleness_is_cancelled_and_reinvited() -> None:
         run.send_update("b", number)
         assert "e:0001:d" not in run.cancelled()
         run.next_round()
-    assert run.starts[-1].participants == FOUR
+    assert run.starts[-1].participants == DEVICES
     assert run.cancelled() == ["e:0001:c", "e:0001:d"]
     run.send_update("d", 1)
     assert run.world.round("e:0001").rejections.by_reason == {"late": 1}
@@ -151,7 +150,7 @@ def test_straggler_beyond_max_staleness_is_cancelled_and_reinvited() -> None:
 
 def test_timed_out_or_failed_straggler_is_not_waited_for() -> None:
     run = AsyncExperiment(timeout_s=30.0, max_staleness=4)
-    run.task("c", S.FAILED, 1)
+    run.task("c", TaskStatus.FAILED, 1)
     run.send_update("a", 1)
     run.send_update("b", 1)
     run.world.advance_time(1.0)
@@ -200,7 +199,7 @@ def test_succeeded_straggler_task_is_asked_to_resend_its_update() -> None:
     run.send_update("a", 1)
     run.send_update("b", 1)
     run.next_round()
-    run.task("c", S.SUCCEEDED, 1)
+    run.task("c", TaskStatus.SUCCEEDED, 1)
     run.world.advance_time(3.0)
     topics = [each.topic for each in run.world.effects_of(Publish)]
     assert "tasks/e:0001:c/resend" in topics
@@ -208,7 +207,7 @@ def test_succeeded_straggler_task_is_asked_to_resend_its_update() -> None:
 
 
 def test_large_stale_update_is_fetched_and_accepted() -> None:
-    run = AsyncExperiment(participants=(*FOUR, "e"))
+    run = AsyncExperiment(participants=(*DEVICES, "e"))
     run.send_update("a", 1)
     run.send_update("b", 1)
     manifest = Manifest(owner="c", sha256="ab" * 32, size=900, chunks=1)
@@ -268,9 +267,9 @@ def test_fedbuff_without_stale_updates_equals_synchronous_aggregation() -> None:
     for more in ({}, {"max_staleness": None}):
         run = AsyncExperiment(k_of_n=4, **more)
         for number in (1, 2):
-            for who in FOUR:
+            for who in DEVICES:
                 run.send_update(who, number)
-            assert run.next_round() == FOUR
+            assert run.next_round() == DEVICES
         averages.append(run.world.effects_of(Average))
     assert averages[0] == averages[1]
     assert len(averages[0]) == 2
@@ -316,18 +315,18 @@ def test_unrelated_round_with_the_next_id_inherits_no_stragglers() -> None:
     run = AsyncExperiment()
     run.send_update("a", 1)
     run.send_update("b", 1)
-    run.world.start_round("e:0002", FOUR, 2)
-    assert run.world.invited("e:0002") == FOUR
+    run.world.start_round("e:0002", DEVICES, 2)
+    assert run.world.invited("e:0002") == DEVICES
     assert run.world.round("e:0002").stragglers.launches == ()
     run.send_update("c", 1)
     assert run.world.participants("e:0001")["c"].held
 
 
 STEPS = st.one_of(
-    st.tuples(st.just("arrive"), st.sampled_from(FOUR)),
-    st.tuples(st.just("arrive"), st.sampled_from(FOUR)),
-    st.tuples(st.just("again"), st.sampled_from(FOUR)),
-    st.tuples(st.just("fail"), st.sampled_from(FOUR)),
+    st.tuples(st.just("arrive"), st.sampled_from(DEVICES)),
+    st.tuples(st.just("arrive"), st.sampled_from(DEVICES)),
+    st.tuples(st.just("again"), st.sampled_from(DEVICES)),
+    st.tuples(st.just("fail"), st.sampled_from(DEVICES)),
     st.tuples(st.just("pass"), st.sampled_from([1.0, 12.0])),
     st.tuples(st.just("restart"), st.none()),
     st.tuples(st.just("hold"), st.booleans()),
@@ -343,20 +342,20 @@ def test_every_update_counts_once_or_is_refused(
     run = AsyncExperiment(
         k_of_n=k, max_staleness=late, rounds=100, timeout_s=30.0, on_timeout="aggregate"
     )
-    trains, is_held = dict.fromkeys(FOUR, 1), False
+    trains, is_held = dict.fromkeys(DEVICES, 1), False
     for kind, what in steps:
         match kind:
             case "arrive" | "again":
                 run.send_update(what, trains[what])
             case "fail":
-                run.task(what, S.FAILED, trains[what])
+                run.task(what, TaskStatus.FAILED, trains[what])
             case "pass":
                 run.waiting += run.world.advance_time(what)
             case "restart":
                 run.world.restart()
                 run.waiting += [
                     *run.world.connect(),
-                    *run.world.announce(*FOUR),
+                    *run.world.announce(*DEVICES),
                     *run.world.index(),
                 ]
             case _:
@@ -407,7 +406,7 @@ def test_only_idle_devices_evaluate() -> None:
 
 def test_straggler_training_on_a_rolled_back_version_is_cancelled() -> None:
     run = AsyncExperiment(k_of_n=1, on_worse="rollback")
-    run.task("c", S.FAILED, 1)
+    run.task("c", TaskStatus.FAILED, 1)
     run.send_update("a", 1, evaluation={"accuracy": 0.9, "num_samples": 900})
     assert run.next_round() == ("a", "c")
     run.send_update("a", 2, evaluation={"accuracy": 0.1, "num_samples": 900})

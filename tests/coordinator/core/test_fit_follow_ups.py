@@ -9,7 +9,7 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.fit_fleet import HYPERPARAMS, RUNTIMES, FitFleet
 
-from .test_fits import EXPECTED, failure
+from .test_fits import EXPECTED_DIGEST, failure
 from .test_resume import resume, stop
 
 
@@ -33,7 +33,7 @@ def released(fleet):
 def test_quick_sums_share_tasks_which_end_with_the_fit(fleet):
     """A quick sum's tasks run the later sums and are released at the end (FIT-050, FIT-051)."""
     host = following_up(fleet)
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
     first, second, *others = fleet.requests
     assert (first.linger_s, second.linger_s, second.continues) == (None, 5, None)
     assert {request.continues for request in others} == {host}
@@ -62,7 +62,7 @@ def test_old_tasks_are_replaced_and_a_slow_sum_ends_lingering(fleet):
     assert released(fleet) == [f"{host}:{name}" for name in "abc"]
     fleet.advance_time(2.5)
     assert fleet.run_sums().requests[-1].linger_s is None
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
 
 
 def test_task_that_has_ended_gets_no_follow_up(fleet):
@@ -80,7 +80,7 @@ def test_follow_up_is_retried_without_its_timeout_when_a_task_ends(fleet):
     assert fleet.topics("/cancel") == [f"tasks/{host}:{name}/cancel" for name in "ac"]
     fleet.advance_time(2.5)
     assert fleet.requests[-1].continues is None
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
 
 
 def test_rejected_follow_up_ends_lingering(fleet):
@@ -89,7 +89,7 @@ def test_rejected_follow_up_ends_lingering(fleet):
     sent, digest = len(fleet.requests), fleet.states.get("fit_sum", "e:0001").sha256
     fleet.handle(RoundStartsRejected(fleet.now, {digest: "no"}))
     fleet.advance_time(5.5)
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
     assert {request.linger_s for request in fleet.requests[sent:]} == {None}
 
 
@@ -146,7 +146,7 @@ def test_total_of_a_follow_up_that_a_restart_lost_is_not_summed_again(fleet):
     fleet.advance_time(1)
     assert f"tasks/sums/{sum_id}/resend" in fleet.topics("/resend")
     fleet.deliver(*results.popitem())
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
     assert len(fleet.requests) == fleet.experiment("e").fit.sums
 
 
@@ -172,4 +172,4 @@ def test_fit_that_was_stopped_in_a_follow_up_resumes_with_new_tasks(fleet):
     resume(fleet)
     fleet.advance_time(10)
     assert (fleet.requests[-1].continues, released(fleet)) == (None, [])
-    assert fleet.finish("e:0002") == EXPECTED
+    assert fleet.finish("e:0002") == EXPECTED_DIGEST

@@ -12,9 +12,9 @@ from tests.coordinator.fit_fleet import HYPERPARAMS, SCHEMA, FitFleet
 from tests.coordinator.world import BASE
 from tests.support.boosting import schema_json
 
-AMOUNTS = schema_json([None, None], 0)
-FIRST, SECOND = (column["name"] for column in json.loads(AMOUNTS)["inputs"])
-POISSON = {"objective": "poisson", "exposure": SECOND}
+REGRESSION_SCHEMA = schema_json([None, None], 0)
+FIRST_COLUMN, SECOND_COLUMN = (column["name"] for column in json.loads(REGRESSION_SCHEMA)["inputs"])
+POISSON_HYPERPARAMS = {"objective": "poisson", "exposure": SECOND_COLUMN}
 
 
 @pytest.fixture
@@ -43,38 +43,44 @@ def fit_from_first_version(fleet, first, last, **hyperparams):
 
 
 def poisson_metadata():
-    link = {"exposure": SECOND, "variance_power": 1.0}
-    return {"schema": json.dumps({**json.loads(AMOUNTS), "v": 2, "log_link": link})}
+    link = {"exposure": SECOND_COLUMN, "variance_power": 1.0}
+    return {"schema": json.dumps({**json.loads(REGRESSION_SCHEMA), "v": 2, "log_link": link})}
 
 
 def test_fit_from_the_first_version_inherits_the_objective(tmp_path, started):
     """A fit takes its objective and exposure from the last fit, not from its base (BOOST-009)."""
-    fit_from_first_version(fit_once(tmp_path)[0], {"schema": AMOUNTS}, poisson_metadata())
-    assert (started[-1].settings.objective, started[-1].settings.exposure) == ("poisson", SECOND)
+    fit_from_first_version(fit_once(tmp_path)[0], {"schema": REGRESSION_SCHEMA}, poisson_metadata())
+    assert (started[-1].settings.objective, started[-1].settings.exposure) == (
+        "poisson",
+        SECOND_COLUMN,
+    )
 
 
 @pytest.mark.parametrize(
     ("last", "hyperparams"),
-    [(poisson_metadata(), {"objective": "tweedie"}), ({"schema": AMOUNTS}, POISSON)],
+    [
+        (poisson_metadata(), {"objective": "tweedie"}),
+        ({"schema": REGRESSION_SCHEMA}, POISSON_HYPERPARAMS),
+    ],
 )
 def test_fit_from_the_first_version_cannot_change_the_objective(tmp_path, last, hyperparams):
     """An objective that differs from the last fit's fails and suggests a new model (BOOST-009)."""
     fleet, _ = fit_once(tmp_path)
-    fit_from_first_version(fleet, {"schema": AMOUNTS}, last, **hyperparams)
+    fit_from_first_version(fleet, {"schema": REGRESSION_SCHEMA}, last, **hyperparams)
     assert "train with a new --model" in fleet.outcome("f:0001").message
 
 
 @pytest.mark.parametrize("positive", json.loads(SCHEMA)["output"]["classes"])
 def test_inherited_constraints_keep_their_meaning_with_either_class(tmp_path, started, positive):
     """An inherited constraint restricts the trees alike for either positive class (BOOST-012)."""
-    fleet, last = fit_once(tmp_path, monotone_constraints={FIRST: 1})
+    fleet, last = fit_once(tmp_path, monotone_constraints={FIRST_COLUMN: 1})
     fit_from_first_version(fleet, {"schema": SCHEMA, "positive_class": positive}, last)
     assert [fit.directions for fit in started] == [(1, 0), (1, 0)]
 
 
 def test_cleared_constraints_are_neither_applied_nor_stored(tmp_path, started):
     """The value "none" removes the monotone constraints that a fit would inherit (BOOST-012)."""
-    fleet, last = fit_once(tmp_path, monotone_constraints={FIRST: 1})
+    fleet, last = fit_once(tmp_path, monotone_constraints={FIRST_COLUMN: 1})
     fit_from_first_version(fleet, last, last, monotone_constraints="none")
     model = parse_model(fleet.adapters.models.path(fleet.finish("f:0001")).read_bytes())
     assert (started[-1].directions, "monotone_constraints" in model.metadata) == ((), False)
@@ -82,6 +88,6 @@ def test_cleared_constraints_are_neither_applied_nor_stored(tmp_path, started):
 
 def test_an_unconstrained_comparison_does_not_change_a_fit_from_production(tmp_path, started):
     """A fit keeps its base's constraints, although the model's last fit has none (BOOST-012)."""
-    fleet, production = fit_once(tmp_path, monotone_constraints={FIRST: 1})
+    fleet, production = fit_once(tmp_path, monotone_constraints={FIRST_COLUMN: 1})
     fit_from_first_version(fleet, production, {"schema": SCHEMA})
     assert started[-1].directions == (1, 0)

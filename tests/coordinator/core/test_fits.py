@@ -33,7 +33,7 @@ from tests.support.boosting import ReferenceSite, run_fit, schema_json
 
 from .test_resume import resume, stop
 
-EXPECTED = expected_digest("abc")
+EXPECTED_DIGEST = expected_digest("abc")
 COUNT_SUMS = 3
 
 
@@ -63,9 +63,9 @@ def notices(fleet, code):
 def test_fit_publishes_one_version_that_is_then_evaluated(fleet):
     """A fit yields the reference model and evaluates it (FIT-001, FIT-002, FIT-003, FIT-030)."""
     hyperparams = {**HYPERPARAMS, "dataset": "patients", "auc": True}
-    assert fleet.start_fit(hyperparams=hyperparams).finish() == EXPECTED
+    assert fleet.start_fit(hyperparams=hyperparams).finish() == EXPECTED_DIGEST
     assert [version.publish_id for version in fleet.versions] == ["initial", "e:0001"]
-    model = parse_model(fleet.adapters.models.path(EXPECTED).read_bytes())
+    model = parse_model(fleet.adapters.models.path(EXPECTED_DIGEST).read_bytes())
     assert model.metadata["schema"] == SCHEMA
     outcome, status = fleet.outcome("e:0001"), fleet.experiment("e").fit
     assert (outcome.fit, outcome.samples, outcome.updates) == (status, 162, 3)
@@ -145,7 +145,7 @@ def test_restart_at_any_step_gives_the_same_model_without_repeating_a_sum(fleet)
         fleet.handle(SecureSumFinished(fleet.now, sum_id, problem="too late to matter"))
         fleet.advance_time(30)
         fleet.unpause()
-    assert fleet.outcome("e:0001").model_digest == EXPECTED
+    assert fleet.outcome("e:0001").model_digest == EXPECTED_DIGEST
     assert len({request.sum_id for request in fleet.requests}) == fleet.experiment("e").fit.sums
 
 
@@ -158,7 +158,7 @@ def test_lost_request_is_repeated_with_the_same_bytes(fleet):
     assert len(fleet.requests) > 2
     assert len({request.encode() for request in fleet.requests}) == 1
     assert fleet.message == "waiting for the manager; is it running?"
-    assert (fleet.finish(), fleet.message) == (EXPECTED, "")
+    assert (fleet.finish(), fleet.message) == (EXPECTED_DIGEST, "")
 
 
 def test_cache_miss_is_retried_immediately_with_a_full_query(fleet):
@@ -172,7 +172,7 @@ def test_cache_miss_is_retried_immediately_with_a_full_query(fleet):
     fleet.report("b", TaskStatus.CANCELLED, sum_id=missed)
     assert fleet.topics("/cancel") == [f"tasks/{missed}:{name}/cancel" for name in "ab"]
     assert not fleet.run_sums().is_full()
-    assert (fleet.finish(), notices(fleet, "retry")) == (EXPECTED, [])
+    assert (fleet.finish(), notices(fleet, "retry")) == (EXPECTED_DIGEST, [])
 
 
 def test_device_without_a_cache_gets_only_full_queries_after_three_misses(fleet):
@@ -197,7 +197,7 @@ def test_offline_device_is_named_and_awaited_and_the_cohort_stays(fleet):
     assert "b (offline)" in alert.text
     fleet.bring_online("b", "d", runtimes=RUNTIMES)
     fleet.advance_time(30)
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
     assert {request.devices for request in fleet.requests} == {("a", "b", "c")}
 
 
@@ -219,7 +219,7 @@ def test_limit_does_not_cover_the_whole_fit_or_the_coordinators_absence(fleet):
     while not fleet.round("e:0001").status.final:
         fleet.advance_time(50)
         fleet.run_sums()
-    assert fleet.outcome("e:0001").model_digest == EXPECTED
+    assert fleet.outcome("e:0001").model_digest == EXPECTED_DIGEST
 
 
 def test_silent_attempt_is_replaced_by_one_with_more_time(fleet):
@@ -238,7 +238,7 @@ def test_silent_attempt_is_replaced_by_one_with_more_time(fleet):
     fleet.advance_time(1)
     assert fleet.message == "waiting to retry a sum after no committee"
     fleet.advance_time(5)
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
     assert notices(fleet, "retry") == ["a sum was retried after no committee"]
 
 
@@ -316,7 +316,7 @@ def test_large_queries_and_totals_are_blobs_and_are_withdrawn(fleet, monkeypatch
         topic, total = fleet.run_tasks().popitem()
         manifest = fleet.adapters.blob(total, "sum-server").encode()
         fleet.deliver(topic, manifest, content_type=MANIFEST_CONTENT_TYPE)
-    assert fleet.outcome("e:0001").model_digest == EXPECTED
+    assert fleet.outcome("e:0001").model_digest == EXPECTED_DIGEST
     assert not any("/coordinator/" in topic for topic in fleet.adapters.broker.retained)
 
 
@@ -339,7 +339,7 @@ def test_lost_checkpoint_restarts_the_fit(fleet, content):
     (path,) = (path for path in fleet.adapters.spooled() if "checkpoint" in path.name)
     path.unlink() if content is None else path.write_bytes(content)
     fleet.advance_time(3) if content is None else fleet.run_sums()
-    assert fleet.finish() == EXPECTED
+    assert fleet.finish() == EXPECTED_DIGEST
 
 
 def test_base_model_is_awaited_and_must_consist_of_trees(fleet):
@@ -367,7 +367,7 @@ def test_resumed_experiment_continues_its_checkpoint(fleet, was_unmasked):
     assert fleet.topics("/resend") == [f"tasks/sums/{fleet.sum_id}/resend"]
     fleet.deliver(*results.popitem()) if was_unmasked else fleet.advance_time(3)
     assert len(fleet.requests) == sums + 1
-    assert fleet.finish("e:0002") == EXPECTED
+    assert fleet.finish("e:0002") == EXPECTED_DIGEST
     assert len(fleet.requests) == fleet.experiment("e").fit.sums + (not was_unmasked)
     assert fleet.adapters.spooled() == []
 
@@ -380,7 +380,7 @@ def test_total_that_arrived_before_a_stop_is_applied_after_the_resume(fleet):
     assert len(fleet.adapters.spooled()) == 3
     resume(fleet)
     fleet.advance_time(3)
-    assert fleet.finish("e:0002") == EXPECTED
+    assert fleet.finish("e:0002") == EXPECTED_DIGEST
     assert len(fleet.requests) == fleet.experiment("e").fit.sums
 
 
@@ -390,7 +390,7 @@ def test_resumed_experiment_starts_afresh_with_other_devices(tmp_path):
     fleet.take_offline("d")
     resume(fleet)
     fleet.advance_time(0)
-    assert fleet.finish("e:0002") == EXPECTED
+    assert fleet.finish("e:0002") == EXPECTED_DIGEST
     assert fleet.adapters.spooled() == []
 
 
@@ -409,7 +409,7 @@ def test_each_scheduled_run_is_a_fresh_fit_on_the_devices_that_support_trees(fle
     fleet.run_sums(COUNT_SUMS).report("a", TaskStatus.FAILED, "data_refused")
     assert fleet.states.all("fit") == {}
     fleet.advance_time(3600)
-    assert fleet.finish("e:0002") == EXPECTED
+    assert fleet.finish("e:0002") == EXPECTED_DIGEST
 
 
 @pytest.mark.parametrize(
@@ -501,7 +501,7 @@ def test_updates_and_totals_of_ordinary_rounds_do_not_count(fleet):
     fleet.start_fit()
     fleet.handle(EvaluationArrived(fleet.now, "e:0001", "a", {"num_samples": 1}))
     fleet.handle(SecureTotalArrived(fleet.now, "e:0001", SecureSum("e:0001/total")))
-    assert (fleet.round("e:0001").tally.updates, fleet.finish()) == (0, EXPECTED)
+    assert (fleet.round("e:0001").tally.updates, fleet.finish()) == (0, EXPECTED_DIGEST)
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from roost.protocol.round.messages import (
 
 from tests.coordinator.world import BASE, IMAGE, World, sha
 
-STARTS: dict[str, type[RoundStart]] = {
+START_TYPE_BY_TOPIC: dict[str, type[RoundStart]] = {
     "fl/rounds/start": RoundStart,
     "fl/rounds/evaluate": EvaluationStart,
 }
@@ -42,8 +42,10 @@ def run(world: World, experiment_id: str = "e", **more: Any) -> None:
     )
     payload = order.encode().decode()
     effects = world.handle(ExperimentRequested(world.now, order, payload, sha(payload)))
-    while starts := [e for e in effects if isinstance(e, Publish) and e.topic in STARTS]:
-        start = STARTS[starts[-1].topic].decode(starts[-1].payload)
+    while starts := [
+        e for e in effects if isinstance(e, Publish) and e.topic in START_TYPE_BY_TOPIC
+    ]:
+        start = START_TYPE_BY_TOPIC[starts[-1].topic].decode(starts[-1].payload)
         effects = world.submit_start(start)
         found = {"accuracy": int(start.model_uri.rpartition("_v")[2]) / 100, "num_samples": 9}
         if isinstance(start, EvaluationStart):

@@ -24,13 +24,13 @@ from tests.coordinator.world import BASE, IMAGE, sha, version
 
 MIB = 2**20
 SCRIPT = "program:llm"
-SHIPPED = Limits(out_mb=321, auto=True)
-CURRENT = DeviceLimits(memory_mb=16_384, scales_limits=True)
-RELEASED = replace(CURRENT, scales_limits=False)
-PHONE = replace(CURRENT, output_mb=64)
-LIMITED = replace(CURRENT, program_memory_mb={"llm": 1000})
-RUNS_SCRIPT: dict[str, Any] = {"runtimes": ("program",), "programs": ("llm",)}
-OWNER_LIMIT = (
+DEFAULT_LIMITS = Limits(out_mb=321, auto=True)
+CURRENT_DEVICE = DeviceLimits(memory_mb=16_384, scales_limits=True)
+OLDER_DEVICE = replace(CURRENT_DEVICE, scales_limits=False)
+PHONE = replace(CURRENT_DEVICE, output_mb=64)
+LIMITED_DEVICE = replace(CURRENT_DEVICE, program_memory_mb={"llm": 1000})
+SCRIPT_CAPABILITIES: dict[str, Any] = {"runtimes": ("program",), "programs": ("llm",)}
+OWNER_LIMIT_MESSAGE = (
     "the model needs at least 2,000 MiB of memory, but the owner limits the program 'llm' to 1,000 "
     "MiB; ask the owner to run `roost program allow llm` again with a higher --memory-mb"
 )
@@ -39,24 +39,48 @@ OWNER_LIMIT = (
 @pytest.mark.parametrize(
     ("size_mb", "images", "device", "limits", "expected"),
     [
-        (2000, [SCRIPT], CURRENT, SHIPPED, None),
-        (2000, [SCRIPT], LIMITED, SHIPPED, OWNER_LIMIT),
-        (1000, [SCRIPT], LIMITED, SHIPPED, None),
-        (2000, [SCRIPT, IMAGE], LIMITED, SHIPPED, None),
-        (2000, [], LIMITED, SHIPPED, None),
-        (2000, [SCRIPT], replace(LIMITED, has_gpu=True), SHIPPED, None),
-        (20_000, [SITE_IMAGE], CURRENT, SHIPPED, None),
-        (20_000, [SCRIPT], CURRENT, SHIPPED, "the device has only 16,384 MiB"),
-        (5000, [IMAGE], CURRENT, SHIPPED, "address only 4,096 MiB; train it with a script"),
-        (300, [IMAGE], CURRENT, SHIPPED, None),
-        (300, [IMAGE], RELEASED, SHIPPED, "a guest is limited to 256 MiB; upgrade Roost"),
-        (300, [SCRIPT], RELEASED, SHIPPED, None),
-        (400, [SCRIPT], RELEASED, SHIPPED, "output is limited to 321 MiB; upgrade Roost"),
-        (400, [SCRIPT], RELEASED, Limits(out_mb=2000), None),
-        (400, [SCRIPT], RELEASED, None, None),
-        (5000, [SCRIPT], RELEASED, None, "output is limited to 4,096 MiB"),
-        (400, [SCRIPT], CURRENT, Limits(out_mb=321), "321 MiB; add `auto = true`"),
-        (100, [IMAGE], replace(CURRENT, output_mb=64), SHIPPED, "raise ROOST_OUTPUT_MAX_MB"),
+        (2000, [SCRIPT], CURRENT_DEVICE, DEFAULT_LIMITS, None),
+        (2000, [SCRIPT], LIMITED_DEVICE, DEFAULT_LIMITS, OWNER_LIMIT_MESSAGE),
+        (1000, [SCRIPT], LIMITED_DEVICE, DEFAULT_LIMITS, None),
+        (2000, [SCRIPT, IMAGE], LIMITED_DEVICE, DEFAULT_LIMITS, None),
+        (2000, [], LIMITED_DEVICE, DEFAULT_LIMITS, None),
+        (2000, [SCRIPT], replace(LIMITED_DEVICE, has_gpu=True), DEFAULT_LIMITS, None),
+        (20_000, [SITE_IMAGE], CURRENT_DEVICE, DEFAULT_LIMITS, None),
+        (20_000, [SCRIPT], CURRENT_DEVICE, DEFAULT_LIMITS, "the device has only 16,384 MiB"),
+        (
+            5000,
+            [IMAGE],
+            CURRENT_DEVICE,
+            DEFAULT_LIMITS,
+            "address only 4,096 MiB; train it with a script",
+        ),
+        (300, [IMAGE], CURRENT_DEVICE, DEFAULT_LIMITS, None),
+        (
+            300,
+            [IMAGE],
+            OLDER_DEVICE,
+            DEFAULT_LIMITS,
+            "a guest is limited to 256 MiB; upgrade Roost",
+        ),
+        (300, [SCRIPT], OLDER_DEVICE, DEFAULT_LIMITS, None),
+        (
+            400,
+            [SCRIPT],
+            OLDER_DEVICE,
+            DEFAULT_LIMITS,
+            "output is limited to 321 MiB; upgrade Roost",
+        ),
+        (400, [SCRIPT], OLDER_DEVICE, Limits(out_mb=2000), None),
+        (400, [SCRIPT], OLDER_DEVICE, None, None),
+        (5000, [SCRIPT], OLDER_DEVICE, None, "output is limited to 4,096 MiB"),
+        (400, [SCRIPT], CURRENT_DEVICE, Limits(out_mb=321), "321 MiB; add `auto = true`"),
+        (
+            100,
+            [IMAGE],
+            replace(CURRENT_DEVICE, output_mb=64),
+            DEFAULT_LIMITS,
+            "raise ROOST_OUTPUT_MAX_MB",
+        ),
     ],
 )
 def test_limit_is_reported_only_if_the_model_certainly_cannot_fit(
@@ -81,24 +105,38 @@ def test_compression_and_evaluation_reduce_resource_needs(
     """The limits are those of the binding that launches the round's tasks (ROUND-125)."""
     usual = {"round_id": "r", "model_uri": BASE, "task_wasm_image": IMAGE, "k_of_n": 1}
     start = kind.model_validate({**usual, "participants": ("a",), **fields})
-    binding = BindingState(file="fl.toml", sha256="a" * 64, limits={"fl/rounds/+": SHIPPED})
+    binding = BindingState(file="fl.toml", sha256="a" * 64, limits={"fl/rounds/+": DEFAULT_LIMITS})
     limits = binding_limits(WorkloadsState(bindings=(binding,)))
     model = version(0).model_copy(update={"size": 400 * MIB})
-    assert ModelNeeds.of(start, model, limits) == ModelNeeds(*expected, SHIPPED)
+    assert ModelNeeds.of(start, model, limits) == ModelNeeds(*expected, DEFAULT_LIMITS)
     assert ModelNeeds.of(start, model.model_copy(update={"form": "json"}), limits) is None
 
 
 @pytest.mark.parametrize(
     ("size_mb", "parameter_bytes", "image", "device", "disk_mb", "expected"),
     [
-        (2000, 4, SCRIPT, CURRENT, 4000, None),
-        (2000, 4, SCRIPT, CURRENT, 3999, "needs 4,000 MiB of free disk space"),
-        (2000, 2, SCRIPT, CURRENT, 7999, "needs 8,000 MiB of free disk space"),
-        (300, 4, SCRIPT, RELEASED, None, None),
-        (400, 4, SCRIPT, RELEASED, None, "at least 400 MiB, but with the device's earlier release"),
-        (100, 4, IMAGE, RELEASED, None, None),
-        (200, 2, IMAGE, RELEASED, None, "with secure aggregation, an update has at least 400 MiB"),
-        (2100, 2, IMAGE, CURRENT, None, "guest's output is limited to 4,096 MiB"),
+        (2000, 4, SCRIPT, CURRENT_DEVICE, 4000, None),
+        (2000, 4, SCRIPT, CURRENT_DEVICE, 3999, "needs 4,000 MiB of free disk space"),
+        (2000, 2, SCRIPT, CURRENT_DEVICE, 7999, "needs 8,000 MiB of free disk space"),
+        (300, 4, SCRIPT, OLDER_DEVICE, None, None),
+        (
+            400,
+            4,
+            SCRIPT,
+            OLDER_DEVICE,
+            None,
+            "at least 400 MiB, but with the device's earlier release",
+        ),
+        (100, 4, IMAGE, OLDER_DEVICE, None, None),
+        (
+            200,
+            2,
+            IMAGE,
+            OLDER_DEVICE,
+            None,
+            "with secure aggregation, an update has at least 400 MiB",
+        ),
+        (2100, 2, IMAGE, CURRENT_DEVICE, None, "guest's output is limited to 4,096 MiB"),
         (60, 4, IMAGE, PHONE, None, None),
         (120, 8, IMAGE, PHONE, None, None),
         (120, None, IMAGE, PHONE, None, None),
@@ -121,7 +159,7 @@ def test_secure_aggregation_needs_room_for_the_compact_encoding(
     start = RoundStart.model_validate({**usual, "participants": tuple("abc"), "update_type": "sum"})
     parameters = parameter_bytes and size_mb * MIB // parameter_bytes
     model = version(0).model_copy(update={"size": size_mb * MIB, "parameters": parameters})
-    needs = ModelNeeds.of(start, model, {"fl/rounds/start": SHIPPED})
+    needs = ModelNeeds.of(start, model, {"fl/rounds/start": DEFAULT_LIMITS})
     assert needs is not None
     problem = find_fit_problem(needs, [image], device, disk_mb)
     assert problem is None if expected is None else expected in str(problem)
@@ -130,9 +168,9 @@ def test_secure_aggregation_needs_room_for_the_compact_encoding(
 def fleet_with_limited(*names: str) -> Fleet:
     """Return a fleet of a, b, c and d, in which the named devices have too little memory."""
     fleet = Fleet(versions=[version(0).model_copy(update={"size": 2000 * MIB})])
-    fleet.connect_and_sync(*"abcd", limits=CURRENT, **RUNS_SCRIPT)
-    fleet.bring_online(*names, limits=LIMITED, **RUNS_SCRIPT)
-    fleet.handle(RoundStartsRejected(fleet.now, {}, limits={"fl/rounds/start": SHIPPED}))
+    fleet.connect_and_sync(*"abcd", limits=CURRENT_DEVICE, **SCRIPT_CAPABILITIES)
+    fleet.bring_online(*names, limits=LIMITED_DEVICE, **SCRIPT_CAPABILITIES)
+    fleet.handle(RoundStartsRejected(fleet.now, {}, limits={"fl/rounds/start": DEFAULT_LIMITS}))
     return fleet
 
 
@@ -142,7 +180,9 @@ def test_a_round_that_needs_an_unfit_device_fails_before_it_opens() -> None:
     fleet.start_round(who="ab", task_wasm_image=SCRIPT)
     fleet.task("a", TaskStatus.DISPATCHED)
     assert fleet.outcome().reason == "model_too_large"
-    assert (fleet.outcome().message or "").startswith(f"{BASE} does not fit on b: {OWNER_LIMIT}")
+    assert (fleet.outcome().message or "").startswith(
+        f"{BASE} does not fit on b: {OWNER_LIMIT_MESSAGE}"
+    )
     assert fleet.published_on("tasks/r:a/cancel")
     assert not fleet.effects_of(FetchModel)
 
@@ -165,7 +205,7 @@ def test_a_round_continues_without_an_unfit_device(is_launched_first: bool) -> N
     fleet.send_update("a")
     fleet.train("r.reserve1")
     assert fleet.outcome().verdicts == {
-        "a": "accepted", "b": f"model_too_large: {OWNER_LIMIT}", "d": "accepted",
+        "a": "accepted", "b": f"model_too_large: {OWNER_LIMIT_MESSAGE}", "d": "accepted",
     }  # fmt: skip
 
 
@@ -189,6 +229,6 @@ def test_an_experiment_with_at_least_waits_for_devices_that_fit() -> None:
     fleet = fleet_with_limited("b", "c", "d")
     fleet.start_experiment(task_wasm_image=SCRIPT)
     assert "1 of 2 devices ready; the model needs at least 2,000 MiB of memory" in fleet.message
-    fleet.bring_online("c", limits=CURRENT, **RUNS_SCRIPT)
+    fleet.bring_online("c", limits=CURRENT_DEVICE, **SCRIPT_CAPABILITIES)
     fleet.advance_time(5.0)
     assert fleet.invited_names("e:0001") == "ac"

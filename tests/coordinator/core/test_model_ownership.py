@@ -26,7 +26,7 @@ from roost.protocol.round.messages import (
 
 from tests.coordinator.world import IMAGE, World, sha, version
 
-V7 = "fl/models/global_model_v7"
+VERSION_7_TOPIC = "fl/models/global_model_v7"
 
 
 def world_without_state() -> World:
@@ -48,7 +48,7 @@ def test_round_fails_with_unknown_lineage_after_coordinator_state_loss() -> None
     """No version of an unknown model trains, and the error suggests adopting it (MODEL-045)."""
     world = world_without_state()
     assert world.status().unadopted == ("global_model",)
-    world.start_round(model_uri=V7)
+    world.start_round(model_uri=VERSION_7_TOPIC)
     outcome = world.outcome()
     assert (outcome.outcome, outcome.reason) == (RoundStatus.FAILED, "unknown_lineage")
     assert outcome.message == (
@@ -70,7 +70,7 @@ def test_reusing_an_old_round_id_does_not_adopt_the_model() -> None:
     assert world.outcome("r-7").reason == "unknown_lineage"
     world.index()
     assert world.status().unadopted == ("global_model",)
-    world.start_round("new", model_uri=V7)
+    world.start_round("new", model_uri=VERSION_7_TOPIC)
     assert world.outcome("new").reason == "unknown_lineage"
 
 
@@ -78,7 +78,7 @@ def test_lineage_check_waits_for_the_first_index() -> None:
     """A round that starts before the index prepares, and fails once it arrives (MODEL-045)."""
     world = world_without_state()
     early = World(versions=world.versions)
-    early.start_round(model_uri=V7)
+    early.start_round(model_uri=VERSION_7_TOPIC)
     early.connect()
     early.announce("a", "b", "c")
     assert early.round().status is RoundStatus.PREPARING
@@ -92,8 +92,8 @@ def test_adopted_model_continues_from_its_latest_version() -> None:
     before = world.versions[7]
     assert "model.adopted" in world.notes(adopt(world))
     assert world.status().unadopted == ()
-    world.start_round(model_uri=V7, k=1)
-    world.deliver_update(replace(world.make_update("a"), base_model_uri=V7))
+    world.start_round(model_uri=VERSION_7_TOPIC, k=1)
+    world.deliver_update(replace(world.make_update("a"), base_model_uri=VERSION_7_TOPIC))
     assert (world.outcome().model_version, world.versions[8].publish_id) == (8, "r")
     assert world.versions[7] == before
     assert world.notes(adopt(world, 8)) == ["model.known"]
@@ -208,7 +208,7 @@ def test_an_experiment_on_an_unknown_lineage_fails_with_its_first_round() -> Non
     order = ExperimentStart(
         experiment_id="e",
         rounds=2,
-        model_uri=V7,
+        model_uri=VERSION_7_TOPIC,
         task_wasm_image=IMAGE,
         participants=("a",),
         k_of_n=1,

@@ -9,7 +9,7 @@ from roost.protocol.round.messages import ModelAction, ModelIndex, ModelRequestO
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import BASE, World, version
 
-COPY = "fl/models/I8/global_model_v0"
+QUANTIZED_TOPIC = "fl/models/I8/global_model_v0"
 
 
 def fleet(released: str, size: int = 2_000_000) -> World:
@@ -30,7 +30,7 @@ def fleet(released: str, size: int = 2_000_000) -> World:
     [
         ("x", 2_000_000, BASE, ()),
         ("b", 2_000_000, BASE, (BASE,)),
-        ("b", 8_000_000, COPY, (COPY,)),
+        ("b", 8_000_000, QUANTIZED_TOPIC, (QUANTIZED_TOPIC,)),
         ("b", 1_000_000, BASE, ()),
     ],
 )

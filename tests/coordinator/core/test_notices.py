@@ -31,14 +31,14 @@ from tests.coordinator.core.test_experiments import (
 )
 from tests.coordinator.world import BASE, IMAGE, World, sha
 
-FIELDS = {
+START_FIELDS = {
     "round_id": "r",
     "model_uri": BASE,
     "task_wasm_image": IMAGE,
     "participants": ("a",),
     "k_of_n": 1,
 }
-NOTE = Notice.of("preparation", "c is left out: é\n\x00", ["c"])
+PREPARATION_NOTICE = Notice.of("preparation", "c is left out: é\n\x00", ["c"])
 
 
 def warn(world, device, *texts, round_id="r", digest=None, codes=()):
@@ -81,8 +81,8 @@ def test_repeated_warnings_merge_but_different_names_do_not():
 def test_a_noisy_script_neither_grows_the_list_nor_displaces_other_notices():
     """Notices are capped in number, length and devices, and omissions are shown (NOTICE-001)."""
     noise = [Notice.of("script", f"w{n % 40} " * 999, [f"d{n}"]) for n in range(1000)]
-    notices = merge_notices((), [*noise, NOTE])
-    assert notices[MAX_PER_CODE:] == (omission_notice(), NOTE)
+    notices = merge_notices((), [*noise, PREPARATION_NOTICE])
+    assert notices[MAX_PER_CODE:] == (omission_notice(), PREPARATION_NOTICE)
     first = notices[0]
     assert (len(first.text), len(first.devices), first.more_devices) == (
         MAX_TEXT_CHARS,
@@ -97,22 +97,24 @@ def test_a_repeat_with_other_notes_is_the_same_request(kind):
     """A repeat without the notices is accepted, and the first notices remain (NOTICE-002)."""
     world, request = (
         connected_world(),
-        RoundStart(**FIELDS) if kind == "rounds" else experiment_request(),
+        RoundStart(**START_FIELDS) if kind == "rounds" else experiment_request(),
     )
-    for notices in ((NOTE,), ()):
+    for notices in ((PREPARATION_NOTICE,), ()):
         payload, properties = request.with_notices(notices).encode(), encode_notices(notices)
         message = ReceivedMessage(f"fl/{kind}/start", payload, properties=properties)
         world.handle(MessageDecoder(None)(message, world.now))
-    assert (world.state() if kind == "rounds" else world.experiment("e")).notices == (NOTE,)
+    assert (world.state() if kind == "rounds" else world.experiment("e")).notices == (
+        PREPARATION_NOTICE,
+    )
     assert not world.status().refusals
 
 
 def test_request_notices_are_bounded_and_validated():
     """A request's notices are truncated, get a fixed code, and may be malformed (NOTICE-002)."""
     notes = [Notice.of("preparation", f"{n}" + "語" * 999, level=INFO) for n in range(9)]
-    properties = encode_notices([*notes, NOTE])
+    properties = encode_notices([*notes, PREPARATION_NOTICE])
     assert properties[0][1].isprintable()
-    assert decode_notices(properties) == (*notes[:2], NOTE, omission_notice())
+    assert decode_notices(properties) == (*notes[:2], PREPARATION_NOTICE, omission_notice())
     assert decode_notices(encode_notices([Notice.of("model_worse", "x")]))[0].code == "preparation"
     assert "ignored the request's notices" in decode_notices([("notices", "[")])[0].text
 
@@ -150,7 +152,7 @@ def test_an_evaluation_gets_early_and_late_warnings_and_keeps_its_result():
     """Warnings from before the start and after the end are both listed (NOTICE-003)."""
     world, start, result = (
         connected_world(),
-        EvaluationStart(**FIELDS),
+        EvaluationStart(**START_FIELDS),
         {"loss": 1.0, "num_samples": 5},
     )
     warn(world, "a", "early", digest=sha(start.encode().decode()))

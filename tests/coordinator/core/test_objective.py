@@ -52,7 +52,7 @@ def run(scores, metric="dice", scripts=None, samples=None, world=None, **fields)
     return state
 
 
-PEAK = dict.fromkeys("ab", (0.5, 0.6, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7))
+PEAKING_SCORES = dict.fromkeys("ab", (0.5, 0.6, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7))
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ PEAK = dict.fromkeys("ab", (0.5, 0.6, 0.8, 0.7, 0.7, 0.7, 0.7, 0.7))
 )
 def test_objective_decides_when_to_stop_and_what_is_best(objective, script, until, rounds, best):
     """The request's objective, or else the script's, ranks versions and stops the run (EXP-025)."""
-    state = run(PEAK, scripts={"a": script}, objective=objective, until=until)
+    state = run(PEAKING_SCORES, scripts={"a": script}, objective=objective, until=until)
     assert (state.rounds_completed, state.result.best.round) == (rounds, best)
 
 
@@ -80,7 +80,7 @@ def test_objective_decides_when_to_stop_and_what_is_best(objective, script, unti
 )
 def test_no_version_is_best_without_a_matching_objective(objective, scripts, note):
     """A missing, conflicting or misspelled objective yields a note instead (EXP-025)."""
-    result = run(PEAK, scripts=scripts, objective=objective, rounds=1).result
+    result = run(PEAKING_SCORES, scripts=scripts, objective=objective, rounds=1).result
     assert result.best is None
     assert note in result.note
 
@@ -113,7 +113,7 @@ def test_nan_does_not_reach_a_target(criterion):
 
 def test_sampled_fleet_has_a_best_version():
     """Versions are ranked although each round's scores come from one sampled device (EXP-026)."""
-    assert run(PEAK, participants_per_round=1, k_of_n=1).result.best.round == 2
+    assert run(PEAKING_SCORES, participants_per_round=1, k_of_n=1).result.best.round == 2
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_sampled_fleet_has_a_best_version():
 )
 def test_incomparable_scores_count_only_as_the_majority(large_site, best, skipped):
     """A score with far fewer samples is skipped until such scores are the majority (EXP-026)."""
-    scores = {"a": PEAK["a"][:5], "b": large_site}
+    scores = {"a": PEAKING_SCORES["a"][:5], "b": large_site}
     state = run(scores, samples={"b": 10_000}, until={"patience": 2})
     assert (state.rounds_completed, state.result.best.round) == (4, best)
     assert state.result.note.endswith(skipped)
@@ -142,7 +142,7 @@ def test_version_that_fails_the_test_set_is_not_best(on_worse):
     world = connected_world()
     world.versions.append(version(1, "aa" * 32, "earlier"))
     world.index()
-    good, scores = world.versions[1], {**PEAK, "lab": [0, 0.98, 0.03, 0.03, 0.03]}
+    good, scores = world.versions[1], {**PEAKING_SCORES, "lab": [0, 0.98, 0.03, 0.03, 0.03]}
     state = run(
         scores, world=world, model_uri=good.topic, test_on="lab", on_worse=on_worse, rounds=2
     )
@@ -176,6 +176,6 @@ def test_experiment_from_an_earlier_release_keeps_its_patience():
         world.states.get("experiment", "e"), results=Results(), patience=Patience(0.9, 1)
     )
     world.states.put(("experiment", "e"), stored)
-    run_round(world, PEAK, "accuracy")
+    run_round(world, PEAKING_SCORES, "accuracy")
     state = world.experiment("e")
     assert (state.message, state.result) == ("no improvement in 2 consecutive rounds", None)

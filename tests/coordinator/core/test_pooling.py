@@ -20,7 +20,7 @@ from roost.protocol.round.result_table import LOCAL_BASELINE
 from tests.coordinator.core import test_experiments
 from tests.coordinator.core.test_promotion import start_site
 from tests.coordinator.core.test_result_table import requests, scores, sites, start_experiment
-from tests.coordinator.core.test_secure_aggregation import WHO, world_with_open_round
+from tests.coordinator.core.test_secure_aggregation import PARTICIPANTS, world_with_open_round
 from tests.coordinator.core.test_sum_encoding import finish_sum
 from tests.coordinator.world import World
 
@@ -199,8 +199,13 @@ def test_a_collapse_of_a_pooled_objective_is_reported():
 def test_a_sum_grows_only_if_every_participant_supports_it(encoding, supporters, requested, notice):
     """Room for pooled values is requested only if devices and encoding allow it (UPDATE-031)."""
     world = test_experiments.connected_world()
-    world.announce(*WHO)
-    request = {"participants": WHO, "k_of_n": 4, "update_type": UpdateType.SUM, "rounds": 4}
+    world.announce(*PARTICIPANTS)
+    request = {
+        "participants": PARTICIPANTS,
+        "k_of_n": 4,
+        "update_type": UpdateType.SUM,
+        "rounds": 4,
+    }
     effects = test_experiments.start_experiment(world, sum_encoding=encoding, **request)
     starts = test_experiments.deliver_starts(world, effects)
     for count in supporters:
@@ -214,8 +219,13 @@ def test_a_sum_grows_only_if_every_participant_supports_it(encoding, supporters,
 def test_a_sum_grows_when_a_script_adds_a_metric():
     """The room for pooled values follows the largest need and never shrinks (UPDATE-031)."""
     world = test_experiments.connected_world()
-    world.announce(*WHO)
-    request = {"participants": WHO, "k_of_n": 4, "update_type": UpdateType.SUM, "rounds": 4}
+    world.announce(*PARTICIPANTS)
+    request = {
+        "participants": PARTICIPANTS,
+        "k_of_n": 4,
+        "update_type": UpdateType.SUM,
+        "rounds": 4,
+    }
     effects = test_experiments.start_experiment(world, **request)
     starts = test_experiments.deliver_starts(world, effects)
     for needed in (6, 49_158, 6):

@@ -30,8 +30,8 @@ from tests.coordinator.world import BASE, IMAGE, World
 from .test_experiments import connected_world, deliver_starts, start_experiment
 
 DP_SGD = DpSgd(noise=2, rate=0.1, steps=10, clip=1, count_noise=40, input="private_model")
-NOISE = {"dp_sgd": DP_SGD.model_dump()}
-GOOD, BAD = ({"accuracy": each, "num_samples": 1000} for each in (0.9, 0.1))
+DP_HYPERPARAMS = {"dp_sgd": DP_SGD.model_dump()}
+GOOD_METRICS, BAD_METRICS = ({"accuracy": each, "num_samples": 1000} for each in (0.9, 0.1))
 
 
 def rounds(count: int) -> Spent:
@@ -49,7 +49,7 @@ def send_noisy_update(world: World, round_id: str, who: str = "a", **more: Any) 
 
 def order(world: World, round_id: str, **more: Any) -> None:
     """Order a round with noise on the newest version."""
-    said = {"model_uri": world.versions[-1].topic, "hyperparams": NOISE, **more}
+    said = {"model_uri": world.versions[-1].topic, "hyperparams": DP_HYPERPARAMS, **more}
     world.start_round(round_id, ("a",), 1, **said)
 
 
@@ -62,7 +62,7 @@ def train(world: World, round_id: str, **more: Any) -> Spent | None:
     return world.versions[-1].privacy
 
 
-def measure(world: World, round_id: str, hyperparams: Any = NOISE, **more: Any) -> None:
+def measure(world: World, round_id: str, hyperparams: Any = DP_HYPERPARAMS, **more: Any) -> None:
     """Order a round that measures the newest version."""
     said = {"participants": ("a",), "k_of_n": 1, "task_wasm_image": IMAGE, **more}
     topic = world.versions[-1].topic
@@ -108,7 +108,7 @@ def test_failed_and_evaluation_rounds_are_charged_once_to_the_next_version() -> 
     order(world, "refused", min_updates=2)
     assert world.outcome("refused").privacy == rounds(2)  # the manager launched it all the same
     measure(world, "measures")
-    world.handle(EvaluationArrived(world.now, "measures", "a", GOOD, is_private=True))
+    world.handle(EvaluationArrived(world.now, "measures", "a", GOOD_METRICS, is_private=True))
     assert world.outcome("measures").privacy == rounds(3)
     assert world.status().spent_beside == {BASE: rounds(3).gaussian}
     assert train(world, "r1") == rounds(4)
@@ -128,9 +128,9 @@ def test_a_round_that_was_never_launched_costs_nothing() -> None:
 def test_rollback_does_not_refund_privacy_spend() -> None:
     """The restored version and the curve include the spend of the rejected round (DP-012)."""
     world = connected_world()
-    more = {"hyperparams": NOISE, "on_worse": OnWorse.ROLL_BACK, "rounds": 4}
+    more = {"hyperparams": DP_HYPERPARAMS, "on_worse": OnWorse.ROLL_BACK, "rounds": 4}
     made = start_experiment(world, **more)
-    for evaluation in (GOOD, GOOD, BAD, GOOD):
+    for evaluation in (GOOD_METRICS, GOOD_METRICS, BAD_METRICS, GOOD_METRICS):
         (start,) = deliver_starts(world, made)
         made = send_noisy_update(world, start.round_id, evaluation=evaluation)
     assert world.outcome("e:0003").worse_than == 1
@@ -144,7 +144,9 @@ def test_rollback_does_not_refund_privacy_spend() -> None:
 def test_stale_update_is_charged_to_its_original_round() -> None:
     """Every round is charged for every device, regardless of which devices responded (DP-010)."""
     world = connected_world()
-    (first,) = deliver_starts(world, start_experiment(world, hyperparams=NOISE, max_staleness=2))
+    (first,) = deliver_starts(
+        world, start_experiment(world, hyperparams=DP_HYPERPARAMS, max_staleness=2)
+    )
     deliver_starts(world, send_noisy_update(world, first.round_id, "a"))
     send_noisy_update(world, first.round_id, "b")
     assert world.outcome("e:0002").staleness == {"b": 1}
@@ -157,10 +159,12 @@ def test_test_device_adds_noise_only_if_also_a_participant(
 ) -> None:
     """Test-only rows have no privacy guarantee (DP-013)."""
     world = connected_world()
-    (first,) = deliver_starts(world, start_experiment(world, hyperparams=NOISE, test_on=test_on))
+    (first,) = deliver_starts(
+        world, start_experiment(world, hyperparams=DP_HYPERPARAMS, test_on=test_on)
+    )
     made = send_noisy_update(world, first.round_id)
     (sent,) = [e for e in made if isinstance(e, Publish) and e.topic == "fl/rounds/evaluate"]
-    assert EvaluationStart.decode(sent.payload).hyperparams == (NOISE if has_noise else {})
+    assert EvaluationStart.decode(sent.payload).hyperparams == (DP_HYPERPARAMS if has_noise else {})
 
 
 def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
@@ -169,7 +173,7 @@ def test_update_or_evaluation_not_marked_private_is_rejected() -> None:
     order(world, "r")
     world.send_update("a", is_private=False)
     measure(world, "m")
-    world.handle(EvaluationArrived(world.now, "m", "a", GOOD))
+    world.handle(EvaluationArrived(world.now, "m", "a", GOOD_METRICS))
     for round_id in ("r", "m"):
         assert (
             world.round(round_id).tally.updates,
@@ -194,7 +198,7 @@ def test_secure_sum_is_marked_private_by_an_extra_value(
     world, who = connected_world(), ("a", "b", "c")
     world.announce("c")
     if trains:
-        world.start_round("r", who, 3, hyperparams=NOISE, update_type=UpdateType.SUM)
+        world.start_round("r", who, 3, hyperparams=DP_HYPERPARAMS, update_type=UpdateType.SUM)
     else:
         measure(world, "r", participants=who, k_of_n=3, update_type=UpdateType.SUM)
     world.spools["r/total"] = "all"
@@ -206,7 +210,12 @@ def test_secure_sum_is_marked_private_by_an_extra_value(
 def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
     """A noisy row count costs privacy but does not label the model version (DP-006)."""
     world = connected_world()
-    measure(world, "rows", {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}, measure_on=MeasureOn.ALL)
+    measure(
+        world,
+        "rows",
+        {"dp_sgd": {**DP_HYPERPARAMS["dp_sgd"], "steps": 0}},
+        measure_on=MeasureOn.ALL,
+    )
     world.handle(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
     done = world.outcome("rows")
     assert (done.outcome, done.base_evaluation) == (RoundStatus.COMPLETED, {"num_samples": 412})
@@ -219,9 +228,12 @@ def test_row_count_round_is_not_recorded_as_a_test_result() -> None:
     ("more", "words"),
     [
         ({"hyperparams": {"dp_sgd": {"noise": 1}}}, "invalid hyperparameter dp_sgd: field 'rate'"),
-        ({"hyperparams": {"dp_sgd": {**NOISE["dp_sgd"], "unit": "device"}}}, "unit"),
-        ({"hyperparams": {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}}, "steps must be at least 1"),
-        ({"hyperparams": {**NOISE, "scaffold": 1}}, "differential privacy with SCAFFOLD"),
+        ({"hyperparams": {"dp_sgd": {**DP_HYPERPARAMS["dp_sgd"], "unit": "device"}}}, "unit"),
+        (
+            {"hyperparams": {"dp_sgd": {**DP_HYPERPARAMS["dp_sgd"], "steps": 0}}},
+            "steps must be at least 1",
+        ),
+        ({"hyperparams": {**DP_HYPERPARAMS, "scaffold": 1}}, "differential privacy with SCAFFOLD"),
         ({"hyperparams": {}, "epsilon": 3.0}, "epsilon alone adds no noise"),
         ({"update_type": "topk:0.05"}, "differential privacy with top-k"),
     ],
@@ -240,7 +252,7 @@ def test_request_without_a_computable_privacy_cost_is_rejected(
 def test_a_round_that_every_device_refused_costs_nothing(reason):
     """Nothing left any device (DP-012)."""
     world = connected_world()
-    world.start_round("r", ("a", "b"), 2, hyperparams=NOISE)
+    world.start_round("r", ("a", "b"), 2, hyperparams=DP_HYPERPARAMS)
     for device in "ab":
         world.task(device, TaskStatus.FAILED, reason=reason, detail="over budget")
     world.advance_time(3)
@@ -252,7 +264,7 @@ def test_a_round_that_every_device_refused_costs_nothing(reason):
 def test_a_round_that_one_device_may_have_run_is_counted(other):
     """Its task crashed, or has not reported yet (DP-012)."""
     world = connected_world()
-    world.start_round("r", ("a", "b"), 2, hyperparams=NOISE)
+    world.start_round("r", ("a", "b"), 2, hyperparams=DP_HYPERPARAMS)
     world.task("a", TaskStatus.FAILED, reason="data_refused")
     if other is not None:
         world.task("b", TaskStatus.FAILED, reason=other)
@@ -280,8 +292,8 @@ def test_a_fresh_run_counts_from_zero(earlier, version):
 def test_no_final_evaluation_is_charged_after_every_device_refused(reason, evaluates):
     """This happens when a restored server repeats a secure sum (SUM-054)."""
     world = connected_world()
-    deliver_starts(world, start_experiment(world, hyperparams=NOISE))
-    deliver_starts(world, send_noisy_update(world, "e:0001", evaluation=GOOD))
+    deliver_starts(world, start_experiment(world, hyperparams=DP_HYPERPARAMS))
+    deliver_starts(world, send_noisy_update(world, "e:0001", evaluation=GOOD_METRICS))
     effects = []
     for device in "ab":
         effects += world.task(device, TaskStatus.FAILED, "e:0002", reason)

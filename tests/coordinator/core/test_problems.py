@@ -19,7 +19,7 @@ from .test_model_ownership import adopt, world_without_state
 from .test_promotion import _Site, start_site
 from .test_scheduled_rounds import run_night
 
-DAY = 86_400.0
+DAY_S = 86_400.0
 SETTINGS = CoordinatorSettings(alert_command="true")
 
 
@@ -59,7 +59,7 @@ def test_failed_rounds_outlast_their_completed_experiment_by_a_day():
     run_night(fleet, 10, "trains")
     run_night(fleet, 11, "crashes")
     assert (fleet.experiment("e").state, len(listed(fleet))) == ("completed", 1)
-    fleet.now += DAY
+    fleet.now += DAY_S
     assert listed(fleet) == []
 
 
@@ -82,13 +82,13 @@ def test_stopping_an_experiment_clears_its_problem():
 
 def test_a_skipped_night_is_a_problem():
     fleet = start_nightly(at_least=3)
-    fleet.now += DAY / 2
+    fleet.now += DAY_S / 2
     assert listed(fleet) == ["experiment_waiting: skips its scheduled rounds"]
 
 
 def test_a_wait_for_devices_is_a_problem_after_a_day():
     fleet = start(Fleet(), at_least=3)
-    fleet.now += DAY - 60
+    fleet.now += DAY_S - 60
     assert listed(fleet) == []
     fleet.now += 60
     assert listed(fleet) == ["experiment_waiting: has been waiting"]
@@ -99,7 +99,7 @@ def test_a_wait_for_devices_is_a_problem_after_a_day():
 
 @pytest.mark.parametrize(("earlier_rounds", "hours"), [(0, 6), (1, 1)])
 def test_a_round_that_waits_far_longer_than_usual_is_a_problem_until_it_ends(earlier_rounds, hours):
-    fleet = start(Fleet(), participants=("a", "b"), k_of_n=2, at_least=None, timeout_s=DAY)
+    fleet = start(Fleet(), participants=("a", "b"), k_of_n=2, at_least=None, timeout_s=DAY_S)
     for number in range(earlier_rounds):
         fleet.train(f"e:{number + 1:04d}")
     fleet.advance_time(400)

@@ -21,7 +21,7 @@ from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import version
 
 from .test_experiments import experiment_request
-from .test_privacy_accounting import NOISE, rounds, send_noisy_update
+from .test_privacy_accounting import DP_HYPERPARAMS, rounds, send_noisy_update
 
 
 @dataclass
@@ -248,7 +248,7 @@ def test_held_out_scores_stay_in_secure_sums(samples, outcome):
 @pytest.mark.parametrize(("test_on", "per_night"), [(None, 3), ("lab", 1)])
 def test_rejected_rounds_and_comparisons_count_toward_epsilon(test_on, per_night):
     """Spend includes rejected candidates and held-out comparisons (EXP-073, EXP-074)."""
-    site = start_site(hyperparams=NOISE, test_on=test_on)
+    site = start_site(hyperparams=DP_HYPERPARAMS, test_on=test_on)
     site.accuracy = (0.5, 0.4, 0.9, 0.8, 0.9)
     assert [site.night() for _ in range(4)] == ["rejected", "promoted"] * 2
     assert [v.parent for v in site.versions[1:]] == [0, 0, 2, 2]
@@ -260,7 +260,7 @@ def test_rejected_rounds_and_comparisons_count_toward_epsilon(test_on, per_night
 
 def test_a_private_experiment_never_continues_from_an_unprotected_version():
     """A promoted version without privacy does not become the next round's base (EXP-073)."""
-    site = start_site(hyperparams=NOISE)
+    site = start_site(hyperparams=DP_HYPERPARAMS)
     site.night()
     site.versions.append(version(2, "aa" * 32, "other"))
     site.promote(2)
@@ -269,7 +269,10 @@ def test_a_private_experiment_never_continues_from_an_unprotected_version():
 
 @pytest.mark.parametrize(
     "fields",
-    [{"hyperparams": {"holdout": 0}}, {"hyperparams": NOISE, "task_wasm_image": "program:p"}],
+    [
+        {"hyperparams": {"holdout": 0}},
+        {"hyperparams": DP_HYPERPARAMS, "task_wasm_image": "program:p"},
+    ],
 )
 def test_a_request_without_any_score_is_rejected(fields):
     """Promotion is rejected without held-out data or with a private script (EXP-074)."""

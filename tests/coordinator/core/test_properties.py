@@ -22,7 +22,7 @@ from tests.coordinator.world import World, sha
 from tests.support.hypothesis_settings import examples
 
 INVITED = ("a", "b", "c", "d")
-STRANGERS = ("x", "y")
+UNINVITED = ("x", "y")
 FAULTS: tuple[dict[str, Any], ...] = (
     {},
     {},
@@ -35,7 +35,7 @@ FAULTS: tuple[dict[str, Any], ...] = (
     {"base_model_uri": "fl/models/global_model_v9"},
     {"shapes": "others"},
 )
-SENDERS = st.sampled_from(INVITED * 3 + STRANGERS)
+SENDERS = st.sampled_from(INVITED * 3 + UNINVITED)
 ARRIVALS = st.tuples(st.just("arrive"), SENDERS, st.sampled_from(FAULTS))
 STEPS = st.one_of(
     ARRIVALS,

@@ -14,8 +14,8 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.fleet import Fleet
 
-BLOB = {"task_wasm_image": f"blob:operator/{'a' * 64}"}
-SUM: dict[str, Any] = {"update_type": "sum", "at_least": 3}
+BLOB_IMAGE_FIELDS = {"task_wasm_image": f"blob:operator/{'a' * 64}"}
+SECURE_SUM_FIELDS: dict[str, Any] = {"update_type": "sum", "at_least": 3}
 
 
 def test_each_round_invites_the_devices_online_at_its_start() -> None:
@@ -58,9 +58,14 @@ def test_devices_are_selected_by_labels_or_names() -> None:
             "requires secure aggregation over at least 3 devices",
         ),
         ({}, {"budgets": frozenset({"train"})}, {}, "requires differential privacy"),
-        (BLOB, {"readers": {"train": {}}}, {}, "does not allow the image to read 'train'"),
+        (
+            BLOB_IMAGE_FIELDS,
+            {"readers": {"train": {}}},
+            {},
+            "does not allow the image to read 'train'",
+        ),
         ({"among": {"mount": "train"}}, {}, {}, "missing the dataset 'train'"),
-        (SUM, {}, {}, "does not support secure aggregation"),
+        (SECURE_SUM_FIELDS, {}, {}, "does not support secure aggregation"),
         ({"on_power": True}, {}, {"unplugged": True}, "on battery"),
         ({"idle": True}, {}, {"busy": True}, "busy"),
         ({"idle": True}, {"task_prefixes": frozenset({"backup"})}, {}, "busy"),
@@ -240,7 +245,7 @@ def test_failed_device_does_not_end_the_experiment() -> None:
 def test_secure_sum_cancels_only_unfinished_tasks_of_offline_devices() -> None:
     """An offline device whose masked input was delivered keeps its task (RULE-005)."""
     fleet = Fleet().connect_and_sync(*"abcde", runtimes=("sums",))
-    fleet.start_experiment(**SUM)
+    fleet.start_experiment(**SECURE_SUM_FIELDS)
     fleet.task("d", TaskStatus.SUCCEEDED, "e:0001")
     fleet.take_offline("d", "e")
     fleet.advance_time(20.0)

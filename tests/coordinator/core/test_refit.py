@@ -19,8 +19,8 @@ from .test_privacy_accounting import send_noisy_update
 from .test_promotion import start_site
 from .test_table_checks import _Tables, start
 
-SCALES, BOTH = (RefitPart.SCALES,), tuple(RefitPart)
-SERIES = {"classes": 0, "has_scales": True}
+REFIT_SCALES, ALL_REFIT_PARTS = (RefitPart.SCALES,), tuple(RefitPart)
+SERIES_MODEL_FIELDS = {"classes": 0, "has_scales": True}
 
 
 def test_a_scheduled_round_has_at_least_600_steps_of_the_recipe():
@@ -36,7 +36,7 @@ def start_schedule(**fields):
     site = _Tables(accuracy=(0,) * 10)
     if "test_on" in fields:
         site.connect_and_sync("lab")
-    defaults = {"recipe": (), "refit": SCALES, "rounds": 9}
+    defaults = {"recipe": (), "refit": REFIT_SCALES, "rounds": 9}
     return start(site, **defaults | fields)
 
 
@@ -90,8 +90,8 @@ def test_other_schedules_tolerate_no_shortfall(fields):
 
 def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():
     """A refit of the scales surveys the devices and rescales the model (TABLE-081)."""
-    site = start(refit=SCALES)
-    site.read(**SERIES)
+    site = start(refit=REFIT_SCALES)
+    site.read(**SERIES_MODEL_FIELDS)
     assert site.surveys[0]["hyperparams"]["roost.statistics"]
     site.reply(a="{}", b="{}")
     assert site.effects_of(ExtendModel)[-1].rescales
@@ -101,21 +101,23 @@ def test_a_survey_asks_for_statistics_and_rescales_without_a_new_class():
     ("fields", "model"),
     [
         ({}, {}),
-        ({"refit": SCALES}, {"is_private": True}),
-        ({"refit": SCALES}, {"has_scales": False}),
-        ({"refit": SCALES}, {"terms": {"min_sum_devices": {"room": 2}}}),
+        ({"refit": REFIT_SCALES}, {"is_private": True}),
+        ({"refit": REFIT_SCALES}, {"has_scales": False}),
+        ({"refit": REFIT_SCALES}, {"terms": {"min_sum_devices": {"room": 2}}}),
     ],
     ids=["earlier release", "private model", "no numbers", "owner's terms"],
 )
 def test_no_statistics_leave_a_device_unless_a_survey_is_allowed(fields, model):
     """A survey needs a refit and scales, and privacy or an owner can forbid it (TABLE-081)."""
     site = start(**fields)
-    site.read(**SERIES | model)
+    site.read(**SERIES_MODEL_FIELDS | model)
     assert (site.surveys, site.stored.phase.name) == ([], "training")
 
 
 def start_series(architecture="gaussian", **fields):
-    return start(_Tables(architecture=architecture, accuracy=(0,) * 10), refit=BOTH, **fields)
+    return start(
+        _Tables(architecture=architecture, accuracy=(0,) * 10), refit=ALL_REFIT_PARTS, **fields
+    )
 
 
 def score(site, loss, anomaly_rate=None):
@@ -125,7 +127,7 @@ def score(site, loss, anomaly_rate=None):
 
 def compare(site, new=(2.0, 0.0), old=(2.0, 0.0), *, rescales=False):
     """Play a night up to the end of its comparison, and return the incumbent's request."""
-    site.read(**SERIES)
+    site.read(**SERIES_MODEL_FIELDS)
     site.reply(a="{}", b="{}")
     site.conclude(**{"digest": sha(str(site.now)), "summary": "rescales"} if rescales else {})
     site.step()
@@ -195,7 +197,7 @@ def test_a_detector_that_flags_most_of_its_newest_rows_is_not_promoted(rate, out
 def test_a_final_fit_needs_every_device():
     """One failed device fails the final fit, although the training quorum is one (SERIES-030)."""
     site = start_series(k_of_n=1)
-    site.read(is_private=True, **SERIES)
+    site.read(is_private=True, **SERIES_MODEL_FIELDS)
     site.step()
     score(site, 1.0, 0.0)
     score(site, 2.0, 0.0)
@@ -228,7 +230,7 @@ def test_a_final_fit_is_a_secure_sum_like_its_experiment(monkeypatch):
         "cron": None,
         "rounds": 1,
     }
-    site = start_site(None, "abc", refit=BOTH, update_type="sum", **fixed)
+    site = start_site(None, "abc", refit=ALL_REFIT_PARTS, update_type="sum", **fixed)
     assert [site.step().update_type for _ in range(3)] == ["sum"] * 3
     assert site.served == [2]
     fit = site.starts["e:0001.final"]
@@ -281,13 +283,13 @@ def test_a_candidate_without_a_final_fit_must_beat_the_final_fit_in_its_scales()
     compare(site)
     site.step()
     score(site, 2.0, 0.0)
-    site.read(**SERIES)
+    site.read(**SERIES_MODEL_FIELDS)
     site.reply(a="{}")
     site.advance_time(130)
     assert not site.effects_of(ExtendModel)[-1].has_all_devices, "TABLE-081"
     site.conclude(digest=sha("rescaled"), summary="rescales")
     line, own = site.current_index().models["global_model"], site.stored
-    other = SimpleNamespace(model_uri=own.model_uri, request=SimpleNamespace(refit=SCALES))
+    other = SimpleNamespace(model_uri=own.model_uri, request=SimpleNamespace(refit=REFIT_SCALES))
     assert [select_incumbent(line, e)[-2:] for e in (own, other)] == ["v3", "v2"]
     assert [has_other_scales(line, e) for e in (own, other)] == [False, True]
 
@@ -296,7 +298,7 @@ def test_a_detector_in_other_scales_is_not_compared(monkeypatch):
     """The candidate is `unscored`, because losses in other scales are incomparable (SERIES-031)."""
     monkeypatch.setattr(promotion_scoring, "has_other_scales", lambda *_: True)
     site = start_series()
-    site.read(is_private=True, **SERIES)
+    site.read(is_private=True, **SERIES_MODEL_FIELDS)
     site.step()
     assert (site.decision.outcome, "other scales" in site.decision.text) == ("unscored", True)
 

@@ -20,7 +20,7 @@ from tests.coordinator.fleet import Fleet
 from .test_privacy_accounting import rounds
 from .test_resume import SCORE, cancellations, notices, play, private, resume, started, stop
 
-FIELD_OF = {
+FIELD_BY_FLAG = {
     "--on": "participants",
     "-k": "k_of_n",
     "--at-least": "at_least",
@@ -314,7 +314,7 @@ def follow_advice(fleet, text):
     words = text.split("`")[1].split()[4:]
     fields = {}
     for flag, value in zip(words[::2], words[1::2], strict=True):
-        fields[FIELD_OF[flag]] = int(value) if value.isdigit() else value
+        fields[FIELD_BY_FLAG[flag]] = int(value) if value.isdigit() else value
     return resume_on(fleet, fields.pop("participants").split(","), **fields)
 
 

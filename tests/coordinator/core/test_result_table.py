@@ -22,7 +22,11 @@ from roost.coordinator.core.round.state import UsedRoundIdRecord
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex
 from roost.protocol.round.result_table import LOCAL_BASELINE, ExperimentResults
 
-from tests.coordinator.core.test_learning_curves import STARTS, connected_world, curve_points
+from tests.coordinator.core.test_learning_curves import (
+    START_TYPE_BY_TOPIC,
+    connected_world,
+    curve_points,
+)
 from tests.coordinator.world import BASE, IMAGE, sha
 
 
@@ -47,7 +51,9 @@ def start_experiment(world=None, name="e", image=IMAGE, **more):
 
 def requests(world):
     return [
-        STARTS[e.topic].decode(e.payload) for e in world.effects_of(Publish) if e.topic in STARTS
+        START_TYPE_BY_TOPIC[e.topic].decode(e.payload)
+        for e in world.effects_of(Publish)
+        if e.topic in START_TYPE_BY_TOPIC
     ]
 
 

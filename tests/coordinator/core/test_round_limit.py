@@ -12,7 +12,7 @@ from roost.protocol.round.messages import ExperimentStatus
 from tests.coordinator.core.test_pooling import run_experiment
 from tests.coordinator.core.test_resume import resume
 
-FALLING = [0.70, 0.55, 0.44, 0.36, 0.30, 0.25]
+FALLING_LOSSES = [0.70, 0.55, 0.44, 0.36, 0.30, 0.25]
 
 
 def finish(request=None, **curves):
@@ -31,7 +31,7 @@ def advice(world):
 
 
 def test_a_falling_loss_gets_the_resume_command_although_the_accuracy_is_flat():
-    (text,) = advice(finish(loss=FALLING, accuracy=[0.5, *[0.93] * 5]))
+    (text,) = advice(finish(loss=FALLING_LOSSES, accuracy=[0.5, *[0.93] * 5]))
     assert text == (
         "the model was still improving when it reached the limit of 5 rounds: its held-out loss "
         "went from 0.36 to 0.25 in the last 2. To train it further, run "
@@ -51,7 +51,7 @@ def test_a_declared_objective_decides_instead_of_the_loss():
     rising, request = [0.5, 0.55, 0.6, 0.65, 0.7, 0.75], {"objective": "max:dice"}
     (text,) = advice(finish(request, dice=rising, loss=[0.3] * 6))
     assert "dice went from 0.65 to 0.75" in text
-    assert not advice(finish(request, dice=[0.7] * 6, loss=FALLING))
+    assert not advice(finish(request, dice=[0.7] * 6, loss=FALLING_LOSSES))
 
 
 @pytest.mark.parametrize(
@@ -61,11 +61,14 @@ def test_a_declared_objective_decides_instead_of_the_loss():
         pytest.param({"loss": [0.7, 0.5, 0.251, 0.25]}, id="plateau in the last round"),
         pytest.param({"loss": [0.7, 0.2, 0.3, 0.36, 0.3, 0.25]}, id="an earlier version is better"),
         pytest.param({"loss": [0.7, 0.4, 0.2]}, id="two rounds"),
-        pytest.param({"loss": FALLING, "accuracy": [0.5, *[1] * 5]}, id="no errors are left"),
         pytest.param(
-            {"loss": FALLING, "accuracy": [0.5, 0.9, 0.9, 0.9, 0.8, 0.7]}, id="falling accuracy"
+            {"loss": FALLING_LOSSES, "accuracy": [0.5, *[1] * 5]}, id="no errors are left"
         ),
-        pytest.param({"other": FALLING}, id="no objective"),
+        pytest.param(
+            {"loss": FALLING_LOSSES, "accuracy": [0.5, 0.9, 0.9, 0.9, 0.8, 0.7]},
+            id="falling accuracy",
+        ),
+        pytest.param({"other": FALLING_LOSSES}, id="no objective"),
     ],
 )
 def test_no_advice_without_a_clear_improvement(curves):
@@ -74,11 +77,11 @@ def test_no_advice_without_a_clear_improvement(curves):
 
 @pytest.mark.parametrize("target", [0.4, 0.25])
 def test_no_advice_once_a_stopping_criterion_is_met(target):
-    assert not advice(finish({"until": {"loss": target}}, loss=FALLING))
+    assert not advice(finish({"until": {"loss": target}}, loss=FALLING_LOSSES))
 
 
 def test_only_the_round_limit_of_an_unscheduled_run_without_a_budget_counts():
-    experiment = finish(loss=FALLING).states.get(kinds.EXPERIMENT, "e")
+    experiment = finish(loss=FALLING_LOSSES).states.get(kinds.EXPERIMENT, "e")
     assert is_cut_short(experiment)
     for change in (
         {"schedule": ScheduleState()},
@@ -89,7 +92,7 @@ def test_only_the_round_limit_of_an_unscheduled_run_without_a_budget_counts():
 
 
 def test_resuming_withdraws_the_advice():
-    world = finish(loss=FALLING)
+    world = finish(loss=FALLING_LOSSES)
     assert advice(world)
     assert resume(world, rounds=10) is None
     assert not advice(world)
@@ -100,7 +103,7 @@ def test_resuming_withdraws_the_advice():
     [(5, "`--fresh --rounds 10 --set total_rounds=10`"), (10, "resume e"), ("5", "resume e")],
 )
 def test_the_advice_extends_a_total_that_more_rounds_would_exceed(total, step):
-    (text,) = advice(finish({"hyperparams": {"total_rounds": total}}, loss=FALLING))
+    (text,) = advice(finish({"hyperparams": {"total_rounds": total}}, loss=FALLING_LOSSES))
     assert step in text
 
 

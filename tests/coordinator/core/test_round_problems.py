@@ -11,11 +11,11 @@ from roost.protocol.task.state import TaskStatus
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import sha
 
-from .test_outcome_warnings import BAD, GOOD, run
-from .test_problems import DAY, SETTINGS, listed
+from .test_outcome_warnings import BAD_METRICS, GOOD_METRICS, run
+from .test_problems import DAY_S, SETTINGS, listed
 
-DEGRADED = ["model_degraded: is much worse than its version 1"]
-FAILING = ["training_failing: has failed to train in 2 rounds in a row"]
+DEGRADED_PROBLEMS = ["model_degraded: is much worse than its version 1"]
+FAILING_PROBLEMS = ["training_failing: has failed to train in 2 rounds in a row"]
 
 
 class SlowAggregator(Fleet):
@@ -39,7 +39,7 @@ def fail_round(fleet, round_id):
 def test_a_round_is_stuck_after_a_minute_of_publishing_also_across_a_restart():
     fleet = connect(Fleet(server_away=True))
     fleet.advance_time(100)
-    run(fleet, "r", GOOD)
+    run(fleet, "r", GOOD_METRICS)
     fleet.advance_time(50)
     assert listed(fleet) == []
     fleet.advance_time(10)
@@ -54,7 +54,7 @@ def test_a_round_is_stuck_after_a_minute_of_publishing_also_across_a_restart():
 
 def test_slow_aggregation_does_not_count_as_time_spent_publishing():
     fleet = connect(SlowAggregator(server_away=True))
-    run(fleet, "r", GOOD)
+    run(fleet, "r", GOOD_METRICS)
     fleet.advance_time(1700)
     assert listed(fleet) == []
     fleet.advance_time(100)
@@ -71,15 +71,15 @@ def test_two_failed_rounds_in_a_row_are_a_problem(end):
     fleet.advance_time(70)
     assert listed(fleet) == []
     fail_round(fleet, "r2")
-    assert listed(fleet) == FAILING
+    assert listed(fleet) == FAILING_PROBLEMS
     fleet.restart()
     fleet.connect()
-    assert listed(fleet) == FAILING
+    assert listed(fleet) == FAILING_PROBLEMS
     fleet.connect_and_sync("a", "b")
     if end == "success":
-        run(fleet, "r3", GOOD)
+        run(fleet, "r3", GOOD_METRICS)
     elif end == "day":
-        fleet.now += DAY
+        fleet.now += DAY_S
     else:
         fleet.deliver_index(ModelIndex())
     assert listed(fleet) == []
@@ -88,15 +88,15 @@ def test_two_failed_rounds_in_a_row_are_a_problem(end):
 @pytest.mark.parametrize("end", ["recovery", "day", "eviction"])
 def test_a_much_worse_model_is_a_problem_until_it_recovers(end):
     fleet = connect(Fleet())
-    run(fleet, "r1", GOOD)
-    run(fleet, "r2", BAD)
-    assert listed(fleet) == DEGRADED
+    run(fleet, "r1", GOOD_METRICS)
+    run(fleet, "r2", BAD_METRICS)
+    assert listed(fleet) == DEGRADED_PROBLEMS
     run(fleet, "r3", {"accuracy": 0.2, "loss": 40.0})
-    assert listed(fleet) == DEGRADED
+    assert listed(fleet) == DEGRADED_PROBLEMS
     if end == "recovery":
-        run(fleet, "r4", GOOD)
+        run(fleet, "r4", GOOD_METRICS)
     elif end == "day":
-        fleet.now += DAY
+        fleet.now += DAY_S
     else:
         del fleet.versions[:2]
         fleet.index()
@@ -105,8 +105,8 @@ def test_a_much_worse_model_is_a_problem_until_it_recovers(end):
 
 def test_an_automatic_rollback_is_no_problem():
     fleet = connect(Fleet())
-    run(fleet, "r1", GOOD)
-    run(fleet, "r2", BAD, on_worse=OnWorse.ROLL_BACK)
+    run(fleet, "r1", GOOD_METRICS)
+    run(fleet, "r2", BAD_METRICS, on_worse=OnWorse.ROLL_BACK)
     assert listed(fleet) == []
 
 
@@ -114,7 +114,7 @@ def test_a_silent_model_server_is_not_also_reported_as_stuck_publishing():
     fleet, silent = Fleet(server_away=True), {"model-server"}
     source = experiment_problems(SETTINGS, silent.__contains__)
     fleet.core = ProblemReportingCore(fleet.core, source)
-    run(fleet.connect_and_sync("a", "b"), "r", GOOD)
+    run(fleet.connect_and_sync("a", "b"), "r", GOOD_METRICS)
     fleet.advance_time(300)
     assert listed(fleet) == []
     silent.clear()

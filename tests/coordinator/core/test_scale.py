@@ -27,8 +27,8 @@ from roost.protocol.task.state import TaskStatus
 from tests.coordinator.world import World
 from tests.support.hypothesis_settings import examples
 
-STATE = "fl/rounds/r/state"
-MANY = tuple(f"p{number:03d}" for number in range(100))
+STATE_TOPIC = "fl/rounds/r/state"
+MANY_DEVICES = tuple(f"p{number:03d}" for number in range(100))
 
 
 class Watched:
@@ -83,7 +83,7 @@ def events_of(world: World, who: str) -> list[Any]:
 def test_participant_event_cost_is_independent_of_round_size(number: int) -> None:
     """One device's event reads and writes as much with 100 devices as with 30 (ROUND-036)."""
     costs = []
-    for who in (MANY[:30], MANY):
+    for who in (MANY_DEVICES[:30], MANY_DEVICES):
         world = opened(who)
         event = events_of(world, who[5])[number]
         view, decision = watched(world, event)
@@ -99,32 +99,32 @@ def test_presence_processing_is_linear_in_the_participant_count() -> None:
     world = World()
     world.connect()
     world.index()
-    world.start_round("r", MANY, 1)
+    world.start_round("r", MANY_DEVICES, 1)
     reads = 0
-    for each in MANY:
+    for each in MANY_DEVICES:
         view, _ = watched(world, PropletPresenceReceived(world.now, each))
         reads += sum(kind == "proplet" for kind, _ in view.reads)
         world.announce(each)
     assert world.round().status is RoundStatus.OPEN
-    assert reads <= 4 * len(MANY)
+    assert reads <= 4 * len(MANY_DEVICES)
 
 
 def test_state_publishing_is_throttled_and_includes_the_last_change() -> None:
     """A large round batches its state changes, and publishes none when idle (ROUND-030)."""
-    world = opened(MANY)
-    before = len(world.published_on(STATE))
-    for each in MANY[1:50]:
+    world = opened(MANY_DEVICES)
+    before = len(world.published_on(STATE_TOPIC))
+    for each in MANY_DEVICES[1:50]:
         world.send_update(each)
         world.advance_time(0.01)
-    assert 2 <= len(world.published_on(STATE)) - before <= 3
+    assert 2 <= len(world.published_on(STATE_TOPIC)) - before <= 3
     world.advance_time(PUBLISH_EVERY_S)
     assert world.state().updates == 50
-    assert world.state().missing == MANY[50:]
-    told = len(world.published_on(STATE))
+    assert world.state().missing == MANY_DEVICES[50:]
+    told = len(world.published_on(STATE_TOPIC))
     world.advance_time(1.0)
-    assert len(world.published_on(STATE)) == told, "nothing changed, nothing is told"
-    world.send_update(MANY[50])
-    assert (len(world.published_on(STATE)), world.state().updates) == (told + 1, 51)
+    assert len(world.published_on(STATE_TOPIC)) == told, "nothing changed, nothing is told"
+    world.send_update(MANY_DEVICES[50])
+    assert (len(world.published_on(STATE_TOPIC)), world.state().updates) == (told + 1, 51)
 
 
 def test_very_large_rounds_publish_their_state_less_often() -> None:
@@ -144,10 +144,10 @@ def test_very_large_rounds_publish_their_state_less_often() -> None:
 
 def test_status_change_is_published_immediately() -> None:
     """Even a large round publishes each new status without throttling (ROUND-030)."""
-    world = opened(MANY[:30])
-    for each in MANY[1:30]:
+    world = opened(MANY_DEVICES[:30])
+    for each in MANY_DEVICES[1:30]:
         world.send_update(each)
-    states = [RoundState.decode(each) for each in world.published_on(STATE)]
+    states = [RoundState.decode(each) for each in world.published_on(STATE_TOPIC)]
     assert [each.state for each in states[-3:]] == ["aggregating", "publishing", "completed"]
     assert "state/r" not in world.timers
 
@@ -155,17 +155,17 @@ def test_status_change_is_published_immediately() -> None:
 def test_small_round_publishes_every_state_change() -> None:
     """A round with up to 20 participants publishes its state after each update (ROUND-030)."""
     assert MAX_UNTHROTTLED_PARTICIPANTS == 20
-    world = opened(MANY[:MAX_UNTHROTTLED_PARTICIPANTS])
-    before = len(world.published_on(STATE))
-    for each in MANY[1:10]:
+    world = opened(MANY_DEVICES[:MAX_UNTHROTTLED_PARTICIPANTS])
+    before = len(world.published_on(STATE_TOPIC))
+    for each in MANY_DEVICES[1:10]:
         world.send_update(each)
-    assert len(world.published_on(STATE)) - before == 9
+    assert len(world.published_on(STATE_TOPIC)) - before == 9
 
 
 def test_pending_state_is_published_after_a_restart() -> None:
     """The timer is persisted, but the record of the last publication is not (ROUND-030)."""
-    world = opened(MANY)
-    world.send_update(MANY[1])
+    world = opened(MANY_DEVICES)
+    world.send_update(MANY_DEVICES[1])
     assert world.state().updates == 1
     world.states.put(("shown", "r"), None)
     world.advance_time(PUBLISH_EVERY_S)
@@ -198,11 +198,11 @@ def test_participant_records_are_evicted_with_the_update_files() -> None:
 def test_arriving_presences_extend_the_wait_for_participants() -> None:
     """Receiving thousands of retained presences takes longer than 2 s (ROUND-007)."""
     world = World()
-    world.announce(MANY[0])
-    world.start_round("r", MANY, 1)
+    world.announce(MANY_DEVICES[0])
+    world.start_round("r", MANY_DEVICES, 1)
     world.connect()
     world.index()
-    for each in MANY[:-1]:
+    for each in MANY_DEVICES[:-1]:
         world.advance_time(0.1)
         world.announce(each)
     assert world.round().status is RoundStatus.PREPARING
@@ -248,12 +248,12 @@ def test_largest_outcome_is_under_two_megabytes() -> None:
     assert 1_100_000 < len(make_outcome(context).payload) < 2_000_000
 
 
-@given(st.lists(st.sampled_from(MANY[:30]), max_size=60), st.integers(1, 30))
+@given(st.lists(st.sampled_from(MANY_DEVICES[:30]), max_size=60), st.integers(1, 30))
 @examples(50)
 def test_last_published_state_matches_the_current_state(senders: list[str], k: int) -> None:
     """For any sequence of updates, throttling never leaves a stale state (ROUND-030)."""
     world = World()
-    world.open("r", MANY[:30], k)
+    world.open("r", MANY_DEVICES[:30], k)
     for number, each in enumerate(senders):
         world.send_update(each)
         world.advance_time(0.05 * (number % 5))

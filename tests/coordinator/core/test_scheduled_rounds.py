@@ -8,7 +8,7 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.fleet import Fleet
 
-MINUTE, HOUR = 60.0, 3600.0
+MINUTE_S, HOUR_S = 60.0, 3600.0
 
 
 def nightly_fleet(now: str = "2026-01-10T01:00+01:00", **more: Any) -> Fleet:
@@ -22,19 +22,19 @@ def nightly_fleet(now: str = "2026-01-10T01:00+01:00", **more: Any) -> Fleet:
 def set_wall_clock(fleet: Fleet, time: str) -> None:
     """Set the wall clock, and let the coordinator notice."""
     fleet.set_clock(time)
-    fleet.advance_time(MINUTE)
+    fleet.advance_time(MINUTE_S)
 
 
 def test_single_round_starts_at_each_scheduled_time() -> None:
     """The state shows the next scheduled time, and no round starts before it (RULE-007)."""
     fleet = nightly_fleet()
     assert fleet.message == "waiting until 2026-01-10T02:00:00+01:00"
-    fleet.advance_time(HOUR - 1)
+    fleet.advance_time(HOUR_S - 1)
     assert not fleet.starts
     fleet.advance_time(1.0)
     assert (fleet.experiment("e").next_round_at, fleet.message) == (None, "")
     fleet.train("e:0001")
-    fleet.advance_time(10 * MINUTE)
+    fleet.advance_time(10 * MINUTE_S)
     state = fleet.experiment("e")
     assert (state.next_round_at, state.time_left_s) == ("2026-01-11T02:00:00+01:00", None)
     assert list(fleet.starts) == ["e:0001"]
@@ -62,7 +62,7 @@ def test_daylight_saving_neither_skips_nor_repeats_a_round() -> None:
     spring = nightly_fleet("2026-03-29T01:00+01:00", cron="30 2 * * *")
     assert spring.message == "waiting until 2026-03-29T03:00:00+02:00"
     autumn = nightly_fleet("2026-10-25T02:29+02:00", cron="30 2 * * *")
-    autumn.advance_time(MINUTE)
+    autumn.advance_time(MINUTE_S)
     autumn.train("e:0001")
     set_wall_clock(autumn, "2026-10-25T02:30+01:00")
     assert autumn.message == "waiting until 2026-10-26T02:30:00+01:00"
@@ -79,7 +79,7 @@ def test_round_missed_during_downtime_runs_only_within_an_hour(back_at: str, rou
     assert rounds or "round at 2026-01-10T02:00:00+01:00: the coordinator was" in fleet.message
 
 
-@pytest.mark.parametrize(("within_s", "rounds"), [(None, 0), (4 * HOUR, 1)])
+@pytest.mark.parametrize(("within_s", "rounds"), [(None, 0), (4 * HOUR_S, 1)])
 def test_scheduled_round_waits_for_devices_up_to_within_s(
     within_s: float | None, rounds: int
 ) -> None:
@@ -90,7 +90,7 @@ def test_scheduled_round_waits_for_devices_up_to_within_s(
     assert fleet.message == "waiting with 1 of 2 devices ready; on battery: b"
     set_wall_clock(fleet, "2026-01-10T04:00+01:00")
     fleet.report_telemetry("b")
-    fleet.advance_time(MINUTE)
+    fleet.advance_time(MINUTE_S)
     assert len(fleet.starts) == rounds
     assert rounds or fleet.message == (
         "waiting until 2026-01-11T02:00:00+01:00; skipped the round at 2026-01-10T02:00:00+01:00: "
@@ -120,7 +120,7 @@ def test_unavailable_time_zone_is_reported(monkeypatch: pytest.MonkeyPatch) -> N
         raise ValueError(name)
 
     monkeypatch.setattr(cron, "ZoneInfo", unknown)
-    fleet.advance_time(MINUTE)
+    fleet.advance_time(MINUTE_S)
     assert fleet.message.startswith(
         "waiting on an invalid schedule: unknown time zone 'Europe/Berlin'"
     )
@@ -134,7 +134,7 @@ def run_night(fleet, day, outcome):
         fleet.train(round_id)
     for device in "ab" if outcome == "crashes" else ():
         fleet.task(device, TaskStatus.FAILED, round_id, reason="exit_code")
-    fleet.advance_time(10 * MINUTE)
+    fleet.advance_time(10 * MINUTE_S)
 
 
 @pytest.mark.parametrize("failure", ["crashes", "times out"])
@@ -178,7 +178,7 @@ def test_failed_scheduled_rounds_count_toward_the_total(nights, status):
 def test_round_that_is_due_at_a_restart_waits_for_devices_to_reconnect(reconnects: bool) -> None:
     """The round waits briefly, then starts with the devices that are online (RULE-003)."""
     fleet = nightly_fleet(at_least=1, k_of_n=1)
-    fleet.advance_time(HOUR - 1)
+    fleet.advance_time(HOUR_S - 1)
     fleet.restart()
     fleet.take_offline("b")
     fleet.connect_and_sync("a")
@@ -195,6 +195,6 @@ def test_round_id_that_another_request_used_costs_one_scheduled_round() -> None:
     fleet = nightly_fleet(rounds=3)
     fleet.start_round("e:0001", ("a", "b"), 1)
     fleet.send_update("a", "e:0001")
-    fleet.advance_time(10 * MINUTE)
+    fleet.advance_time(10 * MINUTE_S)
     state = fleet.experiment("e")
     assert (state.state, state.rounds_failed, state.current_round) == ("running", 1, "e:0002")

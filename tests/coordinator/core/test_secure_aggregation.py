@@ -22,13 +22,15 @@ from roost.wire.blob import Manifest
 
 from tests.coordinator.world import World, version
 
-WHO = ("a", "b", "c", "d")
+PARTICIPANTS = ("a", "b", "c", "d")
 
 
 def world_with_open_round(**more: Any) -> World:
     """Return a world with an open round of four participants."""
     world = World()
-    world.open(who=WHO, **{"k": 4, "update_type": UpdateType.SUM, "max_samples": 100, **more})
+    world.open(
+        who=PARTICIPANTS, **{"k": 4, "update_type": UpdateType.SUM, "max_samples": 100, **more}
+    )
     return world
 
 
@@ -82,7 +84,7 @@ def test_sum_with_fewer_than_k_devices_fails_the_round() -> None:
 @pytest.mark.parametrize("is_asleep", [False, True])
 def test_state_names_a_device_that_left_before_the_unmasking(is_asleep: bool) -> None:
     world = world_with_open_round()
-    for who in WHO:
+    for who in PARTICIPANTS:
         world.task(who, TaskStatus.SUCCEEDED)
     world.advance_time(5)
     assert b"await unmasking: 4" in world.published_on("fl/rounds/r/state")[-1]
@@ -109,7 +111,7 @@ def test_total_with_the_wrong_parameter_count_fails_the_round() -> None:
 def test_lost_total_is_requested_again_and_discarded_on_arrival() -> None:
     """The total is sent before the sum's completion event (SUM-051)."""
     world = world_with_open_round()
-    for who in WHO:
+    for who in PARTICIPANTS:
         world.task(who, TaskStatus.SUCCEEDED)
     end(world)
     asked, done = "tasks/sums/r/resend", "tasks/sums/r/discard"
@@ -151,7 +153,7 @@ def test_received_total_survives_a_restart() -> None:
     total(world)
     world.restart()
     world.connect()
-    world.announce(*WHO)
+    world.announce(*PARTICIPANTS)
     world.index()
     end(world)
     assert world.outcome().outcome is RoundStatus.COMPLETED
@@ -188,7 +190,7 @@ def extended_outcome(**reported):
     world.handle(SecureTotalArrived(world.now, "r", told))
     world.restart()
     world.connect()
-    world.announce(*WHO)
+    world.announce(*PARTICIPANTS)
     world.index()
     end(world)
     return world.outcome()
@@ -271,8 +273,8 @@ def test_a_large_total_gets_more_time_after_the_sum_closes(
     """A straggler keeps the sum open until the timeout; 100 MB add 400 s to 70 s (UPDATE-017)."""
     world = World(versions=[version(0).model_copy(update={"size": 10**8})])
     options = {"on_timeout": OnTimeout.AGGREGATE, "min_updates": 3}
-    world.open(who=WHO, k=4, update_type=UpdateType.SUM, **options)
-    for who in WHO[:3]:
+    world.open(who=PARTICIPANTS, k=4, update_type=UpdateType.SUM, **options)
+    for who in PARTICIPANTS[:3]:
         world.task(who, TaskStatus.SUCCEEDED)
     world.task("d", TaskStatus.RUNNING)
     world.advance_time(60 + wait_s)
@@ -283,7 +285,7 @@ def test_a_large_total_gets_more_time_after_the_sum_closes(
 
 def test_a_total_that_arrives_before_the_base_model_is_read_waits_for_it() -> None:
     world = World(hold_base=True)
-    world.open(who=WHO, k=4, update_type=UpdateType.SUM, max_samples=100)
+    world.open(who=PARTICIPANTS, k=4, update_type=UpdateType.SUM, max_samples=100)
     total(world)
     end(world)
     assert not world.effects_of(Average)
@@ -303,7 +305,7 @@ def test_a_second_total_is_deleted_and_the_first_is_aggregated() -> None:
 
 def test_totals_are_downloaded_concurrently_and_only_for_open_rounds() -> None:
     world = world_with_open_round()
-    world.start_round("other", WHO, 4, update_type=UpdateType.SUM, max_samples=100)
+    world.start_round("other", PARTICIPANTS, 4, update_type=UpdateType.SUM, max_samples=100)
     manifest = Manifest(owner="sum-server", sha256="ab" * 32, size=1_050_000)
     for round_id in ("r", "other", "unknown"):
         world.handle(SecureTotalManifestArrived(world.now, round_id, manifest))
@@ -324,7 +326,9 @@ def test_summed_evaluations_reveal_a_degraded_base_model(accuracy, worse_than) -
 
     finish("r", 0.9)
     base = world.versions[-1].topic
-    world.start_round("next", WHO, 4, update_type=UpdateType.SUM, max_samples=100, model_uri=base)
+    world.start_round(
+        "next", PARTICIPANTS, 4, update_type=UpdateType.SUM, max_samples=100, model_uri=base
+    )
     finish("next", accuracy)
     assert world.outcome("next").worse_than == worse_than
 

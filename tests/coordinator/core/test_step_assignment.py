@@ -18,9 +18,9 @@ from roost.protocol.task.state import Durations, Launch, TaskState, TaskStatus
 
 from tests.coordinator.world import World
 
-from .test_experiments import START, connected_world, start_experiment
+from .test_experiments import START_TOPIC, connected_world, start_experiment
 
-FITS: dict[str, Any] = {"work_s": 40.0, "timeout_s": 300.0, "k_of_n": 2, "rounds": 20}
+WORK_TIME_FIELDS: dict[str, Any] = {"work_s": 40.0, "timeout_s": 300.0, "k_of_n": 2, "rounds": 20}
 
 
 def ran(
@@ -35,7 +35,7 @@ def ran(
 
 def next_start(world: World) -> RoundStart:
     """Let the last start come back from the broker."""
-    start = RoundStart.decode(world.published_on(START)[-1])
+    start = RoundStart.decode(world.published_on(START_TOPIC)[-1])
     world.submit_start(start)
     return start
 
@@ -58,7 +58,7 @@ def one_round(world: World, step_s: Mapping[str, float]) -> dict[str, float]:
 def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
     """Each device's steps follow its measured speed, so both take 40 s (WORK-001, WORK-004)."""
     world = connected_world()
-    start_experiment(world, **FITS)
+    start_experiment(world, **WORK_TIME_FIELDS)
     took = [one_round(world, {"a": 0.1, "b": 0.1 if n < 5 else 0.5}) for n in range(1, 8)]
     assert took[0] == {"a": 2, "b": 2}
     assert [*took[3].values(), *took[6].values()] == pytest.approx([40] * 4, abs=1)
@@ -74,11 +74,11 @@ def test_steps_adapt_within_two_rounds_when_a_device_slows_down() -> None:
 def test_device_speeds_are_published_and_reused_by_the_next_experiment() -> None:
     """Speeds survive a restart and set the steps of a new experiment's first round (WORK-005)."""
     world = connected_world()
-    start_experiment(world, **{**FITS, "rounds": 1})
+    start_experiment(world, **{**WORK_TIME_FIELDS, "rounds": 1})
     one_round(world, {"a": 0.1, "b": 0.7})
     world.restart()
-    start_experiment(world, **FITS, experiment_id="f")
-    start = RoundStart.decode(world.published_on(START)[-1])
+    start_experiment(world, **WORK_TIME_FIELDS, experiment_id="f")
+    start = RoundStart.decode(world.published_on(START_TOPIC)[-1])
     assert (start.round_id, start.steps) == ("f:0001", {"a": 200, "b": 50})
     told = Speeds.decode(world.published_on(SPEEDS.format(name=speed_record_key(start)))[-1])
     assert told.devices["b"].seconds == 8
@@ -86,14 +86,14 @@ def test_device_speeds_are_published_and_reused_by_the_next_experiment() -> None
 
 def test_resent_start_is_unchanged_by_newer_speed_measurements() -> None:
     world = connected_world()
-    start_experiment(world, **FITS)
-    first = RoundStart.decode(world.published_on(START)[-1])
+    start_experiment(world, **WORK_TIME_FIELDS)
+    first = RoundStart.decode(world.published_on(START_TOPIC)[-1])
     other = first.model_copy(update={"round_id": "r"})
     world.submit_start(other)
     for who in "ab":
         submit_update(world, other, who, 0.1)
     world.advance_time(5)
-    assert [RoundStart.decode(each) for each in world.published_on(START)] == [first, first]
+    assert [RoundStart.decode(each) for each in world.published_on(START_TOPIC)] == [first, first]
 
 
 @pytest.mark.parametrize(("ran_s", "steps"), [(39.0, 100), (5.0, 10)])
@@ -112,7 +112,7 @@ def test_dropped_straggler_gets_fewer_steps(ran_s: float, steps: int) -> None:
 
 def test_stale_update_speed_uses_the_steps_of_its_original_round() -> None:
     world = connected_world()
-    start_experiment(world, **{**FITS, "k_of_n": 1, "max_staleness": 3})
+    start_experiment(world, **{**WORK_TIME_FIELDS, "k_of_n": 1, "max_staleness": 3})
     submit_update(world, first := next_start(world), "a", 0.1)
     assert next_start(world).steps == {"a": 200}
     submit_update(world, first, "b", 7.9)
@@ -136,7 +136,7 @@ def test_program_that_ignores_assigned_steps_is_reported() -> None:
 def test_work_time_shorter_than_a_single_step_is_reported() -> None:
     """Fewer steps cannot help."""
     world = connected_world()
-    start_experiment(world, **{**FITS, "work_s": 0.5})
+    start_experiment(world, **{**WORK_TIME_FIELDS, "work_s": 0.5})
     for _ in range(3):
         one_round(world, {"a": 0.1, "b": 0.1})
     assert "a single step on a, b took far longer than 0.5 s" in str(
@@ -192,7 +192,7 @@ def test_run_time_prefers_device_usage_and_is_unknown_if_interrupted(
         state=TaskStatus.SUCCEEDED,
         attempt=1,
         durations=Durations(running_s=7),
-        launch=Launch(topic=START, sha256="0" * 64, key="r"),
+        launch=Launch(topic=START_TOPIC, sha256="0" * 64, key="r"),
     )
     received = ReceivedMessage("tasks/r:a/state", state.model_copy(update=said).encode())
     event = message_decoding._task_state(received, 0.0, "r:a")
@@ -206,7 +206,7 @@ def test_run_time_prefers_device_usage_and_is_unknown_if_interrupted(
 )
 def test_status_tells_a_queued_job_from_a_running_one(queue: str, activity: str) -> None:
     """A running task whose job waits in a cluster's queue is reported as waiting (PROJ-083)."""
-    launch = Launch(topic=START, sha256="0" * 64, key="r")
+    launch = Launch(topic=START_TOPIC, sha256="0" * 64, key="r")
     state = TaskState(
         task_id="r:a", state=TaskStatus.RUNNING, progress={"queue": queue}, launch=launch
     )

@@ -10,7 +10,7 @@ from roost.coordinator.core.events import ExperimentStopRequested
 
 from tests.coordinator.fleet import Fleet
 
-from .test_privacy_accounting import NOISE
+from .test_privacy_accounting import DP_HYPERPARAMS
 
 
 class _Site(Fleet):
@@ -121,7 +121,7 @@ def test_waiting_experiment_survives_a_restart_and_can_be_stopped():
 
 
 def test_lost_private_round_counts_toward_the_rounds_so_that_epsilon_holds():
-    site = _Site(hyperparams=NOISE)
+    site = _Site(hyperparams=DP_HYPERPARAMS)
     site.service_fault("manager", 65)
     state = site.experiment("e")
     assert (state.state, state.rounds, state.rounds_failed) == ("running", 2, 1)

@@ -59,9 +59,14 @@ def test_fedadagrad_matches_flower() -> None:
     np.testing.assert_allclose(made, [0.15] * 4)
 
 
-FLOWERS = [[0.5, 0.5, 0.5, 0.5], [1.0, 0.2, 0.5, 1.0], [0.2, 0.5, 1.0, 0.2], [0.5, 1.0, 0.2, 0.5]]
+FLOWER_VECTORS = [
+    [0.5, 0.5, 0.5, 0.5],
+    [1.0, 0.2, 0.5, 1.0],
+    [0.2, 0.5, 1.0, 0.2],
+    [0.5, 1.0, 0.2, 0.5],
+]
 #: Seven vectors, the third and the sixth of attackers.
-SEVEN = [
+VECTORS_WITH_ATTACKERS = [
     [0.0, 0.3, -0.27], [-0.89, -0.45, -0.99], [8.06, 9.34, 7.51], [-0.62, 0.49, 0.36],
     [0.11, -0.93, -0.03], [-5.3, -7.34, -6.46], [-1.9, -1.29, -1.84],
 ]  # fmt: skip
@@ -70,12 +75,12 @@ SEVEN = [
 @pytest.mark.parametrize(
     ("name", "settings", "updates", "published"),
     [
-        ("median", {}, FLOWERS, [0.5] * 4),
-        ("median", {}, FLOWERS[1:], [0.5] * 4),
-        ("trimmedmean", {"trim": 0.25}, FLOWERS, [0.5] * 4),
-        ("median", {}, SEVEN, [-0.62, -0.45, -0.27]),
-        ("trimmedmean", {"trim": 0.3}, SEVEN, [-0.50333333, -0.36, -0.43]),
-        ("multikrum", {"attackers": 2}, SEVEN, [-0.66, -0.376, -0.554]),
+        ("median", {}, FLOWER_VECTORS, [0.5] * 4),
+        ("median", {}, FLOWER_VECTORS[1:], [0.5] * 4),
+        ("trimmedmean", {"trim": 0.25}, FLOWER_VECTORS, [0.5] * 4),
+        ("median", {}, VECTORS_WITH_ATTACKERS, [-0.62, -0.45, -0.27]),
+        ("trimmedmean", {"trim": 0.3}, VECTORS_WITH_ATTACKERS, [-0.50333333, -0.36, -0.43]),
+        ("multikrum", {"attackers": 2}, VECTORS_WITH_ATTACKERS, [-0.66, -0.376, -0.554]),
     ],
 )
 def test_robust_strategies_match_references_despite_inflated_sample_counts(

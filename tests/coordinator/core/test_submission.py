@@ -31,11 +31,11 @@ from roost.wire.requester import Requester
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import BASE, sha, version
 
-CODE, WEIGHTS, DAY_S = "ab" * 32, "cd" * 32, 86_400
+PROJECT_DIGEST, WEIGHTS_DIGEST, DAY_S = "ab" * 32, "cd" * 32, 86_400
 RUNTIMES = ("program", "projects", "sums")
 PROJECT = {
     "name": "study",
-    "digest": CODE,
+    "digest": PROJECT_DIGEST,
     "task_id": "d",
     "superseded": ("old",),
     "timeout_s": 7 * DAY_S,
@@ -59,7 +59,7 @@ class Study(Fleet):
         }
         common = {"experiment_id": "e", "rounds": 2, "k_of_n": 3, "participants": list("abc")}
         payload = json.dumps(
-            {**common, "model_uri": BASE, "task_wasm_image": f"program:{CODE}", **fields}
+            {**common, "model_uri": BASE, "task_wasm_image": f"program:{PROJECT_DIGEST}", **fields}
         )
         request = ExperimentStart.decode(payload.encode())
         self.handle(
@@ -71,10 +71,10 @@ class Study(Fleet):
 
     def report(self, names, state, delivery="d", **card):
         """Let devices report the project's state, or go offline."""
-        status = ProjectStatus(name="study", digest=CODE, state=state, delivery=delivery)
+        status = ProjectStatus(name="study", digest=PROJECT_DIGEST, state=state, delivery=delivery)
         card = {
             "runtimes": RUNTIMES,
-            "programs": (CODE,) * (state == "ready"),
+            "programs": (PROJECT_DIGEST,) * (state == "ready"),
             "projects": (status,),
             **card,
         }
@@ -153,7 +153,7 @@ def test_promoting_experiment_starts_from_the_version_in_production(promote, bas
     """A version promoted during the wait is the base, although another is newer (EXP-066)."""
     study = fleet().submit(promote=promote)
     study.versions += [version(1), version(2)]
-    promotion = Promotion(sequence=1, version=1, sha256=CODE, time="2026-01-01T00:00:00Z")
+    promotion = Promotion(sequence=1, version=1, sha256=PROJECT_DIGEST, time="2026-01-01T00:00:00Z")
     line = ModelLine(latest=2, versions=tuple(study.versions), promotions=(promotion,))
     study.deliver_index(ModelIndex(models={"global_model": line}))
     assert study.report("abc", "ready").starts["e:0001"].model_uri == version(base).topic
@@ -265,10 +265,10 @@ def test_model_is_created_once_despite_a_restart_at_each_step():
         study.handle(InitialModelArrived(study.now, study.order_id, sender, sender.encode()))
     assert [effect.content for effect in study.effects_of(FetchInitialModel)] == ["YQ=="]
     study.skip(DAY_S)
-    study.fetched(digest=WEIGHTS)
+    study.fetched(digest=WEIGHTS_DIGEST)
     study.server_away = False
     study.reboot("ready", 60)
-    assert WEIGHTS in study.effects_of(Tidy)[-1].models
+    assert WEIGHTS_DIGEST in study.effects_of(Tidy)[-1].models
     assert (len(study.versions), study.invited_names("e:0001")) == (1, "abc")
 
 
@@ -322,7 +322,7 @@ def test_another_device_creates_the_model_after_a_failure():
     study.set_task("failed", reason="exit_code", message="Read-only file system")
     study.reboot("ready")
     assert study.shown.waiting.devices == {"b": "working"}
-    study.fetched(digest=WEIGHTS)
+    study.fetched(digest=WEIGHTS_DIGEST)
     study.advance_time(5)
     assert study.invited_names("e:0001") == "abc"
     notices = [notice.text for notice in study.experiment("e").notices]
@@ -394,7 +394,7 @@ def test_changed_code_gets_a_model_only_if_its_shapes_differ():
     same.fetched(has_same_shapes=True)
     guarded.set_task("failed", reason="data_refused")
     assert same.starts["e:0001"].model_uri == guarded.starts["e:0001"].model_uri == BASE
-    changed.fetched(digest=WEIGHTS)
+    changed.fetched(digest=WEIGHTS_DIGEST)
     name = changed.effects_of(PublishModel)[-1].name
     changed.deliver_index(
         ModelIndex(models={name: ModelLine(latest=0, versions=(version(0, name=name),))})
@@ -410,7 +410,7 @@ def test_changed_settings_get_a_model_only_if_its_shapes_differ():
         study = fleet("ready", versions=[version(0, publish_id=origin)])
         study.submit(experiment_id="first", rounds=1, hyperparams={"width": 16, "holdout": 0})
         study.train("first:0001")
-        code = ModelCode.combine({"a": Provenance(project=CODE)})
+        code = ModelCode.combine({"a": Provenance(project=PROJECT_DIGEST)})
         study.versions[1] = study.versions[1].model_copy(update={"code": code})
         study.index()
         return study.submit("fresh", hyperparams={"width": width, "holdout": 0})
@@ -420,7 +420,7 @@ def test_changed_settings_get_a_model_only_if_its_shapes_differ():
     same, wider = restart_with(17), restart_with(32)
     same.fetched(has_same_shapes=True)
     assert same.starts["e:0001"].model_uri == BASE
-    wider.fetched(digest=WEIGHTS)
+    wider.fetched(digest=WEIGHTS_DIGEST)
     name = wider.effects_of(PublishModel)[-1].name
     line = ModelLine(latest=0, versions=(version(0, name=name),))
     index = ModelIndex(models={**wider.current_index().models, name: line})
@@ -428,7 +428,7 @@ def test_changed_settings_get_a_model_only_if_its_shapes_differ():
     wider.skip(0)
     assert wider.starts["e:0001"].model_uri == f"fl/models/{name}_v0"
     for width, model in ((32, name), (16, "global_model")):
-        project = ProjectRun(CODE, {"holdout": 0, "width": width})
+        project = ProjectRun(PROJECT_DIGEST, {"holdout": 0, "width": width})
         assert choose_model(index, "global_model", is_fresh=False, project=project).model == model
 
 

@@ -13,12 +13,12 @@ from tests.coordinator.core.test_experiments import (
     deliver_starts,
     start_experiment,
 )
-from tests.coordinator.core.test_secure_aggregation import WHO, world_with_open_round
+from tests.coordinator.core.test_secure_aggregation import PARTICIPANTS, world_with_open_round
 from tests.coordinator.world import SHAPES, TENSORS, World
 
 
 def finish_sum(world, round_id="r", *, old=0, missing=(), unextended=(), **fields):
-    wide_devices = len(WHO) - len(missing) - old
+    wide_devices = len(PARTICIPANTS) - len(missing) - old
     extension = SecureTotalExtension(28, 200, wide_devices=wide_devices)
     total = replace(SecureSum(f"{round_id}/total.1", 200, 0, 2, extension=extension), **fields)
     world.spools[total.spool] = "all"
@@ -32,7 +32,7 @@ def finish_sum(world, round_id="r", *, old=0, missing=(), unextended=(), **field
 )
 def test_only_a_wide_total_omits_frozen_tensors(is_wide, parameters, reason):
     world = World(hold_base=True)
-    world.open(who=WHO, k=4, update_type=UpdateType.SUM)
+    world.open(who=PARTICIPANTS, k=4, update_type=UpdateType.SUM)
     tensors = (("backbone", (100,)), *TENSORS)
     world.handle(BaseModelRead(world.now, "r", SHAPES, tensors, frozen=("backbone",)))
     finish_sum(world, is_wide=is_wide, parameters=parameters)
@@ -62,9 +62,14 @@ def test_mixed_or_truncated_inputs_never_become_a_model(total, culprit):
 )
 def test_experiment_switches_once_all_participants_support_it(requested, totals, expected):
     world = connected_world()
-    world.announce(*WHO)
-    quorum = len(WHO) - len(totals[0].get("missing", ()))
-    request = {"participants": WHO, "k_of_n": quorum, "update_type": UpdateType.SUM, "rounds": 4}
+    world.announce(*PARTICIPANTS)
+    quorum = len(PARTICIPANTS) - len(totals[0].get("missing", ()))
+    request = {
+        "participants": PARTICIPANTS,
+        "k_of_n": quorum,
+        "update_type": UpdateType.SUM,
+        "rounds": 4,
+    }
     starts = deliver_starts(world, start_experiment(world, sum_encoding=requested, **request))
     for total in totals:
         starts += deliver_starts(world, finish_sum(world, starts[-1].round_id, **total))

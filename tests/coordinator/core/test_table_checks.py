@@ -32,15 +32,15 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import sha, version
 
-from .test_client_strategies import TEMPLATE, folder
-from .test_privacy_accounting import NOISE, send_noisy_update
+from .test_client_strategies import STRATEGY_TEMPLATE, folder
+from .test_privacy_accounting import DP_HYPERPARAMS, send_noisy_update
 from .test_promotion import _Site
 from .test_resume import resume
 
 __all__ = ["folder"]
 
-TABLE = {"dataset": "room"}
-JAM = NewClasses({"jam": 1}, parent=0)
+TABLE_HYPERPARAMS = {"dataset": "room"}
+NEW_CLASS_JAM = NewClasses({"jam": 1}, parent=0)
 
 
 @dataclass
@@ -127,7 +127,13 @@ def start(site=None, **fields):
     site = (site or _Tables()).connect_and_sync("a", "b")
     site.set_clock("2026-01-10T01:00:30+00:00")
     site.promote(0)
-    fields = {"promote": True, "cron": "*/5 * * * *", "rounds": 4, "hyperparams": TABLE, **fields}
+    fields = {
+        "promote": True,
+        "cron": "*/5 * * * *",
+        "rounds": 4,
+        "hyperparams": TABLE_HYPERPARAMS,
+        **fields,
+    }
     site.start_experiment(**fields)
     return site
 
@@ -244,11 +250,15 @@ def test_other_models_are_not_surveyed():
 
 @pytest.mark.parametrize(
     ("noise", "terms"),
-    [(NOISE, {}), ({}, {"min_sum_devices": {"room": 3}}), ({}, {"budgets": frozenset({"room"})})],
+    [
+        (DP_HYPERPARAMS, {}),
+        ({}, {"min_sum_devices": {"room": 3}}),
+        ({}, {"budgets": frozenset({"room"})}),
+    ],
 )
 def test_a_private_experiment_names_the_manual_step_and_continues_from_it(noise, terms):
     """Privacy forbids a survey, so the problem suggests `roost model extend` (TABLE-074)."""
-    site = start(hyperparams={**TABLE, **noise})
+    site = start(hyperparams={**TABLE_HYPERPARAMS, **noise})
     site.read(terms)
     for device in "ab":
         site.task(device, TaskStatus.FAILED, "e:0001", "exit_code")
@@ -295,7 +305,7 @@ def test_a_model_that_may_not_be_surveyed_gains_the_classes_of_the_dictionary(is
 
 def test_a_private_experiment_keeps_its_guarantee_when_its_first_version_is_extended():
     """The extension of an untrained version has an empty privacy record (TABLE-073, DP-012)."""
-    site = start(_Study(), hyperparams={**TABLE, **NOISE})
+    site = start(_Study(), hyperparams={**TABLE_HYPERPARAMS, **DP_HYPERPARAMS})
     site.read(conforming())
     site.conclude(digest=sha("x"), summary="adds the class jam")
     assert (site.base_of(1), site.versions[1].mechanisms) == (1, ())
@@ -527,7 +537,7 @@ def test_an_extended_model_trains_for_fixed_steps_unless_an_epoch_is_longer(rows
     site.states.put(("outcome", "e:0001"), replace(stored, payload=payload))
     site.pass_check(extends=True)
     assert steps_of(site, 2) == (steps and {"a": steps, "b": steps})
-    assert site.starts["e:0002"].hyperparams == TABLE
+    assert site.starts["e:0002"].hyperparams == TABLE_HYPERPARAMS
 
 
 @pytest.mark.parametrize(
@@ -535,8 +545,8 @@ def test_an_extended_model_trains_for_fixed_steps_unless_an_epoch_is_longer(rows
     [
         ({}, {"a": 300, "b": 300}),
         ({"participants": ("a",), "k_of_n": 1, "reserve": ("b",)}, {"a": 300, "b": 300}),
-        ({"hyperparams": {**TABLE, "epochs": 2}}, None),
-        ({"hyperparams": {**TABLE, "lr": 0.5}}, None),
+        ({"hyperparams": {**TABLE_HYPERPARAMS, "epochs": 2}}, None),
+        ({"hyperparams": {**TABLE_HYPERPARAMS, "lr": 0.5}}, None),
         ({"work_s": 5.0}, {"a": 10, "b": 10}),
         ({"task_wasm_image": "program:own oci://example/guest:1"}, None),
     ],
@@ -551,7 +561,7 @@ def test_later_rounds_of_an_extended_model_keep_the_users_settings(fields, steps
 def test_default_steps_do_not_replace_the_epochs_that_a_strategy_sets(folder):
     """Only the device that the strategy leaves unconfigured gets the default steps (TABLE-079)."""
     configure = "{'epochs': 3} if client.id == 'a' else {}"
-    text = TEMPLATE.format(base="ClientStrategy", select="['a', 'b']", configure=configure)
+    text = STRATEGY_TEMPLATE.format(base="ClientStrategy", select="['a', 'b']", configure=configure)
     (folder / "epochs_for_a.py").write_text(text)
     site = start(strategy="epochs_for_a")
     site.read(is_extended=True, is_private=True)
@@ -586,7 +596,7 @@ def shares(*values):
 )
 def test_an_extended_model_is_promoted_once_the_test_has_its_new_class(lacking, reason, complete):
     """Promotion is held, with one alert, until the evaluation contains the new class (EXP-077)."""
-    site = start(_Tables(accuracy=(0.9,) * 7, new_classes=JAM), test_on=None)
+    site = start(_Tables(accuracy=(0.9,) * 7, new_classes=NEW_CLASS_JAM), test_on=None)
     for extends in (True, False):
         site.pass_check(extends=extends)
         assert (site.compare(**lacking), site.served) == ("untested_class", [0])
@@ -611,7 +621,7 @@ def test_a_later_extension_without_a_class_holds_only_an_unpromoted_class(first,
 
     Every descendant inherits the metadata, also after a new category or scale.
     """
-    site = start(_Tables(accuracy=(0.9,) * 7, new_classes=JAM), test_on=None)
+    site = start(_Tables(accuracy=(0.9,) * 7, new_classes=NEW_CLASS_JAM), test_on=None)
     site.pass_check(extends=True)
     site.compare(**first)
     site.pass_check(extends=True)
@@ -620,7 +630,7 @@ def test_a_later_extension_without_a_class_holds_only_an_unpromoted_class(first,
 
 def test_a_first_promotion_needs_the_new_class_too():
     """Without an incumbent, a candidate is still held until its new class is tested (EXP-077)."""
-    site = _Tables(new_classes=JAM).connect_and_sync("a", "b")
+    site = _Tables(new_classes=NEW_CLASS_JAM).connect_and_sync("a", "b")
     site.start_experiment(promote=True, rounds=1)
     assert site.compare(positive_label_share=0.0) == "untested_class"
 

@@ -27,7 +27,7 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import World, sha
 
-START = "fl/rounds/start"
+START_TOPIC = "fl/rounds/start"
 
 
 def published(effects: list[Any], topic: str) -> list[Publish]:
@@ -320,14 +320,14 @@ def test_missing_tasks_and_updates_are_requested_again_with_backoff() -> None:
     world.open(k=3, timeout_s=300.0)
     world.task("a", TaskStatus.RUNNING)
     made = world.advance_time(3.0)
-    (again,) = published(made, START)
+    (again,) = published(made, START_TOPIC)
     assert again.payload == world.states.get("start", "r").payload.encode()
     assert again.expiry_s == 297.0
     world.task("b", TaskStatus.RUNNING)
     world.task("c", TaskStatus.SUCCEEDED)
     made = world.advance_time(2.0)
     assert len(published(made, "tasks/r:c/resend")) == 1
-    assert not published(made, START), "no task state is missing now"
+    assert not published(made, START_TOPIC), "no task state is missing now"
     seconds = (world.advance_time(1.0) for _ in range(100))
     times = [world.now - 1000.0 for made in seconds if published(made, "tasks/r:c/resend")]
     assert times == [8, 14, 26, 50, 80]
@@ -340,7 +340,7 @@ def test_start_is_not_resent_while_disconnected() -> None:
     world = World()
     world.open(k=3)
     world.disconnect()
-    assert not published(world.advance_time(10.0), START)
+    assert not published(world.advance_time(10.0), START_TOPIC)
 
 
 def test_update_awaiting_validation_gets_no_resend_request() -> None:
@@ -463,13 +463,13 @@ def test_every_status_can_be_reached_and_left() -> None:
     assert used == set(TransitionTrigger)
 
 
-REFUSED = "launch_task (202): launch 'r': mounts.0: no name"
+LAUNCH_ERROR = "launch_task (202): launch 'r': mounts.0: no name"
 
 
 def refused(world: World, start: str | None = None) -> list[Any]:
     """Let the manager list a round's start, or other bytes, among the launches that it refused."""
     digest = world.round().start_sha256 if start is None else sha(start)
-    return world.handle(RoundStartsRejected(world.now, {digest: REFUSED}))
+    return world.handle(RoundStartsRejected(world.now, {digest: LAUNCH_ERROR}))
 
 
 @pytest.mark.parametrize("preparing", [False, True])
@@ -485,7 +485,7 @@ def test_start_rejected_by_the_manager_fails_the_round_immediately(preparing: bo
     assert not world.round().status.final
     refused(world)
     assert world.outcome().reason == "not_launched"
-    assert world.outcome().message == f"{REFUSED}. {NOT_LAUNCHED.cure}"
+    assert world.outcome().message == f"{LAUNCH_ERROR}. {NOT_LAUNCHED.cure}"
 
 
 @pytest.mark.parametrize("unbound", [True, False])
@@ -518,7 +518,7 @@ def test_earlier_manager_rejection_counts_only_if_listed_after_three_seconds(
     """The rejection may belong to an earlier attempt (ROUND-024)."""
     world, twin = World(), World()
     twin.open(k=1)
-    world.handle(RoundStartsRejected(world.now, {twin.round().start_sha256: REFUSED}))
+    world.handle(RoundStartsRejected(world.now, {twin.round().start_sha256: LAUNCH_ERROR}))
     world.advance_time(1.0)
     world.open(k=1)
     assert world.round().start_sha256 == twin.round().start_sha256
@@ -540,7 +540,7 @@ def test_cleared_presence_evicts_the_proplet_unless_in_an_open_round() -> None:
         world.handle(PropletPresenceCleared(world.now, who))
     assert "idle" not in world.states.all("proplet")
     assert "a" in world.states.all("proplet")
-    world.handle(RoundStartsRejected(world.now, {world.round().start_sha256: REFUSED}))
+    world.handle(RoundStartsRejected(world.now, {world.round().start_sha256: LAUNCH_ERROR}))
     world.handle(PropletPresenceCleared(world.now, "a"))
     assert "a" not in world.states.all("proplet")
 
@@ -573,13 +573,13 @@ def test_resend_requests_pause_while_disconnected() -> None:
     assert asked == ["fl/rounds/start", "tasks/r:a/resend"]
 
 
-DIVERGED = [
+DIVERGENCE_ERRORS = [
     "NotFinite: after training 'w' holds NaN or infinity, so this device hands in nothing: lower …",
     "training diverged in epoch 2: the loss or a parameter is no longer finite; lower lr",
 ]
 
 
-@pytest.mark.parametrize("said", DIVERGED)
+@pytest.mark.parametrize("said", DIVERGENCE_ERRORS)
 def test_single_diverged_device_does_not_fail_the_round(said: str) -> None:
     """The quorum is counted without the device whose training diverged (ROUND-074)."""
     world = World()
@@ -598,7 +598,7 @@ def test_round_fails_if_most_devices_diverge() -> None:
     world = World()
     world.open(k=3)
     for who in "ab":
-        world.task(who, TaskStatus.FAILED, reason="exit_code", detail=DIVERGED[0])
+        world.task(who, TaskStatus.FAILED, reason="exit_code", detail=DIVERGENCE_ERRORS[0])
     world.send_update("c")
     world.advance_time(3.0)
     assert world.outcome().reason == "quorum_unreachable"
@@ -608,6 +608,6 @@ def test_divergence_fails_the_round_below_the_strategys_minimum_updates() -> Non
     """Multi-Krum needs five updates to exclude one bad update (ROUND-074)."""
     world = World()
     world.open(who=("a", "b", "c", "d", "e"), k=5, strategy="multikrum")
-    world.task("a", TaskStatus.FAILED, reason="exit_code", detail=DIVERGED[0])
+    world.task("a", TaskStatus.FAILED, reason="exit_code", detail=DIVERGENCE_ERRORS[0])
     world.advance_time(3.0)
     assert world.outcome().reason == "quorum_unreachable"

@@ -21,7 +21,7 @@ from roost.protocol.task.state import TaskStatus
 from tests.coordinator.world import BASE, IMAGE, World
 
 from .test_experiments import connected_world, deliver_starts, start_experiment
-from .test_privacy_accounting import DP_SGD, NOISE, rounds, send_noisy_update
+from .test_privacy_accounting import DP_HYPERPARAMS, DP_SGD, rounds, send_noisy_update
 from .test_secure_aggregation import end, total
 
 ERROR = "OSError: Stale file handle"
@@ -286,7 +286,7 @@ def announce_budget(world, name, affordable_rounds):
 
 def test_private_retry_costs_the_model_nothing_more():
     """A private round with a retry spends as much as one without (DP-020)."""
-    world = open_round("a", 1, hyperparams=NOISE)
+    world = open_round("a", 1, hyperparams=DP_HYPERPARAMS)
     announce_budget(world, "a", 1)
     hold(world, "a")
     world.advance_time(6)
@@ -297,7 +297,7 @@ def test_private_retry_costs_the_model_nothing_more():
 
 def test_private_task_that_may_have_released_something_is_not_retried():
     """An internal error may follow a release, so a private task with one is cancelled (DP-020)."""
-    world = open_round(k=1, hyperparams=NOISE)
+    world = open_round(k=1, hyperparams=DP_HYPERPARAMS)
     hold(world, "a", reason="internal")
     world.send_update("b", round_id="other")
     hold(world, "b")
@@ -307,7 +307,7 @@ def test_private_task_that_may_have_released_something_is_not_retried():
 
 def test_private_round_that_fails_during_a_retry_is_charged():
     """The failed round still reports the privacy spend of one round (DP-020)."""
-    world = open_round("ab", 2, hyperparams=NOISE)
+    world = open_round("ab", 2, hyperparams=DP_HYPERPARAMS)
     hold(world, "a", reason="input_unavailable")
     world.advance_time(6)
     world.task("b", TaskStatus.FAILED, reason="data_refused")
@@ -319,7 +319,7 @@ def test_private_round_that_fails_during_a_retry_is_charged():
 def test_private_retry_needs_budget_for_the_remaining_rounds(affordable_rounds, retries):
     """Three rounds and the final evaluation remain (DP-020)."""
     world = connected_world()
-    deliver_starts(world, start_experiment(world, k_of_n=2, hyperparams=NOISE))
+    deliver_starts(world, start_experiment(world, k_of_n=2, hyperparams=DP_HYPERPARAMS))
     announce_budget(world, "a", affordable_rounds)
     hold(world, "a", round_id="e:0001")
     world.advance_time(6)
@@ -330,7 +330,12 @@ def test_private_retry_needs_budget_for_the_remaining_rounds(affordable_rounds, 
 def test_private_retry_of_the_last_evaluation_needs_budget_only_for_itself():
     """A budget for one more run suffices, because no round follows the evaluation (DP-020)."""
     world = connected_world()
-    fields = {"rounds": 1, "evaluate_every": 1, "participants": ("a",), "hyperparams": NOISE}
+    fields = {
+        "rounds": 1,
+        "evaluate_every": 1,
+        "participants": ("a",),
+        "hyperparams": DP_HYPERPARAMS,
+    }
     deliver_starts(world, start_experiment(world, **fields))
     send_noisy_update(world, "e:0001")
     world.submit_start(EvaluationStart.decode(world.published_on("fl/rounds/evaluate")[-1]))
@@ -345,7 +350,13 @@ def test_private_retry_counts_the_devices_that_a_selector_matched(affordable_rou
     """An experiment with `among` lists no participants (DP-020)."""
     world = connected_world()
     world.advance_time(10)
-    fields = {"participants": (), "among": {}, "at_least": 2, "k_of_n": 2, "hyperparams": NOISE}
+    fields = {
+        "participants": (),
+        "among": {},
+        "at_least": 2,
+        "k_of_n": 2,
+        "hyperparams": DP_HYPERPARAMS,
+    }
     deliver_starts(world, start_experiment(world, **fields))
     announce_budget(world, "a", affordable_rounds)
     hold(world, "a", round_id="e:0001")

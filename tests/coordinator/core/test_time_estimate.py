@@ -12,8 +12,8 @@ from roost.protocol.round.messages import Until
 from .test_experiments import connected_world, deliver_starts, start_experiment
 
 ROUNDS = 16
-EVEN = dict.fromkeys("abcd", 1.0)
-ONE_SLOW = {**EVEN, "d": 5.0}
+EQUAL_DURATIONS = dict.fromkeys("abcd", 1.0)
+ONE_SLOW_DURATIONS = {**EQUAL_DURATIONS, "d": 5.0}
 
 
 def told_and_true(
@@ -45,7 +45,7 @@ def told_and_true(
 
 @pytest.mark.parametrize(
     ("speeds", "order"),
-    [(EVEN, {}), (ONE_SLOW, {}), (ONE_SLOW, {"k_of_n": 3})],
+    [(EQUAL_DURATIONS, {}), (ONE_SLOW_DURATIONS, {}), (ONE_SLOW_DURATIONS, {"k_of_n": 3})],
     ids=["even", "one is five times slower", "nobody waits for it"],
 )
 def test_estimate_is_within_25_percent_from_round_3(
@@ -66,6 +66,6 @@ def test_estimate_accounts_for_an_occasionally_sampled_slow_device() -> None:
 def test_time_or_traffic_limit_shortens_the_estimate() -> None:
     """Regression: an experiment limited to one minute estimated an hour."""
     for until in (Until(seconds=60.0), Until(megabytes=0.05)):
-        found = told_and_true(ONE_SLOW, 1, rounds=1000, until=until)
+        found = told_and_true(ONE_SLOW_DURATIONS, 1, rounds=1000, until=until)
         assert 3 < len(found) < ROUNDS
         assert all(abs(told - true) <= max(true / 4, 5.5) for told, true in found), found

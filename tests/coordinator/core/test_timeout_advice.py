@@ -8,7 +8,7 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import World
 
-MORE_TIME = "Allow more time with --round-time (`timeout_s`)."
+MORE_TIME_ADVICE = "Allow more time with --round-time (`timeout_s`)."
 UNANSWERED = {"message_code": MessageCode.START_UNANSWERED}
 
 
@@ -20,10 +20,10 @@ def advice(world: World) -> str:
 @pytest.mark.parametrize(
     ("task", "expected"),
     [
-        ({"status": TaskStatus.RUNNING}, MORE_TIME),
-        ({"status": TaskStatus.QUEUED}, MORE_TIME),
-        ({"status": TaskStatus.FAILED, "reason": "time_limit"}, MORE_TIME),
-        ({"status": TaskStatus.EXPIRED, "reason": "expired"}, MORE_TIME),
+        ({"status": TaskStatus.RUNNING}, MORE_TIME_ADVICE),
+        ({"status": TaskStatus.QUEUED}, MORE_TIME_ADVICE),
+        ({"status": TaskStatus.FAILED, "reason": "time_limit"}, MORE_TIME_ADVICE),
+        ({"status": TaskStatus.EXPIRED, "reason": "expired"}, MORE_TIME_ADVICE),
         ({"status": TaskStatus.DISPATCHED, **UNANSWERED}, TIMED_OUT.cure),
         ({"status": TaskStatus.EXPIRED, "reason": "expired", **UNANSWERED}, TIMED_OUT.cure),
         ({"status": TaskStatus.SUCCEEDED}, TIMED_OUT.cure),
@@ -54,7 +54,7 @@ def test_task_that_hit_its_own_limit_earlier_does_not_need_a_longer_round() -> N
 @pytest.mark.parametrize(
     ("status", "expected"),
     [
-        (TaskStatus.RUNNING, MORE_TIME[:-1] + ", or require fewer updates."),
+        (TaskStatus.RUNNING, MORE_TIME_ADVICE[:-1] + ", or require fewer updates."),
         (TaskStatus.SUCCEEDED, "Fix the cause of the missing updates, or require fewer updates."),
     ],
 )
@@ -87,4 +87,4 @@ def test_crashed_device_is_not_reported_as_running(has_last_will: bool) -> None:
     world.task("a", TaskStatus.RUNNING, detail="gone", message_code=MessageCode.PROPLET_OFFLINE)
     world.advance_time(10.0)
     assert world.outcome().verdicts == {"a": "missing: it is offline, so its task did not finish"}
-    assert advice(world) == MORE_TIME
+    assert advice(world) == MORE_TIME_ADVICE

@@ -11,7 +11,7 @@ from tests.coordinator.world import BASE, SHAPES, TENSORS, World
 
 from .test_fedbuff import AsyncExperiment
 
-MODEL = 1000  # bytes of each version in the world's index
+MODEL_BYTES = 1000  # bytes of each version in the world's index
 
 
 def connected_world() -> World:
@@ -28,14 +28,14 @@ def test_traffic_counts_a_model_download_for_every_online_participant() -> None:
     world.handle(PropletPresenceReceived(world.now, "c", offline=True))
     world.start_round("r", ("a", "b", "c"), 1)
     world.deliver_update(replace(world.make_update("a"), size=300))
-    assert world.outcome("r").traffic == 2 * MODEL + 300
+    assert world.outcome("r").traffic == 2 * MODEL_BYTES + 300
 
 
 def test_quantized_model_counts_a_quarter_of_the_bytes() -> None:
     world = connected_world()
     world.start_round("r", ("a",), 1, model_uri=quantized_topic(BASE), update_type="I8")
     world.deliver_update(replace(world.make_update("a"), size=300))
-    assert world.outcome("r").traffic == MODEL // 4 + 300
+    assert world.outcome("r").traffic == MODEL_BYTES // 4 + 300
 
 
 def test_round_that_never_opened_has_no_traffic() -> None:
@@ -48,11 +48,11 @@ def test_straggler_model_download_is_not_counted_twice() -> None:
     run = AsyncExperiment()
     run.send_update("a", 1, size=10)
     run.send_update("b", 1, size=20)
-    assert run.world.outcome("e:0001").traffic == 4 * MODEL + 30
+    assert run.world.outcome("e:0001").traffic == 4 * MODEL_BYTES + 30
     assert run.next_round() == ("a", "b")
     run.send_update("c", 1, size=40)
     run.send_update("a", 2, size=80)
-    assert run.world.outcome("e:0002").traffic == 2 * MODEL + 120
+    assert run.world.outcome("e:0002").traffic == 2 * MODEL_BYTES + 120
 
 
 def test_frozen_part_counts_as_cached_once_a_device_has_used_it() -> None:

@@ -26,8 +26,8 @@ from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import BASE, IMAGE, sha, version
 
 MB, GB = 10**6, 10**9
-DOWN, UP = TransferDirection.DOWNLOAD, TransferDirection.UPLOAD
-EXTENDABLE = {"timeout_s": 100, "deadline_s": 86_400}
+DOWNLOAD, UPLOAD = TransferDirection.DOWNLOAD, TransferDirection.UPLOAD
+EXTENDABLE_TIMEOUT = {"timeout_s": 100, "deadline_s": 86_400}
 
 
 def fleet_with_model(size: int) -> Fleet:
@@ -87,7 +87,7 @@ def topics(fleet: Fleet, suffix: str) -> list[str]:
         (2 * GB, {}, 3900),
         (2 * GB, {"deadline_s": 1000}, 1000),
         (2 * GB, {"timeout_s": 300}, 300),
-        (2 * GB, EXTENDABLE, 100),
+        (2 * GB, EXTENDABLE_TIMEOUT, 100),
     ],
 )
 def test_round_without_progress_ends_at_its_timeout(
@@ -114,7 +114,7 @@ def test_a_slow_device_with_outages_in_both_directions_counts() -> None:
     """At 4 Mbit/s it needs twice the default timeout, and `at_least` would drop it (ROUND-121)."""
     fleet = open_round(at_least=1)
     fleet.send_update("b")
-    for direction in (DOWN, UP):
+    for direction in (DOWNLOAD, UPLOAD):
         transfer(fleet, direction, 0, GB, 500_000)
         fleet.take_offline("a")
         assert (fleet.state().transfers or {})["a"].rate == 0
@@ -122,7 +122,7 @@ def test_a_slow_device_with_outages_in_both_directions_counts() -> None:
         fleet.bring_online("a")
         transfer(fleet, direction, GB, 2 * GB, 500_000)
         assert fleet.state().transfers is None
-        if direction is DOWN:
+        if direction is DOWNLOAD:
             fleet.task("a", TaskStatus.RUNNING)
             fleet.advance_time(2000.0)
             fleet.task("a", TaskStatus.SUCCEEDED)
@@ -150,7 +150,7 @@ def test_explicit_timeout_is_not_extended(fields: dict[str, int]) -> None:
     """The outcome reports how far the transfer got (ROUND-121, ROUND-123)."""
     fleet = open_round(**fields)
     fleet.advance_time(45.0)
-    transfer(fleet, DOWN, 0, 50 * MB, MB)
+    transfer(fleet, DOWNLOAD, 0, 50 * MB, MB)
     fleet.advance_time(5.0)
     assert fleet.outcome().duration_s == 100
     assert fleet.outcome().verdicts["a"] == (
@@ -160,16 +160,16 @@ def test_explicit_timeout_is_not_extended(fields: dict[str, int]) -> None:
 
 def test_a_stalled_upload_ends_the_round_and_is_named() -> None:
     """Repeated reports and offers of the same bytes add no time (ROUND-121, ROUND-123)."""
-    fleet = open_round(**EXTENDABLE)
+    fleet = open_round(**EXTENDABLE_TIMEOUT)
     fleet.send_update("b")
     fleet.task("a", TaskStatus.SUCCEEDED)
-    transfer(fleet, UP, 0, 150 * MB, MB)
+    transfer(fleet, UPLOAD, 0, 150 * MB, MB)
     fleet.handle(UpdateUnreadable(fleet.now, "r", "a", BLOB_UNAVAILABLE, "no progress"))
     manifest = Manifest(owner="a", sha256="ab" * 32, size=2 * GB)
     fleet.handle(UpdateManifestArrived(fleet.now, "r", "a", manifest))
     for _ in range(40):
         fleet.advance_time(10.0)
-        report(fleet, UP, 150 * MB, rate=0)
+        report(fleet, UPLOAD, 150 * MB, rate=0)
     assert (fleet.outcome().message or "").startswith(
         "1 of 2 updates within 100 s and 360 s more for transfers; "
         "a: blob_unavailable: its upload stalled at 150.0 of 2,000.0 MB, 310 s ago."
@@ -178,14 +178,14 @@ def test_a_stalled_upload_ends_the_round_and_is_named() -> None:
 
 def test_a_trickle_does_not_extend_the_timeout() -> None:
     """10 kB/s would take two days (ROUND-121)."""
-    fleet = open_round(**EXTENDABLE)
-    transfer(fleet, UP, 0, 2 * MB, 10_000)
+    fleet = open_round(**EXTENDABLE_TIMEOUT)
+    transfer(fleet, UPLOAD, 0, 2 * MB, 10_000)
     assert (fleet.outcome().reason, fleet.outcome().duration_s) == ("timed_out", 100)
 
 
 def test_an_offered_update_gets_time_without_progress_reports() -> None:
     """A device owner's rules may withhold progress reports (ROUND-121)."""
-    fleet = open_round(**EXTENDABLE)
+    fleet = open_round(**EXTENDABLE_TIMEOUT)
     manifest = Manifest(owner="a", sha256="ab" * 32, size=2 * GB)
     fleet.handle(UpdateManifestArrived(fleet.now, "r", "a", manifest))
     assert fleet.state().time_left_s == 300 + 800 + 10
@@ -193,8 +193,8 @@ def test_an_offered_update_gets_time_without_progress_reports() -> None:
 
 def test_an_extension_survives_a_restart() -> None:
     """Progress is forgotten, but the time that it added is not (ROUND-121)."""
-    fleet = open_round(**EXTENDABLE)
-    transfer(fleet, UP, 0, 50 * MB, MB)
+    fleet = open_round(**EXTENDABLE_TIMEOUT)
+    transfer(fleet, UPLOAD, 0, 50 * MB, MB)
     fleet.restart()
     fleet.connect_and_sync("a", "b")
     fleet.advance_time(300.0)
@@ -205,7 +205,9 @@ def test_an_extension_survives_a_restart() -> None:
 
 @settings(derandomize=True, max_examples=40, deadline=None)
 @given(
-    st.lists(st.tuples(st.integers(0, 200), st.sampled_from([DOWN, UP]), st.integers(0, 3 * GB)))
+    st.lists(
+        st.tuples(st.integers(0, 200), st.sampled_from([DOWNLOAD, UPLOAD]), st.integers(0, 3 * GB))
+    )
 )
 def test_progress_reports_keep_the_duration_between_timeout_and_deadline(
     reports: list[Any],
@@ -225,9 +227,9 @@ def test_irrelevant_reports_are_ignored() -> None:
     ROUND-124.
     """
     fleet, small = open_round(participants=["b"], k_of_n=1), open_round(MB)
-    report(fleet, UP, MB, "r:b")
-    report(fleet, UP, MB)
-    report(small, UP, MB)
+    report(fleet, UPLOAD, MB, "r:b")
+    report(fleet, UPLOAD, MB)
+    report(small, UPLOAD, MB)
     assert not fleet.states.all("transfer")
     assert small.state().transfers is None
 
@@ -235,12 +237,12 @@ def test_irrelevant_reports_are_ignored() -> None:
 def test_a_finished_download_or_failed_task_is_not_shown() -> None:
     """The last report may be lost. A failure includes the transfer's progress (ROUND-124)."""
     fleet = open_round(k_of_n=1)
-    report(fleet, DOWN, MB)
+    report(fleet, DOWNLOAD, MB)
     assert (fleet.state().transfers or {})["a"].bytes == MB
     fleet.task("a", TaskStatus.RUNNING)
-    report(fleet, DOWN, MB)
+    report(fleet, DOWNLOAD, MB)
     assert fleet.state().transfers is None
-    report(fleet, UP, MB)
+    report(fleet, UPLOAD, MB)
     fleet.task("a", TaskStatus.FAILED, reason="internal", detail="disk error")
     assert fleet.state().transfers is None
     fleet.send_update("b")

@@ -13,7 +13,7 @@ from .test_promotion import _Site
 from .test_removed_devices import remove
 from .test_resume import stop
 
-OPEN = ["candidates_unscored: cannot score its new versions for promotion"]
+UNSCORED_PROBLEMS = ["candidates_unscored: cannot score its new versions for promotion"]
 
 
 def start_promoting(site, **fields):
@@ -37,7 +37,7 @@ def run_without_samples(site):
 
 
 def only_problem(site):
-    assert listed(site) == OPEN
+    assert listed(site) == UNSCORED_PROBLEMS
     return last_list(site.effects, COORDINATOR_PROBLEMS).problems[0]
 
 

@@ -16,7 +16,7 @@ from roost.protocol.task.state import TaskStatus
 from tests.coordinator.core import test_table_checks as tables
 from tests.coordinator.core.test_failed_experiments import REQUEST
 from tests.coordinator.core.test_model_ownership import adopt, world_without_state
-from tests.coordinator.core.test_outcome_warnings import BAD, GOOD
+from tests.coordinator.core.test_outcome_warnings import BAD_METRICS, GOOD_METRICS
 from tests.coordinator.core.test_outcome_warnings import run as run_round
 from tests.coordinator.core.test_promotion import _Site as PromotingFleet
 from tests.coordinator.core.test_resume import play, resume, stop, time_out
@@ -282,7 +282,7 @@ def frozen_model_server_with_a_stuck_round(site):
     site.pass_time(72)
     fleet = site.coordinator
     fleet.server_away = True
-    run_round(fleet, "r", GOOD)
+    run_round(fleet, "r", GOOD_METRICS)
     fleet.advance_time(240)
     yield
     site.servers["model-server"].thaw()
@@ -508,7 +508,7 @@ def model_without_a_history(site):
 def round_that_a_running_model_server_does_not_publish(site):
     fleet = site.coordinator
     fleet.server_away = True
-    run_round(fleet, "r", GOOD)
+    run_round(fleet, "r", GOOD_METRICS)
     fleet.advance_time(70)
     yield
     fleet.server_away = False
@@ -518,7 +518,7 @@ def round_that_a_running_model_server_does_not_publish(site):
 @scenario("aggregation_slow", "round r")
 def slow_aggregation(site):
     fleet = site.use_coordinator(SlowAggregator()).connect_and_sync("a", "b")
-    run_round(fleet, "r", GOOD)
+    run_round(fleet, "r", GOOD_METRICS)
     fleet.advance_time(1810)
     yield
     fleet.handle(AggregationSucceeded(fleet.now, "r", sha("average")))
@@ -531,16 +531,16 @@ def failed_rounds_outside_an_experiment(site):
     for round_id in ("r1", "r2"):
         fail_round(fleet, round_id)
     yield
-    run_round(fleet, "r3", GOOD)
+    run_round(fleet, "r3", GOOD_METRICS)
     fleet.advance_time(5)
 
 
 @scenario("model_degraded", "model global_model")
 def much_worse_model(site):
     fleet = site.coordinator
-    run_round(fleet, "r1", GOOD)
-    run_round(fleet, "r2", BAD)
+    run_round(fleet, "r1", GOOD_METRICS)
+    run_round(fleet, "r2", BAD_METRICS)
     fleet.advance_time(70)
     yield
-    run_round(fleet, "r3", GOOD)
+    run_round(fleet, "r3", GOOD_METRICS)
     fleet.advance_time(5)
