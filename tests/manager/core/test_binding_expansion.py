@@ -76,7 +76,11 @@ def each(**changes: Any) -> Expansion:
 
 
 def test_templates_are_rendered_in_every_task_field() -> None:
-    """BIND-012, BIND-013, BIND-017, BIND-022."""
+    """A message's fields fill the placeholders of one task.
+
+    Numeric settings, such as the deadline and the limits, become numbers (BIND-012, BIND-013,
+    BIND-017, BIND-022).
+    """
     expansion = one()
     (request,) = expansion.requests
     assert expansion.key == request.task_id == "r1-7"
@@ -91,7 +95,7 @@ def test_templates_are_rendered_in_every_task_field() -> None:
 
 
 def test_for_each_creates_a_task_per_element() -> None:
-    """BIND-013."""
+    """Each list element gets a task whose id is the launch key and that element (BIND-013)."""
     expansion = each()
     assert expansion.key == "r1"
     assert [request.task_id for request in expansion.requests] == ["r1:a", "r1:b"]
@@ -133,7 +137,10 @@ def test_for_each_creates_a_task_per_element() -> None:
 def test_invalid_message_is_rejected_with_field_and_line(
     field: str, value: Any, name: str, why: str
 ) -> None:
-    """BIND-012, BIND-014, BIND-016."""
+    """A message with a missing or unusable field is rejected.
+
+    The rejection has the name of its kind and explains the cause (BIND-012, BIND-014, BIND-016).
+    """
     with pytest.raises(RejectedError) as caught:
         each(**{field: value})
     assert caught.value.refusal.name == name
@@ -142,7 +149,7 @@ def test_invalid_message_is_rejected_with_field_and_line(
 
 @pytest.mark.parametrize("topic", ["tasks/launch", "proplets/p/x", "workloads/reload", "$SYS/x"])
 def test_output_to_a_reserved_topic_is_rejected(topic: str) -> None:
-    """TASK-004."""
+    """A message cannot direct a task's output to Roost's or the broker's topics (TASK-004)."""
     with pytest.raises(RejectedError, match="reserved for Roost"):
         one(to=topic)
 
@@ -159,14 +166,14 @@ def test_key_may_contain_a_colon() -> None:
 
 
 def test_dotted_placeholder_reads_a_nested_field() -> None:
-    """BIND-020."""
+    """The placeholder `{job.id}` reads the field `id` of the object `job` (BIND-020)."""
     text = ONE_BINDING.replace('key = "{id}-{n}"', 'key = "{job.id}"')
     payload = json.dumps({**MESSAGE, "job": {"id": "j7"}}).encode()
     assert expanded(bindings_of(text).launches[0], payload).key == "j7"
 
 
 def test_expansion_above_the_total_size_limit_is_rejected() -> None:
-    """BIND-015."""
+    """A small message is rejected if its copies in 1,000 tasks are too large (BIND-015)."""
     devices = [f"d{i}" for i in range(1000)]
     with pytest.raises(RejectedError) as caught:
         each(devices=devices, options="x" * 100_000)
@@ -174,14 +181,14 @@ def test_expansion_above_the_total_size_limit_is_rejected() -> None:
 
 
 def test_size_limit_counts_bytes_not_characters() -> None:
-    """BIND-015."""
+    """Tasks with four-byte characters exceed the limit although ASCII would fit (BIND-015)."""
     devices = [f"d{i}" for i in range(90)]
     with pytest.raises(RejectedError, match="together exceed"):
         each(devices=devices, options="🪺" * 200_000)
 
 
 def test_size_limit_includes_text_and_base64_inputs() -> None:
-    """BIND-015."""
+    """The content of inline inputs counts toward the total size of a launch (BIND-015)."""
     text = EACH_BINDING.replace(
         "[[launch.task.outputs]]",
         '[[launch.task.inputs]]\nname = "t"\ntext = "{options}"\n'
@@ -229,7 +236,7 @@ only_if = { kind = "short" }
     ("more", "files"), [("", ["a"]), (', "kind": "short"', ["a", "b"]), (', "kind": "both"', [])]
 )
 def test_conditional_output_depends_on_a_field_or_its_default(more: str, files: list[str]) -> None:
-    """BIND-018."""
+    """`only_if` and `unless` decide from the message which outputs a task has (BIND-018)."""
     (rule,) = bindings_of(CHOICE).launches
     message = read_launch_message(rule, f'{{"id": "j"{more}}}'.encode())
     (request,) = expand_launch_message(rule, message)
@@ -238,7 +245,7 @@ def test_conditional_output_depends_on_a_field_or_its_default(more: str, files: 
 
 @pytest.mark.parametrize("wrong", ['only_if = "short"', "unless = { kind = 3 }"])
 def test_malformed_condition_is_reported_with_its_line(wrong: str) -> None:
-    """BIND-018."""
+    """A condition of the wrong type makes the binding file invalid (BIND-018)."""
     with pytest.raises(InvalidBindingsError, match=r"0\.toml:16"):
         bindings_of(CHOICE.replace('only_if = { kind = "short" }', wrong))
 
@@ -256,7 +263,7 @@ reason = "too slow there"
     + [("cellar", unset, False) for unset in (None, False, 0, 0.0, "", [], {})],
 )
 def test_a_binding_rejects_messages_that_match_all_fields(zone, fast, is_rejected):
-    """BIND-019."""
+    """A `reject` rule applies only if every field matches, and empty means unset (BIND-019)."""
     (rule,) = bindings_of(ONE_BINDING + REJECT).launches
     payload = json.dumps({**MESSAGE, "zone": zone, "options": {"fast": fast}}).encode()
     if is_rejected:

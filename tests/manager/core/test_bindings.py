@@ -129,7 +129,10 @@ def test_default_names_may_be_dotted() -> None:
     ],
 )  # fmt: skip
 def test_malformed_file_reports_each_error_with_its_line(text: str, problems: list[str]) -> None:
-    """BIND-001, BIND-002, BIND-023."""
+    """Invalid TOML, unknown keys and wrong types are each reported.
+
+    Every problem begins with the file name and the line (BIND-001, BIND-002, BIND-023).
+    """
     found = problems_of(text)
     assert len(found) == len(problems)
     for line, begin in zip(found, problems, strict=True):
@@ -163,7 +166,7 @@ inputs = [{{ name = "a", text = "b" }}]
 
 
 def test_non_utf8_file_is_rejected_with_the_line_number() -> None:
-    """BIND-001."""
+    """The error names the line of the first invalid byte and the fix (BIND-001)."""
     with pytest.raises(InvalidBindingsError) as caught:
         read_binding("x.toml", b"a = 1\n# \xff")
     assert [str(problem) for problem in caught.value.problems] == [
@@ -191,7 +194,7 @@ def test_non_utf8_file_is_rejected_with_the_line_number() -> None:
     ],
 )
 def test_invalid_or_reserved_launch_topic_is_rejected(topic: str, why: str) -> None:
-    """BIND-011, WIRE-062."""
+    """A launch topic must be a valid MQTT filter that Roost does not use (BIND-011, WIRE-062)."""
     found = problems_of(MINIMAL.replace("a/b", topic))
     assert all(line.startswith("0.toml:1: launch topic ") for line in found)
     assert any(why in line for line in found)
@@ -227,14 +230,17 @@ def test_invalid_or_reserved_launch_topic_is_rejected(topic: str, why: str) -> N
 def test_statically_invalid_task_template_is_rejected_on_load(
     old: str, new: str, problem: str
 ) -> None:
-    """BIND-012, BIND-013, BIND-023."""
+    """A template that no message could make valid fails when the file is loaded.
+
+    The one resulting problem names its line (BIND-012, BIND-013, BIND-023).
+    """
     found = problems_of(MINIMAL.replace(old, new))
     assert len(found) == 1
     assert found[0].startswith(problem)
 
 
 def test_fields_with_placeholders_are_not_validated_on_load() -> None:
-    """BIND-016."""
+    """A file loads even if a field's validity depends on a future message (BIND-016)."""
     text = MINIMAL.replace('"oci://h/n:t"', '"{image}"') + (
         'proplet = "{p}"\ndeadline_s = "{d}"\nmounts = ["{m}?"]\nselector = { "a" = "{b}" }\n'
         'outputs = [{ file = "{f}", topic = "{t}" }]\ninputs = [{ name = "{n}", blob = "{b}" }]\n'
@@ -261,14 +267,14 @@ def test_fields_with_placeholders_are_not_validated_on_load() -> None:
     ],
 )
 def test_invalid_forward_rule_is_rejected(source: str, to: str, why: str) -> None:
-    """FWD-009, FWD-010."""
+    """A forward needs a valid filter and one unreserved target topic (FWD-009, FWD-010)."""
     found = problems_of(forward(source, to))
     assert found[0].startswith("0.toml:1: ")
     assert why in found[0]
 
 
 def test_forward_loop_is_rejected_with_the_full_cycle() -> None:
-    """FWD-010."""
+    """Every rule of a loop is reported, but the same chain without a loop loads (FWD-010)."""
     chain = forward("a/+", "b/1") + forward("b/+", "c/1") + forward("c/+", "a/1")
     assert problems_of(chain) == [
         "0.toml:1: this forward creates a loop: a/+ -> b/1; b/+ -> c/1; c/+ -> a/1",
@@ -279,7 +285,7 @@ def test_forward_loop_is_rejected_with_the_full_cycle() -> None:
 
 
 def test_only_rules_inside_a_loop_are_reported() -> None:
-    """FWD-010."""
+    """A forward that merely leads into a loop is not reported as an error (FWD-010)."""
     text = forward("a", "b") + forward("b", "c") + forward("c", "b")
     assert [line.split(":")[1] for line in problems_of(text)] == ["4", "7"]
 
@@ -294,7 +300,7 @@ def test_overlapping_or_duplicate_forwards_are_rejected() -> None:
 
 
 def test_overlapping_launch_topics_are_rejected() -> None:
-    """BIND-011."""
+    """Two launch filters must not match the same topic, even in different files (BIND-011)."""
     (found,) = problems_of(MINIMAL, MINIMAL.replace("a/b", "a/+"))
     assert found.startswith("1.toml:1: launch topic 'a/+' overlaps 'a/b' (0.toml:1)")
     assert len(bindings_of(MINIMAL, MINIMAL.replace("a/b", "a/c")).launches) == 2
@@ -306,7 +312,7 @@ def test_a_topic_may_launch_and_be_forwarded() -> None:
 
 
 def test_all_toml_files_in_the_folder_are_loaded(tmp_path: Path) -> None:
-    """BIND-001."""
+    """Binding files load in name order, and files of other types are ignored (BIND-001)."""
     (tmp_path / "b.toml").write_text(forward("a/+", "x"))
     (tmp_path / "a.toml").write_text(MINIMAL)
     (tmp_path / "notes.txt").write_text("not a binding")
@@ -315,7 +321,7 @@ def test_all_toml_files_in_the_folder_are_loaded(tmp_path: Path) -> None:
 
 
 def test_check_reports_errors_from_every_file(tmp_path: Path) -> None:
-    """BIND-001."""
+    """An invalid or unreadable file does not hide the errors of later files (BIND-001)."""
     (tmp_path / "a.toml").write_text("x = 1\n" + MINIMAL)
     (tmp_path / "b.toml").write_text(forward("a/+", "a/b"))
     (tmp_path / "c.toml").mkdir()
@@ -354,6 +360,6 @@ AGAIN = '\n[[schedule]]\nname = "n"\ncron = "@daily"\ntask.image = "program:x"'
     ],
 )  # fmt: skip
 def test_invalid_schedule_is_reported_with_its_line(old: str, new: str, problem: str) -> None:
-    """BIND-001, BIND-030."""
+    """A schedule with an invalid field or a duplicate name fails to load (BIND-001, BIND-030)."""
     text = '[[schedule]]\nname = "n"\ncron = "0 3 * * *"\n[schedule.task]\nimage = "program:x"\n'
     assert any(problem in each for each in problems_of(text.replace(old, new)))

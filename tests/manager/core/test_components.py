@@ -48,7 +48,7 @@ def refuse(world: World, task: str, attempt: int = 1, **fields: Any) -> None:
 
 @pytest.mark.parametrize("image", [BLOB, IMAGE])
 def test_a_component_waits_for_a_capable_proplet(world: World, image: str) -> None:
-    """TASK-114, TASK-115."""
+    """A component stays queued until a proplet that supports it connects (TASK-114, TASK-115)."""
     world.launch("t", image=image)
     assert world.state("t")["message"] == f"checking which proplets can run '{image}'"
     assert answer(world, is_component=True) == [image]
@@ -59,7 +59,7 @@ def test_a_component_waits_for_a_capable_proplet(world: World, image: str) -> No
 
 
 def test_a_tag_is_inspected_by_its_digest(world: World) -> None:
-    """TASK-115."""
+    """The manager resolves a tag first and then inspects the resulting digest (TASK-115)."""
     world.launch("t", image="oci://registry.test/guest:1")
     world.handle(ImageResolved(world.at, world.asked.pop().id, IMAGE))
     assert world.asked == [InspectImage(IMAGE, 5.0, "inspecting images of registry.test")]
@@ -79,21 +79,21 @@ def test_a_module_is_inspected_once_and_runs_anywhere(world: World) -> None:
 
 
 def test_nothing_is_inspected_for_a_capable_proplet(world: World) -> None:
-    """TASK-115."""
+    """A task pinned to a proplet that supports components starts immediately (TASK-115)."""
     world.presence("new", runtimes=NEW)
     world.launch("t", image=BLOB, proplet="new")
     assert (world.asked, starts(world)) == ([], [("new", 1)])
 
 
 def test_a_short_deadline_shortens_the_inspection(world: World) -> None:
-    """TASK-115."""
+    """A task with a deadline of 4 s allows only 1 s for inspecting its image (TASK-115)."""
     world.launch("t", image=BLOB, deadline_s=4)
     copy = SyncBlobs((BLOB.removeprefix("blob:operator/"),), ())
     assert world.asked == [InspectImage(BLOB, 1.0, "blob inspections"), copy]
 
 
 def test_a_pinned_component_fails_with_the_reason(world: World) -> None:
-    """TASK-114."""
+    """A component pinned to an older proplet fails and names a capable proplet (TASK-114)."""
     world.presence("new", runtimes=NEW)
     world.launch("t", image=BLOB, proplet="old")
     answer(world, is_component=True)
@@ -104,7 +104,7 @@ def test_a_pinned_component_fails_with_the_reason(world: World) -> None:
 
 @pytest.mark.parametrize("order", [(BLOB, FILE), (FILE, BLOB)])
 def test_a_module_is_the_alternative_to_a_component(world: World, order: tuple[str, str]) -> None:
-    """TASK-112, TASK-114."""
+    """An older proplet gets the module, wherever it is in the image list (TASK-112, TASK-114)."""
     world.launch("t", image=" ".join(order), proplet="old")
     answer(world, is_component=True)
     assert world.state("t")["image"] == FILE
@@ -116,7 +116,7 @@ def test_a_module_is_the_alternative_to_a_component(world: World, order: tuple[s
 
 @pytest.mark.parametrize("proplets", ["all", "online", 1])
 def test_a_group_omits_proplets_that_cannot_run_it(world: World, proplets: object) -> None:
-    """TASK-114, TASK-151."""
+    """A group of a component selects only proplets that support components (TASK-114, TASK-151)."""
     world.presence("updated", runtimes=NEW)
     world.launch("g", image=BLOB, proplets=proplets)
     assert answer(world, is_component=True) == [BLOB]
@@ -125,7 +125,7 @@ def test_a_group_omits_proplets_that_cannot_run_it(world: World, proplets: objec
 
 
 def test_component_in_an_explicit_group_fails_on_incapable_proplets(world: World) -> None:
-    """TASK-114."""
+    """A named proplet without component support fails, while the others start (TASK-114)."""
     world.presence("new", runtimes=NEW)
     world.launch("g", image=BLOB, proplets=["old", "new"])
     answer(world, is_component=True)
@@ -148,7 +148,7 @@ def test_a_service_is_not_updated_to_a_component_that_cannot_run(
 
 
 def test_an_inspection_is_repeated_after_a_restart(world: World) -> None:
-    """TASK-115."""
+    """A restarted manager inspects the image again before it dispatches the task (TASK-115)."""
     world.launch("t", image=BLOB)
     answer(world, is_component=True)
     world.restart()
@@ -200,7 +200,7 @@ def test_other_refusals_fail_the_task(world: World) -> None:
 
 
 def test_formats_are_forgotten_when_no_task_needs_them(world: World) -> None:
-    """TASK-115."""
+    """Pruning retains inspection results only for images of unfinished tasks (TASK-115)."""
     world.launch("short", image=BLOB)
     world.launch("long", image=IMAGE, deadline_s=2 * PRUNE_EVERY_S)
     answer(world, is_component=True)
@@ -209,7 +209,7 @@ def test_formats_are_forgotten_when_no_task_needs_them(world: World) -> None:
 
 
 def test_a_deadline_during_compilation_names_the_fix(world: World) -> None:
-    """GUEST-036."""
+    """A task that expires while its image compiles reports the compilation (GUEST-036)."""
     world.launch("t", image=FILE, proplet="old", deadline_s=10)
     world.report("old", "t", 1, "accepted", compiling=True)
     world.wait(10)

@@ -47,7 +47,7 @@ def states(world: World, *tasks: str) -> list[str]:
 def test_run_if_decides_by_the_outcome_of_dependencies(
     world: World, run_if: str, succeeded: str, failed: str
 ) -> None:
-    """TASK-130."""
+    """A task waits for all its dependencies, and then runs or is cancelled (TASK-130)."""
     for last, wanted in (("succeeded", succeeded), ("failed", failed)):
         first, second, follower = (f"{name}-{last}" for name in ("a", "b", "c"))
         world.launch(first)
@@ -62,7 +62,7 @@ def test_run_if_decides_by_the_outcome_of_dependencies(
 
 
 def test_failure_cancels_dependents_transitively_and_runs_failure_handlers(world: World) -> None:
-    """TASK-131."""
+    """A failure cancels a chain of dependents, but `run_if="failed"` starts (TASK-131)."""
     world.launch("a")
     world.launch("b", after=["a"])
     world.launch("c", after=["b"])
@@ -76,7 +76,7 @@ def test_failure_cancels_dependents_transitively_and_runs_failure_handlers(world
 
 
 def test_already_finished_dependency_is_evaluated_at_launch(world: World) -> None:
-    """TASK-130."""
+    """A task whose dependency has ended starts or is cancelled without waiting (TASK-130)."""
     world.launch("a")
     end(world, "a")
     world.launch("b", after=["a"])
@@ -98,7 +98,7 @@ def test_unknown_or_self_dependency_is_rejected(world: World, after: list[str], 
 
 
 def test_deadline_starts_when_dependencies_finish(world: World) -> None:
-    """TASK-133."""
+    """Time spent waiting for a dependency does not count toward the deadline (TASK-133)."""
     world.launch("a", deadline_s=5000.0)
     world.launch("b", after=["a"], deadline_s=10.0)
     for _ in range(40):
@@ -111,7 +111,7 @@ def test_deadline_starts_when_dependencies_finish(world: World) -> None:
 
 
 def test_cancelled_task_stays_cancelled_when_its_dependency_finishes(world: World) -> None:
-    """TASK-018."""
+    """A dependency's success does not start a task that was cancelled earlier (TASK-018)."""
     world.launch("a")
     world.launch("b", after=["a"])
     world.receive("tasks/b/cancel")
@@ -120,7 +120,7 @@ def test_cancelled_task_stays_cancelled_when_its_dependency_finishes(world: Worl
 
 
 def test_waiting_task_survives_restart_and_resolves_its_image_afterwards(world: World) -> None:
-    """TASK-130."""
+    """An image tag is resolved only after the dependency ends, even after a restart (TASK-130)."""
     world.launch("a")
     world.launch("b", after=["a"], image="oci://registry.test/guest:1")
     assert world.asked == []
@@ -133,7 +133,7 @@ def test_waiting_task_survives_restart_and_resolves_its_image_afterwards(world: 
 
 
 def test_binding_can_set_dependencies_and_a_rerun_ignores_them(world: World) -> None:
-    """TASK-130, TASK-096."""
+    """A message can name a dependency, which a rerun no longer needs (TASK-130, TASK-096)."""
     order: dict[str, Any] = {"id": "r1", "image": IMAGE, "after": "a"}
     world.launch("a")
     world.receive("reports/start", order)

@@ -9,7 +9,7 @@ from tests.manager.world import EACH_BINDING, IMAGE, World, make_world, starts, 
 
 
 def test_pinned_task_is_dispatched_immediately(world: World) -> None:
-    """TASK-001, TASK-012."""
+    """An online proplet gets an expiring, unretained start with the task (TASK-001, TASK-012)."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=100, env={"A": "b"})
     (order,) = world.take("/start")
@@ -22,7 +22,7 @@ def test_pinned_task_is_dispatched_immediately(world: World) -> None:
 
 
 def test_pinned_task_waits_for_its_proplet_while_its_deadline_runs(world: World) -> None:
-    """TASK-002, TASK-015."""
+    """The start for a late proplet carries only the time that remains (TASK-002, TASK-015)."""
     world.presence("other")
     world.launch("t", proplet="p", deadline_s=100)
     state = world.state("t")
@@ -37,7 +37,7 @@ def test_pinned_task_waits_for_its_proplet_while_its_deadline_runs(world: World)
 
 
 def test_deadline_shorter_than_the_resend_interval_expires_on_time(world: World) -> None:
-    """TASK-017."""
+    """A running task with a deadline of 1 s expires and is stopped after 1 s (TASK-017)."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=1)
     world.report("p", "t", 1, "running")
@@ -47,7 +47,7 @@ def test_deadline_shorter_than_the_resend_interval_expires_on_time(world: World)
 
 
 def test_a_pinned_task_expires_without_its_proplet(world: World) -> None:
-    """TASK-015, TASK-017."""
+    """If the proplet never connects, the task expires and reports why (TASK-015, TASK-017)."""
     world.launch("t", proplet="p", deadline_s=100)
     world.wait(99)
     assert world.state("t")["state"] == "queued"
@@ -60,7 +60,7 @@ def test_a_pinned_task_expires_without_its_proplet(world: World) -> None:
 
 
 def test_retained_presence_suffices_only_for_pinned_tasks(world: World) -> None:
-    """TASK-025."""
+    """A retained presence may be stale, so its proplet gets no unpinned task (TASK-025)."""
     world.presence("p", retain=True)
     world.launch("t", proplet="p")
     world.launch("s")
@@ -70,7 +70,7 @@ def test_retained_presence_suffices_only_for_pinned_tasks(world: World) -> None:
 
 @pytest.mark.parametrize("status", ["offline", "asleep"])
 def test_offline_or_sleeping_proplet_gets_no_start(world: World, status: str) -> None:
-    """TASK-025."""
+    """A pinned task waits, whether the presence is live or retained (TASK-025)."""
     for retain in (True, False):
         world.presence("p", status, retain=retain)
         world.launch(f"t{retain}", proplet="p")
@@ -79,7 +79,7 @@ def test_offline_or_sleeping_proplet_gets_no_start(world: World, status: str) ->
 
 
 def test_retained_presence_does_not_override_live_presence(world: World) -> None:
-    """TASK-025."""
+    """A retained offline presence after a live one leaves the proplet online (TASK-025)."""
     world.presence("p")
     world.presence("p", "offline", retain=True)
     world.launch("t", proplet="p")
@@ -113,7 +113,7 @@ def test_empty_task_list_in_a_last_will_does_not_mark_tasks_lost(world: World) -
 
 
 def test_task_message_reports_an_offline_proplet_until_reconnect(world: World) -> None:
-    """TASK-015."""
+    """Tasks of an offline proplet retain their state and show that it is offline (TASK-015)."""
     away = "proplet 'p' is not online"
     world.presence("p")
     for name in "tu":
@@ -138,7 +138,7 @@ def test_task_message_reports_an_offline_proplet_until_reconnect(world: World) -
 
 
 def test_last_will_of_an_earlier_process_is_ignored(world: World) -> None:
-    """TASK-028."""
+    """An offline message with an old boot id leaves an online proplet online (TASK-028)."""
     world.presence("p", boot_id="b1")
     world.presence("p", boot_id="b2")
     world.presence("p", "offline", boot_id="b1")
@@ -169,7 +169,7 @@ def test_heartbeat_after_a_last_will_marks_the_proplet_online(world: World, sign
 
 
 def test_telemetry_does_not_wake_a_sleeping_proplet(world: World) -> None:
-    """TASK-028."""
+    """A proplet that announced sleep gets no start although its telemetry arrives (TASK-028)."""
     world.presence("p", "asleep")
     world.launch("t", proplet="p")
     world.telemetry("p")
@@ -193,7 +193,7 @@ def test_selector_task_starts_when_labels_arrive_after_telemetry(
 
 
 def test_proplet_is_offline_after_30_s_without_a_heartbeat(world: World) -> None:
-    """TASK-025."""
+    """A proplet gets a start after 29.5 s of silence, but not after 30 s (TASK-025)."""
     world.presence("p")
     world.wait(29.5)
     world.launch("t", proplet="p")
@@ -203,7 +203,7 @@ def test_proplet_is_offline_after_30_s_without_a_heartbeat(world: World) -> None
 
 
 def test_telemetry_counts_as_a_heartbeat(world: World) -> None:
-    """TASK-025."""
+    """Telemetry keeps a proplet online for longer than its presence alone would (TASK-025)."""
     world.presence("p")
     world.wait(29)
     world.telemetry("p")
@@ -213,7 +213,7 @@ def test_telemetry_counts_as_a_heartbeat(world: World) -> None:
 
 
 def test_report_counts_as_a_heartbeat(world: World) -> None:
-    """TASK-025."""
+    """A report marks its proplet as online, even if the task is unknown (TASK-025)."""
     world.wait(3)  # else its presence may still come
     world.report("p", "unknown", 1, "running")
     world.launch("t", proplet="p")
@@ -230,14 +230,14 @@ def test_report_that_triggers_dispatch_is_not_applied_to_the_new_attempt(world: 
 
 
 def test_retained_telemetry_is_not_a_heartbeat(world: World) -> None:
-    """TASK-025."""
+    """Retained telemetry may be old, so its proplet gets no start (TASK-025)."""
     world.telemetry("p", retain=True)
     world.launch("t", proplet="p")
     assert starts(world) == []
 
 
 def test_start_is_resent_with_backoff_until_accepted(world: World) -> None:
-    """TASK-012."""
+    """An unanswered start is resent after 2, 4 and 8 s, but not once accepted (TASK-012)."""
     world.presence("p")
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]
@@ -253,7 +253,7 @@ def test_start_is_resent_with_backoff_until_accepted(world: World) -> None:
 
 
 def test_start_is_resent_when_the_proplet_boot_id_changes(world: World) -> None:
-    """TASK-027."""
+    """A restarted proplet may have lost the start, so it is resent immediately (TASK-027)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "u", 1, "running")
@@ -271,7 +271,7 @@ def test_long_queue_message_is_truncated(world: World) -> None:
 
 
 def test_selector_task_goes_to_a_proplet_with_matching_labels(world: World) -> None:
-    """TASK-001."""
+    """A task starts on a matching proplet, or waits and lists the known labels (TASK-001)."""
     world.presence("a", labels={"zone": "attic"})
     world.presence("b", labels={"zone": "cellar", "gpu": "no"})
     world.telemetry("without-presence")
@@ -286,7 +286,7 @@ def test_selector_task_goes_to_a_proplet_with_matching_labels(world: World) -> N
 
 
 def test_tasks_go_to_the_least_loaded_proplet_with_round_robin_ties(world: World) -> None:
-    """TASK-001."""
+    """Pinned tasks count as load, and a finished task no longer counts (TASK-001)."""
     for proplet in ("c", "a", "b"):
         world.presence(proplet)
     world.launch("pinned", proplet="a")
@@ -299,7 +299,7 @@ def test_tasks_go_to_the_least_loaded_proplet_with_round_robin_ties(world: World
 
 
 def test_tasks_from_the_same_message_are_load_balanced() -> None:
-    """TASK-001."""
+    """Each placement counts the earlier tasks of the same launch as load (TASK-001)."""
     world = make_world(EACH_BINDING.replace('proplet = "{each}"\n', ""))
     world.presence("a")
     world.presence("b")

@@ -6,7 +6,7 @@ from tests.manager.world import World, starts, stops
 
 
 def test_draining_proplet_is_skipped_even_if_less_loaded(world: World) -> None:
-    """TASK-093."""
+    """All unpinned tasks go to the proplet that is not draining (TASK-093)."""
     world.presence("a", draining=True)
     world.presence("b")
     world.launch("s")
@@ -15,7 +15,7 @@ def test_draining_proplet_is_skipped_even_if_less_loaded(world: World) -> None:
 
 
 def test_selector_task_is_queued_until_the_drain_ends(world: World) -> None:
-    """TASK-093."""
+    """If the only matching proplet is draining, the task waits and names it (TASK-093)."""
     world.presence("a", draining=True, labels={"zone": "roof"})
     world.presence("c", labels={"zone": "cellar"}, draining=True)
     world.launch("t", selector={"zone": "roof"})
@@ -26,7 +26,7 @@ def test_selector_task_is_queued_until_the_drain_ends(world: World) -> None:
 
 
 def test_pinned_task_waits_until_the_drain_ends_or_its_deadline(world: World) -> None:
-    """TASK-093."""
+    """A draining proplet gets no pinned task, and the task's message explains why (TASK-093)."""
     world.presence("a", draining=True)
     world.launch("t", proplet="a", deadline_s=60)
     world.launch("u", proplet="a", deadline_s=600)
@@ -42,7 +42,7 @@ def test_pinned_task_waits_until_the_drain_ends_or_its_deadline(world: World) ->
 
 @pytest.mark.parametrize("retained", [True, False])
 def test_unaccepted_start_is_reassigned_on_drain(world: World, *, retained: bool) -> None:
-    """TASK-094."""
+    """An unpinned task moves to another proplet, and a pinned task waits (TASK-094)."""
     world.presence("a")
     world.launch("t")
     world.launch("pinned", proplet="a")
@@ -67,7 +67,7 @@ def test_unaccepted_start_is_reassigned_on_drain(world: World, *, retained: bool
 
 
 def test_draining_proplet_keeps_its_current_tasks(world: World) -> None:
-    """TASK-091."""
+    """Tasks that a draining proplet lists finish there, even if not yet accepted (TASK-091)."""
     world.presence("a")
     for task in ("accepted", "crossing"):
         world.launch(task)
@@ -97,7 +97,7 @@ def test_a_last_will_does_not_end_the_drain(world: World) -> None:
 
 
 def test_proplet_that_restarts_draining_gets_no_resent_start(world: World) -> None:
-    """TASK-093."""
+    """An unaccepted task is queued again if its proplet restarts while draining (TASK-093)."""
     world.presence("a")
     world.launch("t", proplet="a")
     starts(world)
@@ -119,7 +119,7 @@ def test_report_before_retained_presence_does_not_bypass_the_drain(world: World)
 
 
 def test_drain_is_respected_when_message_processing_lags(world: World) -> None:
-    """TASK-093."""
+    """After a restart, a report handled before the presence causes no dispatch (TASK-093)."""
     world.presence("a", draining=True)
     world.restart()
     world.connect()
@@ -131,7 +131,7 @@ def test_drain_is_respected_when_message_processing_lags(world: World) -> None:
 
 
 def test_dispatch_after_startup_waits_only_for_the_retained_presence(world: World) -> None:
-    """TASK-015."""
+    """Telemetry alone starts no task at startup, but a retained presence does (TASK-015)."""
     world.telemetry("a")
     world.launch("t", proplet="a")
     assert starts(world) == []
@@ -140,7 +140,7 @@ def test_dispatch_after_startup_waits_only_for_the_retained_presence(world: Worl
 
 
 def test_proplet_without_presence_gets_tasks_after_discovery(world: World) -> None:
-    """TASK-015."""
+    """A proplet that sends only telemetry gets its task once discovery has ended (TASK-015)."""
     world.connect()
     world.telemetry("a")
     world.launch("t", proplet="a")

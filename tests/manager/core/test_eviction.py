@@ -20,7 +20,7 @@ def known(world: World) -> set[str]:
 
 
 def test_cleared_presence_evicts_a_proplet_unless_it_is_online(world: World) -> None:
-    """TASK-095."""
+    """An empty presence removes a silent proplet, even one that has a task (TASK-095)."""
     world.presence("gone")
     world.presence("busy")
     world.launch("t", proplet="busy")
@@ -37,7 +37,7 @@ def remove(world: World, name: str) -> None:
 
 
 def test_removing_a_proplet_fails_its_running_and_waiting_tasks(world: World) -> None:
-    """TASK-098."""
+    """Every unfinished task pinned to the proplet fails as `proplet_removed` (TASK-098)."""
     world.presence("west")
     world.launch("running", proplet="west")
     world.report("west", "running", 1, "running")
@@ -52,7 +52,7 @@ def test_removing_a_proplet_fails_its_running_and_waiting_tasks(world: World) ->
 
 
 def test_task_that_any_proplet_may_run_moves_from_a_removed_proplet(world: World) -> None:
-    """TASK-098."""
+    """An unpinned task gets its second attempt on a remaining proplet (TASK-098)."""
     world.presence("west")
     world.launch("t")
     world.presence("north")
@@ -86,7 +86,7 @@ def test_cleaning_the_broker_ends_no_task(world: World) -> None:
 
 
 def test_only_proplets_without_presence_are_evicted_after_an_hour(world: World) -> None:
-    """TASK-095."""
+    """A proplet that has sent a presence stays known for days, even if offline (TASK-095)."""
     world.presence("kept", retain=True)
     world.presence("left")
     world.presence("left", status="offline")
@@ -105,7 +105,7 @@ def test_only_proplets_without_presence_are_evicted_after_an_hour(world: World) 
 def test_least_recently_seen_idle_proplet_is_evicted_over_the_limit(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TASK-095."""
+    """Eviction removes the oldest idle proplet and spares an older busy one (TASK-095)."""
     world.core = ManagerCore(max_proplets=3)
     monkeypatch.setattr(eviction, "EVICTION_SLACK", 1)
     world.presence("busy")
@@ -127,7 +127,7 @@ HOW = st.sampled_from(["presence", "telemetry", "report", "offline", "kept"])
 def test_forged_names_are_bounded_and_do_not_evict_active_proplets(
     news: list[tuple[str, str, float]],
 ) -> None:
-    """TASK-095."""
+    """Under any flood of names, the busy and the heartbeating proplet stay known (TASK-095)."""
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(eviction, "MAX_KNOWN_PROPLETS", 8)
         patched.setattr(eviction, "EVICTION_SLACK", 2)

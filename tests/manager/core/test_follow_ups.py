@@ -57,7 +57,7 @@ def world():
 
 
 def test_follow_up_gets_its_own_sum_but_no_tasks(world):
-    """BIND-041."""
+    """A follow-up is sent once to the lingering tasks, with a new sum request (BIND-041)."""
     launch(world, "a:2", continues="a:1")
     (topic, order), *starts = world.bodies()
     assert (topic, order["devices"], order["transient"]) == ("tasks/sums/a:2/order", DEVICES, True)
@@ -74,7 +74,7 @@ def test_follow_up_gets_its_own_sum_but_no_tasks(world):
 
 
 def test_continued_launch_stays_among_the_last_three(world):
-    """BIND-041."""
+    """Old follow-ups are pruned, but the launch that they continue is retained (BIND-041)."""
     for number in range(2, 7):
         launch(world, f"a:{number}", continues="a:1")
     assert stored(world) == ["a:1", "a:5", "a:6"]
@@ -84,7 +84,7 @@ def test_continued_launch_stays_among_the_last_three(world):
 
 
 def test_nothing_runs_if_a_task_has_ended(world):
-    """BIND-041."""
+    """A follow-up is neither sent nor stored if one of its tasks has finished (BIND-041)."""
     world.report("room-1", "a:1:room-1", 1, "succeeded")
     launch(world, "a:2", continues="a:1")
     assert (world.take(), stored(world)) == ([], ["a:1"])
@@ -100,7 +100,7 @@ def test_nothing_runs_if_a_task_has_ended(world):
     ],
 )
 def test_follow_up_of_another_program_or_user_is_rejected(world, change):
-    """BIND-041."""
+    """A follow-up that differs from the original launch starts no task or sum (BIND-041)."""
     launch(world, "a:2", continues="a:1", **change)
     world.wait(2)
     sent = world.take()
@@ -116,7 +116,7 @@ def test_only_a_transient_binding_can_continue_a_task():
 
 
 def test_discard_lets_a_lingering_task_end(world):
-    """BIND-042."""
+    """A discard request sends the lingering task an empty follow-up (BIND-042)."""
     world.take()
     world.receive("tasks/a:1:room-0/discard")
     [(topic, start)] = world.bodies()
@@ -124,7 +124,7 @@ def test_discard_lets_a_lingering_task_end(world):
 
 
 def test_nothing_runs_if_a_device_is_draining(world):
-    """BIND-041."""
+    """A follow-up is neither sent nor stored if one of its devices is draining (BIND-041)."""
     world.presence(
         "room-1", runtimes=ABLE, draining=True, running=[{"task_id": "a:1:room-1", "attempt": 1}]
     )
@@ -134,7 +134,7 @@ def test_nothing_runs_if_a_device_is_draining(world):
 
 @pytest.mark.parametrize(("tag", "starts"), [("v1", 3), ("v2", 0)])
 def test_follow_up_must_name_the_tag_that_its_task_has_resolved(tag, starts):
-    """BIND-041."""
+    """A follow-up with the same tag uses the same digest; another tag starts nothing (BIND-041)."""
     world, pinned = rooms(BINDING), f"oci://registry/stats@sha256:{'a' * 64}"
     launch(world, "a:1", image="oci://registry/stats:v1")
     for lookup in list(world.all("resolving")):
@@ -145,7 +145,7 @@ def test_follow_up_must_name_the_tag_that_its_task_has_resolved(tag, starts):
 
 
 def test_follow_up_is_audited_with_its_dataset_and_devices(world):
-    """FIT-022."""
+    """A follow-up gets an audit entry with its mounts and a record per device (FIT-022)."""
     payload = json.dumps({"id": "a:2", "devices": DEVICES, "continues": "a:1"}).encode()
     received = ReceivedMessage("warm/start", payload)
     event = decode(received, world.at)
@@ -155,6 +155,9 @@ def test_follow_up_is_audited_with_its_dataset_and_devices(world):
 
 
 def test_only_a_checked_follow_up_names_the_sum_that_it_continues(world):
-    """SUM-114: otherwise a scheduled task could keep another user's sum from being abandoned."""
+    """A sum request does not copy `continues` from an unchecked task request.
+
+    Otherwise a scheduled task could keep another user's sum from being abandoned (SUM-114).
+    """
     request = world.all("task")["a:1:room-0"].request.model_copy(update={"continues": "a:1"})
     assert json.loads(build_sum_order("b", request, DEVICES, 60).payload).get("continues") is None

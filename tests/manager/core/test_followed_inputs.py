@@ -50,7 +50,10 @@ def world():
 
 @pytest.mark.parametrize("place", [{}, {"proplets": None, "proplet": "a"}])
 def test_service_waits_for_the_first_message(place):
-    """TASK-310, TASK-311."""
+    """A service starts only once its input is copied, and a failed copy is retried.
+
+    The start refers to the manager's copy of the input (TASK-310, TASK-311).
+    """
     world = make_fleet()
     follow(world, **place)
     assert (starts(world), world.state("s")["message_code"]) == ([], "awaiting_input")
@@ -66,7 +69,7 @@ def test_service_waits_for_the_first_message(place):
 
 
 def test_change_reaches_one_device_at_a_time_and_the_old_copy_is_deleted(world):
-    """TASK-311, TASK-312."""
+    """New content is rolled out in turn, and unused copies are withdrawn (TASK-311, TASK-312)."""
     for unchanged in ("1", None):
         publish(world, unchanged)
     assert starts(world) == []
@@ -85,7 +88,7 @@ def test_change_reaches_one_device_at_a_time_and_the_old_copy_is_deleted(world):
 
 
 def test_bad_content_is_rolled_back_and_withheld_from_new_devices(world):
-    """TASK-312."""
+    """Content that crashes the service stays rolled back until a new declaration (TASK-312)."""
     publish(world, "2")
     crash(world)
     assert world.state("s")["update"]["state"] == "rolled_back"
@@ -165,7 +168,7 @@ def test_service_fails_if_its_device_cannot_run_it():
     ],
 )
 def test_invalid_declaration_is_rejected(fields, reason):
-    """TASK-310."""
+    """A followed input needs a fixed, unreserved topic and `restart="always"` (TASK-310)."""
     world = make_fleet()
     follow(world, **fields)
     world.wait(5)
@@ -194,7 +197,7 @@ def test_devices_use_only_stored_copies_and_converge(world, seed):
 
 @pytest.mark.parametrize("invalid", ["#", "tasks/+", "config/#/x"])
 def test_binding_grants_a_topic_to_follow(invalid):
-    """BIND-002."""
+    """A `[[follow]]` table allows a valid filter that avoids reserved topics (BIND-002)."""
     table = '[[follow]]\ntopic = "{}"'
     assert topics_of(bindings_of(table.format("config/+"))).followed == ("config/+",)
     with pytest.raises(InvalidBindingsError):
@@ -202,7 +205,7 @@ def test_binding_grants_a_topic_to_follow(invalid):
 
 
 def test_content_gets_another_canary_if_the_first_goes_offline(world):
-    """TASK-312."""
+    """The update completes on another device and reaches the first on its return (TASK-312)."""
     publish(world, "2")
     assert contents(world) == "21"
     announce(world, "a", status="offline")
@@ -214,7 +217,7 @@ def test_content_gets_another_canary_if_the_first_goes_offline(world):
 
 
 def test_content_that_takes_two_canaries_offline_stays_rolled_back(world):
-    """TASK-312."""
+    """After a second canary goes offline, every device has the old content (TASK-312)."""
     announce(world, "c")
     settle(world)
     publish(world, "2")
@@ -227,7 +230,7 @@ def test_content_that_takes_two_canaries_offline_stays_rolled_back(world):
 
 
 def test_the_requester_words_the_wait_for_the_first_message():
-    """TASK-310."""
+    """`if_missing` becomes the waiting message and is not sent to devices (TASK-310)."""
     world = make_fleet()
     item = {"name": "c", "topic": "config", "follow": True, "if_missing": "publish a config"}
     declare(world, inputs=[item])

@@ -25,7 +25,7 @@ def test_forwarded_copy_keeps_payload_and_properties_and_sets_source_topic(
     correlation: bytes | None,
     expiry: int | None,
 ) -> None:
-    """FWD-002, FWD-003."""
+    """A copy loses the retain flag and the response topic of the original (FWD-002, FWD-003)."""
     came = ReceivedMessage(
         source,
         b"x",

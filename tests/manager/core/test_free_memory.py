@@ -11,7 +11,7 @@ from tests.manager.world import World, starts
 
 
 def test_task_goes_to_a_proplet_with_enough_unreserved_memory(world: World) -> None:
-    """TASK-165."""
+    """A task reserves its memory, so the next waits until a proplet has enough (TASK-165)."""
     for name, free in (("a", 100), ("b", 900)):
         world.presence(name)
         world.telemetry(name, memory_free_mb=free)
@@ -28,7 +28,7 @@ def test_task_goes_to_a_proplet_with_enough_unreserved_memory(world: World) -> N
 
 
 def test_unreported_memory_blocks_only_unpinned_tasks_that_require_memory(world: World) -> None:
-    """TASK-165."""
+    """A proplet that reports no free memory gets such a task only if it is pinned (TASK-165)."""
     world.presence("a")
     world.launch("t", memory_free_mb=1)
     assert starts(world) == []

@@ -25,7 +25,7 @@ def end(world: World, task: str, proplet: str, status: str = "succeeded", **more
 
 
 def test_group_runs_a_task_per_matching_proplet_and_succeeds_with_the_last(world: World) -> None:
-    """TASK-150, TASK-152."""
+    """A group stays running and counts results until its last task ends (TASK-150, TASK-152)."""
     world.launch("df", proplets="all", selector={"room": "attic"})
     assert starts(world) == [("attic-1", 1), ("attic-2", 1)]
     assert world.state("df:attic-1")["group"] == "df"
@@ -49,7 +49,7 @@ def test_all_includes_proplets_whose_retained_presence_is_delayed() -> None:
 
 
 def test_group_continues_after_a_failure_and_lists_failed_proplets(world: World) -> None:
-    """TASK-152."""
+    """A group fails only when all tasks have ended, and gives each failure's reason (TASK-152)."""
     world.launch("df", proplets="all")
     end(world, "df", "lab", "failed", reason="exit_code")
     assert world.state("df")["state"] == "running"
@@ -61,7 +61,7 @@ def test_group_continues_after_a_failure_and_lists_failed_proplets(world: World)
 
 
 def test_list_of_failed_proplets_is_truncated(world: World) -> None:
-    """TASK-152."""
+    """The message of a large failed group is shortened, but its tally is complete (TASK-152)."""
     names = [f"p{number:02}" for number in range(25)]
     world.launch("df", proplets=names, deadline_s=10)
     world.wait(10)
@@ -71,7 +71,7 @@ def test_list_of_failed_proplets_is_truncated(world: World) -> None:
 
 
 def test_offline_proplet_is_included_in_all_but_not_in_online(world: World) -> None:
-    """TASK-151."""
+    """With `all`, a group waits for an offline proplet until the deadline (TASK-151)."""
     world.presence("lab", "offline", labels={"room": "lab"}, mounts=["logs"])
     world.launch("df", proplets="all", deadline_s=100)
     world.launch("now", proplets="online", deadline_s=100)
@@ -94,7 +94,7 @@ def test_offline_proplet_is_included_in_all_but_not_in_online(world: World) -> N
 def test_proplets_are_selected_by_count_name_or_mount(
     world: World, wanted: dict[str, object], found: set[str]
 ) -> None:
-    """TASK-151."""
+    """A count selects the least loaded proplets, and a list may name unknown ones (TASK-151)."""
     world.launch("busy", proplet="lab")
     world.launch("g", **wanted)
     topics = {topic.split("/")[1] for topic in world.retained if topic.startswith("tasks/g:")}
@@ -102,7 +102,7 @@ def test_proplets_are_selected_by_count_name_or_mount(
 
 
 def test_group_with_too_few_matching_proplets_fails_immediately(world: World) -> None:
-    """TASK-151."""
+    """The group fails as `no_proplet` and names the unmet selector or count (TASK-151)."""
     world.launch("g", proplets="all", selector={"room": "cellar"})
     world.launch("h", proplets=4)
     assert world.state("g")["reason"] == world.state("h")["reason"] == "no_proplet"
@@ -111,7 +111,7 @@ def test_group_with_too_few_matching_proplets_fails_immediately(world: World) ->
 
 
 def test_group_waits_for_proplet_discovery_after_a_restart(world: World) -> None:
-    """TASK-153."""
+    """A group launched at startup includes proplets whose presence arrives later (TASK-153)."""
     world.restart()
     world.launch("g", proplets="all")
     world.connect()
@@ -137,7 +137,7 @@ def test_queued_group_is_not_dispatched_as_an_ordinary_task(world: World) -> Non
 
 
 def test_cancelling_a_group_cancels_all_unfinished_tasks(world: World) -> None:
-    """TASK-154."""
+    """Dispatched and queued members are cancelled, and finished ones are unchanged (TASK-154)."""
     world.presence("lab", "offline")
     world.launch("g", proplets="all")
     end(world, "g", "attic-1")
@@ -152,7 +152,7 @@ def test_cancelling_a_group_cancels_all_unfinished_tasks(world: World) -> None:
 
 
 def test_group_outputs_use_per_proplet_topics_and_resend_reaches_all(world: World) -> None:
-    """TASK-155."""
+    """`{proplet}` differs in each member's topic, and each member gets a resend (TASK-155)."""
     outputs = [{"file": "stdout", "topic": "disk/{proplet}"}]
     world.launch("g", proplets="all", selector={"room": "attic"}, outputs=outputs)
     topics = [body["task"]["outputs"][0]["topic"] for _, body in world.bodies("/start")]
@@ -170,7 +170,7 @@ def test_group_outputs_use_per_proplet_topics_and_resend_reaches_all(world: Worl
 def test_proplet_placeholder_is_expanded_for_a_single_task(
     world: World, where: dict[str, object]
 ) -> None:
-    """TASK-155."""
+    """The start and the state both have the proplet's name in the output topic (TASK-155)."""
     outputs = [{"file": "stdout", "topic": "disk/{proplet}/{proplet}-now"}]
     world.launch("df", outputs=outputs, **where)
     ((_, start),) = world.bodies("/start")
@@ -194,7 +194,7 @@ def test_retry_on_another_proplet_uses_that_proplets_output_topic(world: World) 
 
 
 def test_binding_launches_groups_and_detects_task_id_collisions() -> None:
-    """TASK-150."""
+    """A group fails if one of its members would reuse an existing task id (TASK-150)."""
     world = make_world(EACH_BINDING.replace('proplet = "{each}"', 'proplets = "all"'))
     world.presence("p")
     world.wait(3)
@@ -220,7 +220,7 @@ def test_binding_launches_groups_and_detects_task_id_collisions() -> None:
 def test_invalid_group_request_is_rejected_with_a_reply(
     world: World, wanted: dict[str, object]
 ) -> None:
-    """TASK-151."""
+    """Contradictory or invalid `proplets`, or too long an id, create no task (TASK-151)."""
     body = {"task_id": "g", "image": "file:/x", **wanted}
     world.send_request(
         "tasks/launch", json.dumps(body).encode(), response_topic="replies/me/launch"
@@ -231,7 +231,7 @@ def test_invalid_group_request_is_rejected_with_a_reply(
 
 
 def test_placement_uses_the_implicit_arch_label_and_mounts(world: World) -> None:
-    """TASK-156."""
+    """The reported architecture acts as a label unless the device sets its own (TASK-156)."""
     device = {"cpus": 4, "memory_mb": 1000, "arch": "aarch64"}
     world.launch("t", mounts=["camera"], selector={"arch": "aarch64"})
     world.presence("pi", resources=device)

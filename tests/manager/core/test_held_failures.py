@@ -64,7 +64,7 @@ def world():
 
 
 def test_consumer_retries_up_to_its_limit(world):
-    """BIND-034, BIND-035."""
+    """Each failure awaits a retry request until no retries are left (BIND-034, BIND-035)."""
     for attempt in (1, 2):
         assert describe(world) == HELD
         retry(world, attempt)
@@ -76,7 +76,7 @@ def test_consumer_retries_up_to_its_limit(world):
 
 
 def test_nothing_else_dispatches_a_held_failure_or_changes_its_message(world):
-    """BIND-034."""
+    """Restarts, presences, resends and repeated reports leave the failure held (BIND-034)."""
     world.restart()
     world.connect()
     world.presence("a", "offline")
@@ -90,7 +90,7 @@ def test_nothing_else_dispatches_a_held_failure_or_changes_its_message(world):
 
 
 def test_device_deletes_its_checkpoint_once_no_retry_can_follow(world):
-    """GUEST-070."""
+    """A cancellation or a final failure sends the device an `expired` stop (GUEST-070)."""
     world.receive(f"tasks/{TASK}/cancel")
     assert stops(world) == [("a", 1, "expired")]
     refused = launch(retries=2)
@@ -100,7 +100,7 @@ def test_device_deletes_its_checkpoint_once_no_retry_can_follow(world):
 
 
 def test_repeated_request_does_not_retry_the_next_failure(world):
-    """BIND-035."""
+    """A retry request names its attempt, so a duplicate starts no further attempt (BIND-035)."""
     retry(world, 1)
     retry(world, 1)
     fail(world, 2)
@@ -125,14 +125,14 @@ def test_analyst_cannot_retry_another_users_task(world):
     "end", [lambda world: world.receive(f"tasks/{TASK}/cancel"), lambda world: world.wait(101)]
 )
 def test_cancellation_or_deadline_makes_the_failure_final(world, end):
-    """BIND-035."""
+    """A held failure ends as failed, and a later retry request starts nothing (BIND-035)."""
     end(world)
     retry(world, 1)
     assert (starts(world), stops(world), describe(world)) == ([], [("a", 1, "expired")], FAILED)
 
 
 def test_abandoning_the_sum_cancels_the_task_instead(world):
-    """SUM-014."""
+    """A held failure ends as cancelled, not failed, if its sum is abandoned (SUM-014)."""
     world.receive(f"tasks/{TASK}/cancel", {"reason": "sum_abandoned"})
     assert describe(world)[:4] == ("cancelled", None, "cancelled", "sum_abandoned")
 
@@ -145,7 +145,7 @@ def test_abandoning_the_sum_cancels_the_task_instead(world):
     ],
 )
 def test_refusals_and_launches_without_retries_fail_immediately(decision, reason):
-    """BIND-034."""
+    """A failure is not held after a refusal or a time limit, or without retries (BIND-034)."""
     world = launch(**decision)
     fail(world, 1, reason)
     assert world.state(TASK)["state"] == "failed"

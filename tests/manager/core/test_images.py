@@ -40,7 +40,7 @@ def resolve(world: World, effect: ResolveImage) -> None:
 
 
 def test_tag_is_resolved_once_for_all_tasks_of_a_launch(world: World) -> None:
-    """IMAGE-001."""
+    """All tasks wait for one lookup and get its digest, even on a late proplet (IMAGE-001)."""
     for proplet in ("p", "q"):
         world.presence(proplet)
     launch_many(world, "p", "q", "away")
@@ -79,7 +79,7 @@ def test_digest_blob_and_file_images_are_not_resolved(world: World) -> None:
 
 
 def test_task_is_not_dispatched_before_its_tag_is_resolved(world: World) -> None:
-    """IMAGE-001."""
+    """A proplet that connects during the lookup gets no start until it finishes (IMAGE-001)."""
     world.launch("t", image=TAG)
     (effect,) = asked(world)
     world.presence("p")
@@ -90,7 +90,7 @@ def test_task_is_not_dispatched_before_its_tag_is_resolved(world: World) -> None
 
 
 def test_retry_of_a_lost_attempt_uses_the_same_digest(world: World) -> None:
-    """IMAGE-001."""
+    """The second attempt runs the first attempt's image without another lookup (IMAGE-001)."""
     world.presence("p")
     world.launch("t", image=TAG)
     resolve(world, asked(world)[0])
@@ -107,7 +107,7 @@ def test_retry_of_a_lost_attempt_uses_the_same_digest(world: World) -> None:
 def test_unresolvable_image_fails_all_tasks_of_the_launch(
     world: World, reason: FailureReason
 ) -> None:
-    """IMAGE-002."""
+    """Every task fails with the lookup's reason and message, and none starts (IMAGE-002)."""
     world.presence("p")
     launch_many(world, "p", "q")
     (effect,) = asked(world)
@@ -143,7 +143,7 @@ def test_task_expires_if_the_registry_never_responds(world: World) -> None:
 
 
 def test_pending_resolution_survives_a_restart(world: World) -> None:
-    """IMAGE-003."""
+    """After a restart, a task still waits for its lookup and then starts (IMAGE-003)."""
     launch_many(world, "p")
     (effect,) = asked(world)
     world.restart()
@@ -160,7 +160,10 @@ def announce_broker_only(world: World, proplet: str) -> None:
 
 
 def test_only_broker_only_devices_wait_for_the_image_offer(world: World) -> None:
-    """IMAGE-020, IMAGE-021."""
+    """A broker-only device starts once the image is on the broker.
+
+    Other devices start immediately, and a later launch reuses the offer (IMAGE-020, IMAGE-021).
+    """
     announce_broker_only(world, "far")
     world.presence("near")
     launch_many(world, "far", "near", image=IMAGE)
@@ -227,7 +230,7 @@ def test_image_failure_forces_an_offer_refresh_on_the_next_launch(
 
 
 def test_failed_offer_fails_only_dependent_tasks_and_is_not_cached(world: World) -> None:
-    """IMAGE-023."""
+    """Only the broker-only device's task fails, and the next launch offers again (IMAGE-023)."""
     announce_broker_only(world, "far")
     launch_many(world, "far", "near", image=IMAGE)
     world.launch("any", selector={"room": "attic"})
@@ -243,7 +246,7 @@ def test_failed_offer_fails_only_dependent_tasks_and_is_not_cached(world: World)
 
 
 def test_reconnect_repeats_offers_unless_already_in_progress(world: World) -> None:
-    """IMAGE-022."""
+    """A reconnect publishes a finished offer again, but not a pending offer (IMAGE-022)."""
     announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE)
     asked(world)
@@ -259,7 +262,7 @@ def test_reconnect_repeats_offers_unless_already_in_progress(world: World) -> No
 
 
 def test_unused_image_is_withdrawn_except_for_shared_blobs(world: World) -> None:
-    """IMAGE-022."""
+    """Pruning withdraws only the blobs that no image in use needs (IMAGE-022)."""
     announce_broker_only(world, "far")
     launch_many(world, "far", image=IMAGE)
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))

@@ -43,7 +43,11 @@ def site():
 
 
 def test_a_device_without_its_broker_is_reported_skipped_and_updated_later(site):
-    """TASK-209, STREAM-028."""
+    """An outage opens a problem, and the update completes on the other devices.
+
+    The device counts as updated, and the problem closes, once its broker is back (TASK-209,
+    STREAM-028).
+    """
     run(site, 10, a=[DOWN])
     assert site.listed == ["local_broker_down a: is unreachable"]
     declare(site, "2", stream=STREAM)
@@ -60,7 +64,7 @@ def test_a_device_without_its_broker_is_reported_skipped_and_updated_later(site)
 
 @pytest.mark.parametrize("is_current_release", [True, False])
 def test_a_broker_that_is_found_dead_by_the_update_rolls_nothing_back(site, is_current_release):
-    """TASK-209."""
+    """Exits caused by an unreachable local broker do not fail the new version (TASK-209)."""
     declare(site, "2", stream=STREAM)
     for restarts in range(1, 8):
         exit_with(site, "a", restarts=restarts, restarting=is_current_release or None)
@@ -83,7 +87,7 @@ def test_a_version_that_fails_after_the_recovery_is_rolled_back_there(site):
 
 @pytest.mark.parametrize("is_known", [True, False])
 def test_an_update_that_no_device_can_verify_waits_and_can_still_roll_back(site, is_known):
-    """TASK-209."""
+    """With every local broker down, the update waits, and a later crash fails it (TASK-209)."""
     faults = {name: [DOWN] for name in "abc"} if is_known else {}
     run(site, 5, **faults)
     declare(site, "2", stream=STREAM)
@@ -119,7 +123,7 @@ def test_a_broker_that_dies_during_monitoring_excuses_only_silence(site, reason,
 @pytest.mark.parametrize("reason", [UNREACHABLE, "unhealthy: it printed nothing"])
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_version_that_takes_the_first_broker_down_reaches_no_other(site, reason, is_restarted):
-    """TASK-209."""
+    """If the canary's broker fails after the update, the update is rolled back (TASK-209)."""
     declare(site, "2", stream=STREAM)
     run(site, 5)
     run(site, 5, a=[DOWN])
@@ -148,7 +152,10 @@ def test_a_broker_that_returns_in_time_lets_the_update_continue(site):
     ("reason", "version"), [(UNREACHABLE, "2"), ("exit_code: 3", "1"), (None, "2")]
 )
 def test_an_exit_during_an_outage_is_judged_only_when_its_reason_arrives(site, reason, version):
-    """TASK-209. A count that a presence recovers (TASK-194) has no reason."""
+    """An exit during an outage causes a rollback only if its reason is a crash.
+
+    A restart count that is recovered from a presence has no reason (TASK-209, TASK-194).
+    """
     declare(site, "2", stream=STREAM)
     exit_with(site, "a")
     report(site, "a", service={"restarts": 3, "restarting": reason is not None})
@@ -181,7 +188,7 @@ def test_a_version_that_first_needs_the_broker_does_not_replace_a_working_one(si
 
 
 def test_faults_of_a_collection_are_problems_while_its_device_reports_them(site):
-    """STREAM-042."""
+    """Each known fault is a problem, which survives a restart until it is fixed (STREAM-042)."""
     codes = (
         "input_missing",
         "labels_unmatched",
@@ -207,7 +214,7 @@ def test_faults_of_a_collection_are_problems_while_its_device_reports_them(site)
 
 
 def test_a_service_whose_answers_all_lack_an_input_for_long_is_a_problem(site):
-    """STREAM-008."""
+    """Incomplete answers open a problem after a while, and complete ones close it (STREAM-008)."""
     for printed, incomplete, seconds, expected in [
         (10, 9, 700, []),
         (20, 19, 300, []),
@@ -227,7 +234,7 @@ def test_a_service_whose_answers_all_lack_an_input_for_long_is_a_problem(site):
     ],
 )
 def test_mostly_unusual_answers_are_a_problem_but_a_short_burst_is_not(site, counter, problem):
-    """STREAM-043."""
+    """A problem is open only while most of enough recent answers are unusual (STREAM-043)."""
     for lines, unusual, is_open in [
         (10, 10, False),
         (30, 10, False),
@@ -240,7 +247,7 @@ def test_mostly_unusual_answers_are_a_problem_but_a_short_burst_is_not(site, cou
 
 
 def test_readings_that_wait_for_their_answers_do_not_hide_the_flags(site):
-    """STREAM-043."""
+    """A backlog of unanswered readings does not prevent the flagging problem (STREAM-043)."""
     for read, printed, flagged in [(900, 900, 0), (1500, 950, 50), (1500, 1500, 600)]:
         report(site, "a", progress={"read": read, "printed": printed, "flagged_lines": flagged})
     run(site, 70)

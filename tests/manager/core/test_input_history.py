@@ -49,7 +49,7 @@ def world():
 
 @pytest.mark.parametrize("stale", "ab")
 def test_replaced_content_found_on_connecting_is_reported_once_and_overwritten(world, stale):
-    """TASK-314, TASK-315."""
+    """A stale retained copy raises one alert, and the latest is restored (TASK-314, TASK-315)."""
     assert receive(world, stale, retain=True) == [digest("c")]
     (alert,) = (effect for effect in world.asked if isinstance(effect, Alert))
     assert alert.what == "ignored a stale copy of config"
@@ -60,7 +60,7 @@ def test_replaced_content_found_on_connecting_is_reported_once_and_overwritten(w
 
 
 def test_live_message_and_unknown_retained_content_count(world):
-    """TASK-314."""
+    """Old content counts if it is published live, and new content even if retained (TASK-314)."""
     for text, retain in (("a", False), ("a", True), ("d", True), ("c", False)):
         assert (receive(world, text, retain=retain), latest(world)) == ([], digest(text))
     world.core = ManagerCore()
@@ -79,7 +79,7 @@ def test_cleared_topic_stays_cleared(world):
 
 
 def test_message_that_a_restore_overwrote_is_restored_once_it_is_copied(world):
-    """TASK-315."""
+    """New content that crossed a restore is published again after it is copied (TASK-315)."""
     receive(world, "d", is_copied=False)
     assert receive(world, "c", restored=digest("c")[:16]) == []
     world.handle(InputCopied(world.at, "config", digest("d"), fingerprint=digest("d")[:16]))
@@ -87,7 +87,7 @@ def test_message_that_a_restore_overwrote_is_restored_once_it_is_copied(world):
 
 
 def test_missing_message_is_restored_after_a_connect(world):
-    """TASK-315."""
+    """On connecting, the manager restores its copy only if the topic is empty (TASK-315)."""
     world.connect()
     assert (
         RestoreInput("config", digest("c"), digest("c")[:16], only_if_missing=True) in world.asked
@@ -95,7 +95,7 @@ def test_missing_message_is_restored_after_a_connect(world):
 
 
 def test_topic_with_an_owner_can_go_back_and_is_never_written(world):
-    """TASK-316."""
+    """The newest `published_at` wins, and the manager restores nothing (TASK-316)."""
     receive(world, "a", published_at="1")
     receive(world, "b", published_at="2")
     assert (receive(world, "a", retain=True, published_at="1"), latest(world)) == ([], digest("b"))

@@ -38,7 +38,7 @@ def fleet() -> World:
 
 
 def test_services_follow_the_labels_and_the_owners_stay(fleet: World) -> None:
-    """TASK-400, TASK-401."""
+    """Operator labels select devices but leave the owner's labels intact (TASK-400, TASK-401)."""
     relabel(fleet, "a", room="cellar", group="canary")
     relabel(fleet, "b", room="attic")
     announce(fleet, "b", "cellar")
@@ -51,7 +51,7 @@ def test_services_follow_the_labels_and_the_owners_stay(fleet: World) -> None:
 
 
 def test_a_waiting_task_starts_when_a_device_gets_its_label(fleet: World) -> None:
-    """TASK-401."""
+    """Selectors match an operator's labels, so relabeling dispatches a queued task (TASK-401)."""
     relabel(fleet, "a", group="stable")
     fleet.launch("t", image="program:x", selector={"group": "canary"})
     assert "known labels: group=stable" in fleet.state("t")["message"]
@@ -60,7 +60,7 @@ def test_a_waiting_task_starts_when_a_device_gets_its_label(fleet: World) -> Non
 
 
 def test_an_offline_device_is_labeled_and_the_labels_survive_a_restart(fleet: World) -> None:
-    """TASK-400."""
+    """Labels set while a device is offline apply at once and after a restart (TASK-400)."""
     announce(fleet, "b", "cellar", status="offline")
     fleet.restart()
     fleet.connect()
@@ -74,7 +74,7 @@ def test_an_offline_device_is_labeled_and_the_labels_survive_a_restart(fleet: Wo
 
 
 def test_revocation_deletes_the_labels(fleet: World) -> None:
-    """TASK-403."""
+    """A revoked device that enrolls again has only its owner's labels (TASK-403)."""
     relabel(fleet, "b", room="attic")
     announce(fleet, "b", "cellar", status="offline")
     fleet.receive("proplets/b/presence", b"")
@@ -84,7 +84,7 @@ def test_revocation_deletes_the_labels(fleet: World) -> None:
 
 
 def test_a_label_that_the_operator_replaces_is_not_reported_as_lost(fleet: World) -> None:
-    """TASK-401."""
+    """An operator's label clears the warning that the owner's label disappeared (TASK-401)."""
     announce(fleet, "a", labels={})
     assert list(fleet.health("a")["lost"]) == ["label room=attic"]
     relabel(fleet, "a", room="barn")
@@ -92,7 +92,7 @@ def test_a_label_that_the_operator_replaces_is_not_reported_as_lost(fleet: World
 
 
 def test_a_repeated_request_is_confirmed_again(fleet: World) -> None:
-    """TASK-400."""
+    """A duplicate request publishes the labels again but is logged only once (TASK-400)."""
     for _ in range(2):
         relabel(fleet, "a", group="canary")
     assert len(fleet.take("/labels")) == 2
@@ -114,7 +114,7 @@ def test_a_repeated_request_is_confirmed_again(fleet: World) -> None:
 def test_an_invalid_request_changes_nothing(
     fleet: World, name: str, request_: dict[str, Any], reason: str
 ) -> None:
-    """TASK-402."""
+    """An unknown proplet or a forbidden label is rejected, and labels stay as set (TASK-402)."""
     relabel(fleet, "a", group="canary")
     fleet.receive(f"proplets/{name}/relabel", request_)
     fleet.wait(2)
@@ -126,7 +126,7 @@ def test_an_invalid_request_changes_nothing(
 def test_only_an_administrator_may_label_and_each_request_is_audited(
     fleet: World, role: RequesterRole
 ) -> None:
-    """TASK-402."""
+    """An analyst's request is rejected, and both roles leave an audit entry (TASK-402)."""
     payload = b'{"labels": {"group": "canary"}}'
     received = ReceivedMessage("proplets/a/relabel", payload, requester=Requester(role, "ada"))
     event = decode(received, fleet.at)

@@ -54,7 +54,7 @@ def world(fleet: World) -> World:
 
 
 def test_a_completed_update_is_rolled_back_after_days_and_a_restart(world):
-    """TASK-208."""
+    """Three crashes before the first message roll back a long-completed update (TASK-208)."""
     world.wait(2 * 86_400)
     restart(world)
     crash(world, times=2)
@@ -68,7 +68,7 @@ def test_a_completed_update_is_rolled_back_after_days_and_a_restart(world):
 
 
 def test_a_version_that_has_handled_a_message_stays(world):
-    """TASK-208."""
+    """A version that has worked survives crashes, and later rollbacks return to it (TASK-208)."""
     handle_message(world, "a")
     world.presence("a", running=[], runtimes=RUNTIMES, programs=["x"], labels={"room": "attic"})
     settle(world, "ab", 10)
@@ -82,7 +82,7 @@ def test_a_version_that_has_handled_a_message_stays(world):
 
 @pytest.mark.parametrize("offline", ["", "c"])
 def test_a_device_is_rolled_back_alone_if_the_version_works_on_another(world, offline):
-    """TASK-208."""
+    """The crashing device gets the old version, and the update stays completed (TASK-208)."""
     for name in offline:
         announce(world, name, runtimes=RUNTIMES)
         settle(world, "abc", 5)
@@ -130,7 +130,7 @@ def test_a_service_on_one_named_device_is_rolled_back(fleet):
 
 
 def test_followed_content_is_retained_for_a_rollback(fleet):
-    """TASK-208, TASK-311."""
+    """Old content is stored until the new content has handled a message (TASK-208, TASK-311)."""
     follow(fleet, stream=STREAM)
     for digit in "12":
         publish(fleet, digit)

@@ -8,7 +8,7 @@ from tests.manager.world import World, make_world, starts, stops
 
 
 def test_task_is_reassigned_30_s_after_the_last_heartbeat(world: World) -> None:
-    """TASK-014."""
+    """A silent proplet's attempt is stopped, and another proplet gets the next (TASK-014)."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -26,7 +26,7 @@ def test_task_is_reassigned_30_s_after_the_last_heartbeat(world: World) -> None:
 
 
 def test_lost_task_is_queued_until_a_proplet_is_available(world: World) -> None:
-    """TASK-014."""
+    """A task whose lease expired reports why, and restarts when the proplet returns (TASK-014)."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -42,7 +42,7 @@ def test_lost_task_is_queued_until_a_proplet_is_available(world: World) -> None:
 
 
 def test_a_pinned_task_has_no_lease(world: World) -> None:
-    """TASK-015."""
+    """A pinned task stays running however long its proplet is silent (TASK-015)."""
     world.presence("a")
     world.launch("t", proplet="a")
     world.report("a", "t", 1, "running")
@@ -51,7 +51,7 @@ def test_a_pinned_task_has_no_lease(world: World) -> None:
 
 
 def test_leases_do_not_expire_while_the_manager_is_disconnected(world: World) -> None:
-    """TASK-014."""
+    """Heartbeats cannot arrive in an outage, so leases restart on reconnect (TASK-014)."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -69,7 +69,7 @@ def test_leases_do_not_expire_while_the_manager_is_disconnected(world: World) ->
 
 
 def test_manager_restart_resets_leases(world: World) -> None:
-    """TASK-014."""
+    """After a restart, a task is lost only after a full lease without heartbeats (TASK-014)."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")
@@ -86,7 +86,7 @@ def test_manager_restart_resets_leases(world: World) -> None:
 
 
 def test_task_missing_from_presence_is_retried_after_5_s(world: World) -> None:
-    """TASK-013."""
+    """If a proplet no longer lists a running task, a new attempt replaces it (TASK-013)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "running")
@@ -100,7 +100,7 @@ def test_task_missing_from_presence_is_retried_after_5_s(world: World) -> None:
 
 
 def test_task_listed_again_within_the_grace_period_is_not_retried(world: World) -> None:
-    """TASK-013."""
+    """An attempt continues if the next presence lists it again in time (TASK-013)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "accepted")
@@ -112,7 +112,7 @@ def test_task_listed_again_within_the_grace_period_is_not_retried(world: World) 
 
 
 def test_task_fails_after_five_lost_attempts(world: World) -> None:
-    """TASK-016."""
+    """A task that its proplet loses on every attempt fails as `lost` (TASK-016)."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=1000)
     for attempt in range(1, MAX_ATTEMPTS + 1):
@@ -145,7 +145,7 @@ def test_stop_is_resent_for_a_cancelled_or_expired_task_in_presence(
 
 
 def test_unassigned_attempts_in_presence_are_stopped_as_stale(world: World) -> None:
-    """TASK-011, TASK-020."""
+    """Unknown tasks and wrong attempts that a proplet lists get a stop (TASK-011, TASK-020)."""
     world.presence("p")
     world.launch("t", proplet="p")
     running = [{"task_id": "t", "attempt": 2}, {"task_id": "unknown", "attempt": 3}]
@@ -181,7 +181,7 @@ def test_presence_triggers_at_most_ten_stops(world: World, *, retain: bool) -> N
 
 
 def test_attempt_with_an_expired_lease_is_stopped_as_stale(world: World) -> None:
-    """TASK-011."""
+    """A proplet that returns with an attempt already declared lost gets a stop (TASK-011)."""
     world.presence("a")
     world.launch("t")
     world.report("a", "t", 1, "running")

@@ -18,7 +18,10 @@ ROOT = Path(__file__).parents[3]
 
 
 def test_no_task_is_lost_or_finishes_twice_when_proplets_are_killed() -> None:
-    """TASK-010, TASK-013, TASK-161."""
+    """Each of 300 tasks finishes exactly once although proplets are killed.
+
+    The test runs the task benchmark with 50 proplets (TASK-010, TASK-013, TASK-161).
+    """
     bench = [sys.executable, "-m", "benchmarks.tasks.run"]
     proplets, tasks, guest_s, away_s = "50", "300", "0.2", "1"
     ran = subprocess.run(

@@ -18,7 +18,7 @@ def paced_world():
 
 
 def test_idle_period_follows_the_size_of_the_fleet(monkeypatch):
-    """TASK-260."""
+    """A larger fleet gets a longer heartbeat period, and a small one the default (TASK-260)."""
     world = paced_world()
     world.wait(60)
     assert "proplets/pace" not in world.retained
@@ -30,7 +30,7 @@ def test_idle_period_follows_the_size_of_the_fleet(monkeypatch):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_offline_rule_follows_each_proplets_period(restarts):
-    """TASK-215, TASK-262."""
+    """A slowly paced proplet stays online longer than an unpaced one (TASK-215, TASK-262)."""
     world = paced_world()
     world.presence("released")
     if restarts:
@@ -46,7 +46,7 @@ def test_offline_rule_follows_each_proplets_period(restarts):
 
 @pytest.mark.parametrize("sends_will", [False, True])
 def test_busy_or_departed_proplet_has_the_usual_lease(sends_will):
-    """TASK-262."""
+    """A long idle period does not delay noticing that a task is lost (TASK-262)."""
     world = paced_world()
     world.launch("t")
     world.report("p", "t", 1, "running")
@@ -68,7 +68,7 @@ def launch_on(world, names, window):
 
 @pytest.mark.parametrize("seed", range(5))
 def test_each_start_is_sent_once_and_within_the_window(seed):
-    """TASK-264."""
+    """Each answer admits one more start, so at most three are unanswered (TASK-264)."""
     world, rng, names = make_world(), random.Random(seed), [f"p{n}" for n in range(12)]
     launch_on(world, names, 3)
     world.send_request(f"tasks/{names.pop(7)}/cancel", b"")
@@ -81,7 +81,7 @@ def test_each_start_is_sent_once_and_within_the_window(seed):
 
 
 def test_silent_proplets_do_not_block_the_window():
-    """TASK-264."""
+    """With a window of one, every start is sent although no proplet answers (TASK-264)."""
     world = make_world()
     launch_on(world, "abc", 1)
     world.wait(5)

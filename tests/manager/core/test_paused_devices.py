@@ -4,7 +4,7 @@ from tests.manager.world import World, starts
 
 
 def test_paused_device_gets_only_pinned_tasks(world: World) -> None:
-    """TASK-166."""
+    """An unpinned task waits for another device and names the paused one (TASK-166)."""
     world.presence("phone")
     world.telemetry("phone", readiness="standby")
     world.launch("t1")
@@ -17,7 +17,7 @@ def test_paused_device_gets_only_pinned_tasks(world: World) -> None:
 
 
 def test_queued_task_starts_when_the_device_becomes_eligible(world: World) -> None:
-    """TASK-166."""
+    """Telemetry that ends a pause dispatches the waiting task immediately (TASK-166)."""
     world.presence("phone")
     world.telemetry("phone", readiness="paused")
     world.launch("t")
@@ -27,7 +27,7 @@ def test_queued_task_starts_when_the_device_becomes_eligible(world: World) -> No
 
 
 def test_pause_reassigns_only_unstarted_unpinned_tasks(world: World) -> None:
-    """TASK-166."""
+    """An accepted task moves, but running and pinned tasks stay on the device (TASK-166)."""
     world.presence("phone")
     for name, more in (("runs", {}), ("waits", {}), ("own", {"proplet": "phone"})):
         world.launch(name, **more)
@@ -41,7 +41,7 @@ def test_pause_reassigns_only_unstarted_unpinned_tasks(world: World) -> None:
 
 
 def test_group_selects_paused_devices_last(world: World) -> None:
-    """TASK-166."""
+    """A group of two omits the paused device if two others are available (TASK-166)."""
     for name in ("a", "b", "c"):
         world.presence(name)
         world.telemetry(name, readiness="standby" if name == "a" else None)

@@ -37,7 +37,7 @@ def order_of(world: World, tasks: int, **wanted: Any) -> list[str]:
 def test_powered_cool_devices_are_filled_before_larger_strained_devices(
     world: World, some: dict[str, Any], much: dict[str, Any]
 ) -> None:
-    """TASK-167."""
+    """Battery, heat, low memory and faults outweigh the number of cores (TASK-167)."""
     fresh = {"battery": 5, "on_power": True, "thermal": "nominal"}
     for name, cores, feels in (("much", 16, much), ("some", 8, some), ("fresh", 1, fresh)):
         world.presence(name, slots=2, resources=has(cores))
@@ -46,7 +46,7 @@ def test_powered_cool_devices_are_filled_before_larger_strained_devices(
 
 
 def test_load_ties_prefer_more_cores_then_memory_then_no_gpu(world: World) -> None:
-    """TASK-001, TASK-167."""
+    """Among equally loaded proplets, the hardware decides the order (TASK-001, TASK-167)."""
     fleet = {"zero": has(1), "gpu": has(gpu=True), "pi": has(), "8gb": has(4, 8192), "pc": has(16)}
     for name, resources in fleet.items():
         world.presence(name, resources=resources)
@@ -54,7 +54,7 @@ def test_load_ties_prefer_more_cores_then_memory_then_no_gpu(world: World) -> No
 
 
 def test_group_of_two_uses_the_two_highest_ranked_devices(world: World) -> None:
-    """TASK-167."""
+    """A group with a count prefers small cool devices to a large hot one (TASK-167)."""
     for name, cores, thermal in (("a", 16, "serious"), ("b", 1, None), ("c", 2, None)):
         world.presence(name, resources=has(cores))
         world.telemetry(name, thermal=thermal)
@@ -74,7 +74,7 @@ def test_group_of_two_uses_the_two_highest_ranked_devices(world: World) -> None:
 def test_low_battery_or_overheating_pauses_a_device_and_requeues_its_task(
     world: World, feels: dict[str, Any], why: str
 ) -> None:
-    """TASK-166."""
+    """Tasks wait with the reason for the pause, and start when the pause ends (TASK-166)."""
     world.presence("laptop")
     world.launch("t")
     world.telemetry("laptop", **feels)
@@ -87,7 +87,7 @@ def test_low_battery_or_overheating_pauses_a_device_and_requeues_its_task(
 
 
 def test_task_waits_for_required_hardware_without_blocking_others(world: World) -> None:
-    """TASK-168."""
+    """A task that needs a GPU or more cores waits and names what is missing (TASK-168)."""
     world.presence("pi", resources=has())
     world.launch("gpu", gpu=True)
     world.launch("cores", cores=8)
@@ -108,7 +108,7 @@ def test_task_waits_for_required_hardware_without_blocking_others(world: World) 
 
 
 def test_gpu_label_overrides_gpu_detection(world: World) -> None:
-    """TASK-168."""
+    """The label `gpu` can both declare a GPU and hide a detected one (TASK-168)."""
     world.presence("old", labels={"gpu": "a100"})
     world.presence("taken", labels={"gpu": "No"}, resources=has(gpu=True))
     world.presence("found", resources=has(gpu=True))
@@ -122,7 +122,7 @@ def test_gpu_label_overrides_gpu_detection(world: World) -> None:
 def test_pinned_task_fails_if_its_proplet_lacks_the_hardware(
     world: World, wanted: dict[str, Any], why: str
 ) -> None:
-    """TASK-168."""
+    """A missing GPU or too few cores fail the task immediately, with the reason (TASK-168)."""
     world.presence("pi", resources=has())
     world.launch("t", proplet="pi", **wanted)
     assert world.state("t")["state"] == "failed"
@@ -130,7 +130,7 @@ def test_pinned_task_fails_if_its_proplet_lacks_the_hardware(
 
 
 def test_binding_can_require_a_gpu_and_cores() -> None:
-    """TASK-168."""
+    """A binding's hardware requirements select the only device that meets both (TASK-168)."""
     world = make_world(
         '[[launch]]\ntopic = "jobs/start"\nkey = "{id}"\n'
         f'[launch.task]\nimage = "{IMAGE}"\ngpu = "true"\ncores = "{{cores}}"\n'
@@ -154,7 +154,7 @@ def live(world: World, seconds: int, *names: str) -> None:
 def test_unstarted_task_is_reassigned_once_if_another_device_is_available(
     world: World, report: dict[str, Any]
 ) -> None:
-    """TASK-169."""
+    """An accepted task that does not begin moves once, when there is an alternative (TASK-169)."""
     world.presence("slow", resources=has(16))
     world.launch("t", deadline_s=600)
     world.report("slow", "t", 1, "accepted", **report)
@@ -169,7 +169,7 @@ def test_unstarted_task_is_reassigned_once_if_another_device_is_available(
 
 
 def test_running_or_pinned_task_is_not_reassigned(world: World) -> None:
-    """TASK-169."""
+    """A new idle device takes over neither a running task nor a pinned task (TASK-169)."""
     world.presence("a")
     world.launch("runs")
     world.launch("own", proplet="a")
@@ -182,7 +182,7 @@ def test_running_or_pinned_task_is_not_reassigned(world: World) -> None:
 
 @pytest.mark.parametrize("wanted", [{}, {"gpu": True}, {"cores": 32}])
 def test_placement_cost_is_independent_of_fleet_size(wanted: dict[str, Any]) -> None:
-    """TASK-029."""
+    """A launch reads and writes as many records with 60 proplets as with 12 (TASK-029)."""
     costs = []
     for size in (12, 60):
         world = make_world()
@@ -203,7 +203,7 @@ def test_placement_cost_is_independent_of_fleet_size(wanted: dict[str, Any]) -> 
 def test_selector_match_cache_is_bounded_and_invalidated_by_presence(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """TASK-029."""
+    """Cached matches keep the cost constant and still find a relabeled proplet (TASK-029)."""
     monkeypatch.setattr(capacity, "SCAN_LIMIT", 3)
     costs, attic = [], {"room": "attic"}
     for size in (5, 25):

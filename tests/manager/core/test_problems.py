@@ -73,7 +73,7 @@ def crash(site, restarts, names="a"):
 
 
 def test_a_service_that_crashes_on_rare_messages_is_one_problem_across_a_restart(site):
-    """WIRE-100, WIRE-102."""
+    """The third crash opens a problem that alerts once and later closes (WIRE-100, WIRE-102)."""
     site.add("ab")
     declare(site)
     site.run(10)
@@ -114,7 +114,7 @@ def test_restarting_a_broken_service_does_not_clear_its_problem(site):
 
 
 def test_the_list_is_not_journaled_and_viewers_see_no_output(site):
-    """WIRE-103, WIRE-105."""
+    """The problem list is retained, and its redacted copy omits output (WIRE-103, WIRE-105)."""
     site.add("a")
     declare(site)
     site.run(10)

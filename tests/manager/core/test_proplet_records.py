@@ -217,7 +217,7 @@ def test_upgrade_is_not_reported_as_a_power_loss(world: World) -> None:
 
 
 def test_clock_jump_is_recorded_but_delayed_telemetry_is_not(world: World) -> None:
-    """TASK-215."""
+    """Telemetry that is two minutes old is no clock jump, but an hour's offset is (TASK-215)."""
     world.presence("roof")
     world.telemetry("roof", clock=world.at - 120)
     assert "clock_since" not in world.health("roof")
@@ -228,7 +228,7 @@ def test_clock_jump_is_recorded_but_delayed_telemetry_is_not(world: World) -> No
 
 
 def test_lost_labels_mounts_and_programs_are_listed_until_restored(world: World) -> None:
-    """TASK-215."""
+    """Whatever a proplet stops announcing is listed with the time of its loss (TASK-215)."""
     whole = {"labels": {"room": "roof"}, "mounts": ["train"], "programs": ["warm"]}
     world.presence("roof", **whole)
     world.wait(10)
@@ -243,7 +243,10 @@ def test_lost_labels_mounts_and_programs_are_listed_until_restored(world: World)
 
 
 def test_timestamps_follow_a_step_of_the_system_clock(world):
-    """WIRE-068. A device with the correct time is not reported as having jumped."""
+    """Times published after a clock step include the step, and earlier ones do not.
+
+    A device with the correct time is not reported as having jumped (WIRE-068).
+    """
     world.presence("roof")
     world.presence("roof", "offline")
     world.states[STATE_KEY[0]] = {STATE_KEY[1]: ClockSteps(((EPOCH + 5, 3600),))}

@@ -8,7 +8,7 @@ from tests.manager.world import IMAGE, World, make_world, starts
 
 
 def test_proplet_gets_no_more_tasks_than_slots() -> None:
-    """TASK-161."""
+    """Surplus tasks wait until a task finishes or another proplet connects (TASK-161)."""
     world = make_world()
     world.presence("a", slots=1)
     world.presence("b", slots=2)
@@ -23,7 +23,7 @@ def test_proplet_gets_no_more_tasks_than_slots() -> None:
 
 
 def test_cancellation_retry_and_expiry_each_free_the_slot() -> None:
-    """TASK-161."""
+    """However a task leaves the only slot, the next queued task is dispatched (TASK-161)."""
     world = make_world()
     world.presence("a", slots=1)
     world.launch("t0", deadline_s=1000)
@@ -40,7 +40,7 @@ def test_cancellation_retry_and_expiry_each_free_the_slot() -> None:
 
 
 def test_cancelling_queued_tasks_preserves_queue_order() -> None:
-    """TASK-018, TASK-162."""
+    """The remaining tasks start in launch order after others are cancelled (TASK-018, TASK-162)."""
     world = make_world()
     world.presence("a", slots=1)
     names = ["t0", "t1", "t2", "t3", "t4", "t5"]
@@ -56,7 +56,7 @@ def test_cancelling_queued_tasks_preserves_queue_order() -> None:
 
 
 def test_tasks_are_dispatched_by_priority_then_launch_order() -> None:
-    """TASK-162."""
+    """Higher priority goes first, and a task that matches no proplet blocks none (TASK-162)."""
     world = make_world()
     world.presence("a", slots=1)
     for name, priority in (("t", 0), ("low", 0), ("high", 5), ("higher", 5), ("nobody", 9)):
@@ -70,7 +70,7 @@ def test_tasks_are_dispatched_by_priority_then_launch_order() -> None:
 
 
 def test_full_queue_rejects_launches_until_a_task_finishes() -> None:
-    """TASK-163."""
+    """A launch above the task limit is rejected, but succeeds once there is room (TASK-163)."""
     world = make_world()
     world.core = ManagerCore(max_tasks=2)
     for name in ("a", "b", "c"):
@@ -86,7 +86,7 @@ def test_full_queue_rejects_launches_until_a_task_finishes() -> None:
 
 
 def test_queue_message_names_missing_mounts_and_labels() -> None:
-    """TASK-164."""
+    """A task that matches no proplet reports which requirement is unmet (TASK-164)."""
     world: World = make_world()
     world.presence("a", mounts=["logs"])
     world.launch("t", mounts=["camera"])

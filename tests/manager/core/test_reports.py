@@ -10,7 +10,10 @@ from tests.manager.world import World
 
 
 def test_final_and_stale_reports_are_answered_with_a_stop(world: World) -> None:
-    """TASK-011, TASK-020."""
+    """A final report is answered with `recorded`, and a wrong attempt with `stale`.
+
+    Neither a repeated report nor a stale report changes the task's state (TASK-011, TASK-020).
+    """
     world.presence("p")
     world.launch("t", proplet="p")
     world.take()
@@ -36,7 +39,7 @@ def test_final_and_stale_reports_are_answered_with_a_stop(world: World) -> None:
 def test_late_report_gets_the_stop_reason_and_final_report_gets_recorded(
     world: World, end: str, reason: str
 ) -> None:
-    """TASK-020."""
+    """A proplet that still runs an ended task is sent the reason to stop it (TASK-020)."""
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=10)
     if end == "cancel":
@@ -49,7 +52,7 @@ def test_late_report_gets_the_stop_reason_and_final_report_gets_recorded(
 
 
 def test_report_for_an_unknown_task_gets_a_stale_stop(world: World) -> None:
-    """TASK-020, TASK-084."""
+    """An attempt that the manager does not know is stopped on its proplet (TASK-020, TASK-084)."""
     world.report("p", "t", 3, "succeeded")
     assert world.bodies("/stop") == [
         ("proplets/p/tasks/t/stop", {"v": 1, "attempt": 3, "reason": "stale"})
@@ -57,7 +60,7 @@ def test_report_for_an_unknown_task_gets_a_stale_stop(world: World) -> None:
 
 
 def test_task_state_shows_progress_usage_and_durations(world: World) -> None:
-    """TASK-021, TASK-022."""
+    """A report without progress or usage leaves the last values in place (TASK-021, TASK-022)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.report("p", "t", 1, "progress", progress={"step": 3}, usage={"wall_s": 1.5})
@@ -81,12 +84,12 @@ def test_task_state_shows_progress_usage_and_durations(world: World) -> None:
     ],
 )
 def test_malformed_report_or_presence_is_rejected(world: World, topic: str, body: Any) -> None:
-    """TASK-026."""
+    """An invalid payload or a mismatched proplet id raises a rejection (TASK-026)."""
     with pytest.raises(RejectedError):
         world.receive(topic, body)
 
 
 def test_cleared_presence_creates_no_proplet(world: World) -> None:
-    """WIRE-009."""
+    """An empty presence for an unknown proplet stores no record (WIRE-009)."""
     world.receive("proplets/p/presence", b"")
     assert world.all("proplet") == {}

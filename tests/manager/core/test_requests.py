@@ -21,7 +21,7 @@ def replies(world: World) -> list[Any]:
 
 
 def test_binding_launch_records_topic_digest_and_key_in_the_task_state(world: World) -> None:
-    """TASK-022."""
+    """A task's state identifies the message that launched the task (TASK-022)."""
     payload = json.dumps(JOB).encode()
     world.presence("a")
     world.receive("jobs/start", payload)
@@ -32,7 +32,7 @@ def test_binding_launch_records_topic_digest_and_key_in_the_task_state(world: Wo
 
 
 def test_identical_launch_is_ignored(world: World) -> None:
-    """TASK-007."""
+    """A duplicate message is logged, and changes and publishes nothing (TASK-007)."""
     world.receive("jobs/start", JOB)
     before = dict(world.states["task"])
     world.take()
@@ -44,7 +44,7 @@ def test_identical_launch_is_ignored(world: World) -> None:
 
 
 def test_reused_key_with_new_content_is_rejected_after_pruning_and_restart(world: World) -> None:
-    """TASK-007."""
+    """A launch key stays reserved after its tasks have been deleted (TASK-007)."""
     world.receive("jobs/start", JOB)
     for _ in range(2):
         world.receive("jobs/start", {**JOB, "devices": ["c"]})
@@ -62,14 +62,14 @@ def test_reused_key_with_new_content_is_rejected_after_pruning_and_restart(world
 
 
 def test_whitespace_difference_counts_as_different_content(world: World) -> None:
-    """TASK-007."""
+    """Launches are compared byte for byte, so a trailing space is a conflict (TASK-007)."""
     world.receive("jobs/start", json.dumps(JOB).encode())
     world.receive("jobs/start", json.dumps(JOB).encode() + b" ")
     assert world.workloads_state()["refusals"] == {"launch_key_reused": 1}
 
 
 def test_rejected_launch_does_not_consume_its_key(world: World) -> None:
-    """TASK-007."""
+    """A corrected message can reuse the key of a rejected message (TASK-007)."""
     world.receive("jobs/start", {**JOB, "image": "nonsense"})
     assert not world.all("launch")
     world.receive("jobs/start", JOB)
@@ -77,14 +77,14 @@ def test_rejected_launch_does_not_consume_its_key(world: World) -> None:
 
 
 def test_rejected_launch_creates_no_tasks_or_timers(world: World) -> None:
-    """BIND-015, WIRE-020."""
+    """One invalid element rejects the whole launch, including valid tasks (BIND-015, WIRE-020)."""
     world.receive("jobs/start", {**JOB, "devices": ["a", "b", "b"]})
     assert not world.all("task")
     assert world.timers.keys() == {"known", "prune", "settle"}
 
 
 def test_task_id_collision_across_launch_topics_is_rejected() -> None:
-    """TASK-008."""
+    """A launch that reuses another topic's task id creates none of its tasks (TASK-008)."""
     other = EACH_BINDING.replace("jobs/", "works/").split("[[forward]]")[0]
     world = make_world(EACH_BINDING, other)
     world.receive("jobs/start", JOB)
@@ -105,7 +105,7 @@ def test_message_on_a_topic_without_a_binding_is_ignored(world: World) -> None:
 @pytest.mark.parametrize("topic", ["jobs/start", "tasks/launch", "tasks/t/cancel", "tasks/t/resend",
                                    "tasks/t/rerun", "workloads/reload"])  # fmt: skip
 def test_retained_request_is_rejected(world: World, topic: str) -> None:
-    """WIRE-007, BIND-010."""
+    """A retained request has no effect, because it may be a replay (WIRE-007, BIND-010)."""
     world.launch("t", proplet="p")
     world.receive(topic, JOB, retain=True)
     assert world.workloads_state()["refusals"] == {"retained_order": 1}
@@ -119,7 +119,7 @@ def streaming(topics: list[str], to: str) -> dict[str, Any]:
 
 
 def test_launch_reply_echoes_correlation_data_and_is_idempotent(world: World) -> None:
-    """TASK-006, TASK-007."""
+    """A duplicate is accepted again, but changed content gets a rejection (TASK-006, TASK-007)."""
     request = json.dumps({"task_id": "t", "image": IMAGE}).encode()
     world.send_request("tasks/launch", request, response_topic=REPLY_TO, correlation=b"\x00c")
     (answer,) = world.take(REPLY_TO)
@@ -160,7 +160,11 @@ def test_launch_reply_echoes_correlation_data_and_is_idempotent(world: World) ->
 def test_rejected_launch_gets_a_reply_with_code_and_reason(
     world: World, body: Any, code: int, why: str
 ) -> None:
-    """TASK-004, TASK-005, TASK-006, STREAM-006."""
+    """An invalid request creates no task, and the reply explains why.
+
+    Reserved task ids and reserved output topics make a request invalid too (TASK-004, TASK-005,
+    TASK-006, STREAM-006).
+    """
     payload = body if isinstance(body, bytes) else json.dumps(body).encode()
     world.send_request("tasks/launch", payload, response_topic=REPLY_TO)
     (answer,) = replies(world)
@@ -173,7 +177,7 @@ def test_rejected_launch_gets_a_reply_with_code_and_reason(
     "topic", ["tasks/launch", "replies/x", "replies/a/b/launch", "fleet/x", "replies/+/launch"]
 )
 def test_invalid_response_topic_gets_no_reply(world: World, topic: str) -> None:
-    """TASK-006."""
+    """The task launches, but the manager replies only on a valid reply topic (TASK-006)."""
     request = json.dumps({"task_id": "t", "image": IMAGE}).encode()
     world.send_request("tasks/launch", request, response_topic=topic)
     assert [message.topic for message in world.take()] == ["tasks/t/state"]
@@ -182,7 +186,7 @@ def test_invalid_response_topic_gets_no_reply(world: World, topic: str) -> None:
 
 @pytest.mark.parametrize("prefix", [b"", b"\xef\xbb\xbf"], ids=["plain", "byte order mark"])
 def test_an_unknown_field_is_ignored_with_a_warning(world: World, prefix: bytes) -> None:
-    """TASK-006."""
+    """The task launches, and at most ten shortened warnings name unknown fields (TASK-006)."""
     extra = {"ticket": 7, **{f"x{number}" * 100: 1 for number in range(19)}}
     request = json.dumps({"v": 1, "task_id": "t", "image": IMAGE, **extra}).encode()
     world.send_request("tasks/launch", prefix + request)
@@ -208,7 +212,7 @@ def test_an_unknown_field_is_ignored_with_a_warning(world: World, prefix: bytes)
     ],
 )
 def test_a_misspelled_field_is_rejected(topic, fields, intended) -> None:
-    """WIRE-011."""
+    """A near miss of a known field is rejected with a hint; others are ignored (WIRE-011)."""
     world = make_world(f"""
         [[launch]]
         topic = "jobs/start"
@@ -226,7 +230,10 @@ def test_a_misspelled_field_is_rejected(topic, fields, intended) -> None:
 
 
 def test_cancel_stops_the_task_immediately_and_is_idempotent(world: World) -> None:
-    """TASK-018, TASK-021, TASK-083."""
+    """A cancellation sends a stop, publishes the state and removes the timers.
+
+    A second cancellation is only logged (TASK-018, TASK-021, TASK-083).
+    """
     world.presence("p")
     world.launch("t", proplet="p")
     world.take()
@@ -245,7 +252,7 @@ def test_cancel_stops_the_task_immediately_and_is_idempotent(world: World) -> No
 
 
 def test_cancelling_a_queued_task_sends_no_stop_or_start(world: World) -> None:
-    """TASK-018."""
+    """A task cancelled before dispatch never reaches its proplet (TASK-018)."""
     world.launch("t", proplet="p")
     world.receive("tasks/t/cancel")
     assert world.take("/stop") == []
@@ -256,14 +263,14 @@ def test_cancelling_a_queued_task_sends_no_stop_or_start(world: World) -> None:
 
 @pytest.mark.parametrize("what", ["cancel", "resend", "discard", "rerun"])
 def test_request_for_an_unknown_task_is_rejected(world: World, what: str) -> None:
-    """TASK-019, TASK-051."""
+    """The rejection is counted as `unknown_task` and names the topic (TASK-019, TASK-051)."""
     world.receive(f"tasks/t/{what}")
     assert world.workloads_state()["refusals"] == {"unknown_task": 1}
     assert world.workloads_state()["last_refusal"].startswith(f"tasks/t/{what}: unknown_task (205)")
 
 
 def test_malformed_cancel_is_rejected(world: World) -> None:
-    """TASK-018."""
+    """A cancellation with invalid JSON is counted and leaves the task queued (TASK-018)."""
     world.launch("t")
     world.receive("tasks/t/cancel", b"{")
     assert world.state("t")["state"] == "queued"
@@ -271,7 +278,7 @@ def test_malformed_cancel_is_rejected(world: World) -> None:
 
 
 def test_resend_is_forwarded_only_after_success_and_before_the_deadline(world: World) -> None:
-    """TASK-019, TASK-083."""
+    """A resend is ignored before success and rejected after the deadline (TASK-019, TASK-083)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.receive("tasks/t/resend")
@@ -290,7 +297,7 @@ def test_resend_is_forwarded_only_after_success_and_before_the_deadline(world: W
 
 
 def test_discard_deletes_outputs_of_a_succeeded_task_and_prevents_resend(world: World) -> None:
-    """TASK-019, TASK-097."""
+    """A discard sends one `expired` stop, and later resends are rejected (TASK-019, TASK-097)."""
     world.presence("p")
     world.launch("t", proplet="p")
     world.receive("tasks/t/discard")
@@ -310,7 +317,7 @@ def test_discard_deletes_outputs_of_a_succeeded_task_and_prevents_resend(world: 
 
 
 def test_a_missed_discard_is_repeated_when_the_proplet_returns(world: World) -> None:
-    """TASK-097."""
+    """A proplet that still serves discarded outputs gets the stop again (TASK-097)."""
     world.presence("p")
     for task_id in ("discarded", "wanted"):
         world.launch(task_id, proplet="p", deadline_s=86_400)
@@ -334,7 +341,7 @@ def test_served_outputs_are_not_part_of_a_proplets_record(world: World) -> None:
 
 
 def test_missing_field_error_names_topic_key_and_binding_line(world: World) -> None:
-    """BIND-016."""
+    """The published rejection locates both the message and the template (BIND-016)."""
     world.receive("jobs/start", {"id": "j9", "image": IMAGE, "devices": ["a"]})
     assert world.workloads_state()["last_refusal"].startswith(
         "jobs/start: launch_field (201): launch 'j9': the field 'options' is missing (0.toml:12"
@@ -351,7 +358,7 @@ def test_task_end_log_entry_omits_unset_fields(world: World) -> None:
 
 
 def test_rerun_copies_a_running_or_finished_task_under_a_new_id(world: World) -> None:
-    """TASK-096."""
+    """A rerun launches the same request once, until that request is pruned (TASK-096)."""
     world.presence("a")
     world.receive("jobs/start", JOB)
     world.receive("tasks/j1:a/rerun", {"task_id": "t1"})
@@ -376,7 +383,7 @@ def test_rerun_copies_a_running_or_finished_task_under_a_new_id(world: World) ->
 
 
 def test_large_request_is_not_stored_for_rerun(world: World) -> None:
-    """TASK-096."""
+    """Rerunning a finished task with 32 KB of environment fails as `request_gone` (TASK-096)."""
     world.presence("a")
     world.launch("t", env={"TEXT": "x" * 32_768})
     world.receive("tasks/t/cancel")
@@ -386,7 +393,7 @@ def test_large_request_is_not_stored_for_rerun(world: World) -> None:
 
 
 def test_succeeded_task_state_lists_its_outputs(world: World) -> None:
-    """TASK-022."""
+    """Output files and topics appear only after success, and only if there are any (TASK-022)."""
     world.presence("a")
     world.receive("jobs/start", JOB)
     assert "outputs" not in world.state("j1:a")

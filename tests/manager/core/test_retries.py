@@ -26,7 +26,7 @@ def fail(world: World, proplet: str, attempt: int, reason: str = "exit_code") ->
 
 
 def test_failed_task_is_retried_on_another_proplet_after_backoff(world: World) -> None:
-    """TASK-160."""
+    """Retries alternate between proplets with a doubling delay and are recorded (TASK-160)."""
     world.launch("t", retries=2)
     assert starts(world) == [("a", 1)]
     fail(world, "a", 1)
@@ -49,7 +49,7 @@ def test_failed_task_is_retried_on_another_proplet_after_backoff(world: World) -
 
 
 def test_exhausted_retries_fail_with_the_last_reason(world: World) -> None:
-    """TASK-160."""
+    """If attempts fail for different reasons, the task reports the final reason (TASK-160)."""
     world.launch("t", retries=1, proplet="b")
     fail(world, "b", 1, "time_limit")
     world.wait(2)
@@ -86,7 +86,7 @@ def test_failure_just_before_the_deadline_is_not_retried(world: World) -> None:
 
 
 def test_cancel_during_backoff_prevents_the_retry(world: World) -> None:
-    """TASK-018."""
+    """A task cancelled between two attempts is never started again (TASK-018)."""
     world.launch("t", retries=5)
     fail(world, "a", 1)
     world.receive("tasks/t/cancel")
@@ -97,7 +97,7 @@ def test_cancel_during_backoff_prevents_the_retry(world: World) -> None:
 
 
 def test_failures_do_not_count_toward_the_lost_attempt_limit() -> None:
-    """TASK-016, TASK-160."""
+    """After seven failed attempts, a task may still be lost five times (TASK-016, TASK-160)."""
     request = TaskRequest(task_id="t", image=IMAGE, retries=7, deadline_s=10_000)
     task = new_task(request, None, 0.0)
     failed = {"boot_id": "b", "status": ReportStatus.FAILED}

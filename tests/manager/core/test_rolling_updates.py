@@ -63,7 +63,7 @@ def world() -> World:
 
 
 def test_devices_are_updated_sequentially_after_each_monitoring_period(world: World) -> None:
-    """TASK-200, TASK-201."""
+    """The next device is updated only after the previous one ran stably (TASK-200, TASK-201)."""
     launch(world, "2")
     began = format_time(world.at, "UTC")
     for number, name in enumerate(NAMES, 1):
@@ -82,7 +82,7 @@ def test_devices_are_updated_sequentially_after_each_monitoring_period(world: Wo
 
 
 def test_batch_follows_the_canary_and_an_offline_device_does_not_block(world: World) -> None:
-    """TASK-206."""
+    """`then_at_once` updates the other devices together after the first succeeds (TASK-206)."""
     launch(world, "2", update={"then_at_once": 5})
     assert starts(world) == [("a", 2)]
     run(world, "a", 2)
@@ -100,7 +100,7 @@ def test_batch_follows_the_canary_and_an_offline_device_does_not_block(world: Wo
 
 
 def test_failure_rolls_back_all_updated_devices(world: World) -> None:
-    """TASK-202."""
+    """One restart rolls back the whole batch, and later devices are not updated (TASK-202)."""
     launch(world, "2", update={"at_once": 2})
     assert starts(world) == [("a", 2), ("b", 2)]
     run(world, "a", 2)
@@ -116,7 +116,7 @@ def test_failure_rolls_back_all_updated_devices(world: World) -> None:
 
 
 def test_offline_device_is_skipped_and_updated_on_return(world: World) -> None:
-    """TASK-203."""
+    """An update completes without an offline device and reaches it a day later (TASK-203)."""
     world.presence("a", "offline", runtimes=CAN)
     wait(world, 40, "b", "c")
     launch(world, "2")
@@ -166,7 +166,7 @@ def test_late_device_that_fails_is_rolled_back_alone(world: World) -> None:
 
 
 def test_update_resumes_after_a_manager_restart(world: World) -> None:
-    """TASK-204."""
+    """Downtime does not count as monitoring, and the update then continues (TASK-204)."""
     launch(world, "2")
     run(world, "a", 2)
     wait(world, 20, *NAMES)
@@ -182,7 +182,7 @@ def test_update_resumes_after_a_manager_restart(world: World) -> None:
 
 
 def test_health_timeout_rolls_back_the_update(world: World) -> None:
-    """TASK-202."""
+    """A device whose health stays `starting` gets the old version at the timeout (TASK-202)."""
     launch(world, "2", health={"interval_s": 60})
     run(world, "a", 2, health="starting")
     wait(world, 90, "b", "c")
@@ -193,7 +193,7 @@ def test_health_timeout_rolls_back_the_update(world: World) -> None:
 
 
 def test_missing_heartbeat_rolls_back_the_update(world: World) -> None:
-    """TASK-201."""
+    """A device that goes silent on the new version does not count as a success (TASK-201)."""
     launch(world, "2")
     run(world, "a", 2)
     wait(world, 120, "b", "c")
@@ -206,14 +206,14 @@ def test_missing_heartbeat_rolls_back_the_update(world: World) -> None:
 
 
 def test_unrunnable_version_is_rejected_before_any_device_is_updated(world: World) -> None:
-    """TASK-202."""
+    """An update to a program that a device cannot run reports why and starts nothing (TASK-202)."""
     launch(world, "2", image="program:display")
     assert starts(world) == []
     assert "a: proplet 'a' cannot run program:display" in world.state("s")["update"]["message"]
 
 
 def test_reverting_mid_update_restarts_only_updated_devices(world: World) -> None:
-    """TASK-205."""
+    """Devices that still run the requested version are left running (TASK-205)."""
     launch(world, "2")
     run(world, "a", 2)
     assert starts(world) == [("a", 2)]
@@ -227,7 +227,7 @@ def test_reverting_mid_update_restarts_only_updated_devices(world: World) -> Non
 
 
 def test_device_cancel_skips_the_device_and_service_cancel_stops_the_update(world: World) -> None:
-    """TASK-205."""
+    """A cancelled member yields to the next; a cancelled service starts no more (TASK-205)."""
     launch(world, "2")
     world.receive("tasks/s:a/cancel")
     assert starts(world) == [("a", 2), ("b", 2)]
@@ -240,7 +240,7 @@ def test_device_cancel_skips_the_device_and_service_cancel_stops_the_update(worl
 
 @pytest.mark.parametrize("found", [True, False])
 def test_tag_is_resolved_once_before_any_device_is_updated(world: World, *, found: bool) -> None:
-    """TASK-200."""
+    """An update waits for the digest, and starts nothing if the lookup fails (TASK-200)."""
     tag = "oci://registry.test/guest:2"
     launch(world, "2", image=tag)
     assert starts(world) == []
@@ -258,7 +258,7 @@ def test_tag_is_resolved_once_before_any_device_is_updated(world: World, *, foun
 
 
 def test_single_device_service_can_be_updated_and_rolled_back(world: World) -> None:
-    """TASK-200."""
+    """A pinned service takes updates and rollbacks, but cannot change its device (TASK-200)."""
     world.launch("t", proplet="a", restart="always", env={"VERSION": "1"})
     world.report("a", "t", 1, "running")
     starts(world)
@@ -278,13 +278,13 @@ def test_single_device_service_can_be_updated_and_rolled_back(world: World) -> N
 
 
 def test_changed_request_without_an_update_policy_is_rejected(world: World) -> None:
-    """TASK-007."""
+    """Without `update`, a new version of a service counts as a reused launch key (TASK-007)."""
     world.launch("s", proplets=list(NAMES), restart="always", env={"VERSION": "2"})
     assert "launch_key_reused" in world.workloads_state()["last_refusal"]
 
 
 def test_superseding_update_rolls_back_to_the_last_fully_deployed_version(world: World) -> None:
-    """TASK-205."""
+    """If version 3 interrupts version 2 and fails, devices return to version 1 (TASK-205)."""
     tag = "oci://registry.test/guest:2"
     launch(world, "1", image=tag)
     launch(world, "2")
@@ -298,7 +298,7 @@ def test_superseding_update_rolls_back_to_the_last_fully_deployed_version(world:
 
 
 def test_failed_image_offer_aborts_the_update(world: World) -> None:
-    """TASK-202."""
+    """If the image cannot be put on the broker, the update reports the reason (TASK-202)."""
     for name in NAMES:
         world.presence(name, runtimes=CAN, image_source="broker")
     other = IMAGE.replace("5", "6")
@@ -321,7 +321,7 @@ env = { VERSION = "%s" }
 
 
 def test_changed_service_in_a_binding_file_triggers_an_update(world: World) -> None:
-    """BIND-031."""
+    """An edited `[[service]]` table is rolled out, even after a manager restart (BIND-031)."""
     world.presence("a", runtimes=CAN, programs=["x"])
     world.load(bindings_of(SERVICE % 1))
     world.report("a", "s2:a", 1, "running")
@@ -342,7 +342,7 @@ def test_changed_service_in_a_binding_file_triggers_an_update(world: World) -> N
     ],
 )
 def test_invalid_service_table_is_rejected_with_its_line(text: str, why: str) -> None:
-    """BIND-031."""
+    """A missing image, a TOML date or an unknown key makes the file invalid (BIND-031)."""
     with pytest.raises(InvalidBindingsError) as caught:
         bindings_of(f"[[service]]\n{text}\n")
     assert why in "; ".join(map(str, caught.value.problems))

@@ -51,7 +51,7 @@ def pass_canary(world):
 
 @pytest.mark.parametrize("start_s", [40, 400])
 def test_the_rollout_waits_for_devices_that_restart(world, start_s):
-    """RELEASE-011."""
+    """A device that stops to change its release is awaited, even for minutes (RELEASE-011)."""
     pass_canary(world)
     for name in "bc":
         world.presence(name, "offline", stopped=True, **CARD)
@@ -68,7 +68,7 @@ def test_the_rollout_waits_for_devices_that_restart(world, start_s):
 
 @pytest.mark.parametrize(("stopped", "seconds"), [(False, 60), (True, 700)])
 def test_rollout_completes_and_reports_a_device_that_stays_offline(world, stopped, seconds):
-    """RELEASE-011."""
+    """A device that does not return is named instead of blocking the rollout (RELEASE-011)."""
     pass_canary(world)
     run(world, "b", 2)
     world.presence("c", "offline", stopped=stopped, **CARD)
@@ -87,7 +87,10 @@ def test_the_reason_for_a_rollback_begins_with_the_failure(world, message):
 
 @pytest.mark.parametrize("news", ["presence", "report"])
 def test_older_state_does_not_undo_a_later_rollout(world, news):
-    """RELEASE-012: the state folder was copied back by hand, or a former server started again."""
+    """A manager with outdated state cancels its rollout on seeing a newer attempt.
+
+    This happens if the state folder is copied back or a former server starts again (RELEASE-012).
+    """
     backup = deepcopy(world)
     pass_canary(world)
     world = backup

@@ -59,14 +59,14 @@ def test_runnable_images_are_derived_from_presence(
 
 
 def test_unpinned_task_goes_to_a_capable_proplet_regardless_of_load(world: World) -> None:
-    """TASK-111."""
+    """Every task goes to the only proplet with the program, though others are idle (TASK-111)."""
     for number in range(3):
         world.launch(f"t{number}", image=DIGITS)
     assert starts(world) == [("ws", 1)] * 3
 
 
 def test_task_without_a_capable_online_proplet_waits_with_an_explanation(world: World) -> None:
-    """TASK-111."""
+    """The message names the capable proplets or, without any, the known programs (TASK-111)."""
     world.launch("t", image="program:words")
     world.take()
     world.presence("ws", "offline", runtimes=["wasm", "program"])
@@ -87,7 +87,7 @@ def test_task_without_a_capable_online_proplet_waits_with_an_explanation(world: 
 
 @pytest.mark.parametrize("status", ["online", "asleep"])
 def test_task_pinned_to_an_incapable_proplet_fails_immediately(world: World, status: str) -> None:
-    """TASK-111."""
+    """The task fails as `image_refused` and names a proplet that can run it (TASK-111)."""
     world.presence("phone", status, runtimes=["wasm"])
     launch(world, DIGITS, "ws", "phone", "board")
     assert started_images(world) == {"ws": DIGITS}
@@ -124,7 +124,7 @@ def test_program_task_waits_for_presence_if_only_telemetry_is_known(world: World
 
 
 def test_each_proplet_runs_its_first_supported_image(world: World) -> None:
-    """TASK-112."""
+    """The order of the image list decides, and the state shows the chosen image (TASK-112)."""
     launch(world, f"{DIGITS} {IMAGE}", "ws", "board", "old", "away")
     assert started_images(world) == {"ws": DIGITS, "board": IMAGE, "old": IMAGE}
     assert world.state("j:ws")["image"] == DIGITS
@@ -134,7 +134,7 @@ def test_each_proplet_runs_its_first_supported_image(world: World) -> None:
 
 
 def test_image_is_chosen_again_after_a_lost_attempt(world: World) -> None:
-    """TASK-112."""
+    """A task that moves to another kind of proplet gets an image that suits it (TASK-112)."""
     world.launch("t", image=f"{DIGITS} {IMAGE}", selector={"room": "lab"})
     world.presence("ws2", labels={"room": "lab"}, **WORKSTATION)
     assert started_images(world) == {"ws2": DIGITS}
@@ -163,7 +163,7 @@ def test_program_starts_without_waiting_for_tag_resolution(world: World) -> None
 
 
 def test_unavailable_image_fails_only_the_tasks_that_need_the_image(world: World) -> None:
-    """TASK-112."""
+    """A task whose proplet can run an alternative image survives a failed lookup (TASK-112)."""
     world.presence("ws", "offline")
     launch(world, f"{DIGITS} {TAG}", "ws", "board")
     [effect] = world.asked
@@ -222,7 +222,7 @@ def test_shared_stream_requires_shared_stream_support(world: World) -> None:
 
 
 def test_placeholders_are_expanded_in_input_topics_even_for_an_older_proplet(world: World) -> None:
-    """STREAM-012."""
+    """The manager fills in `{proplet}` and turns other placeholders into `+` (STREAM-012)."""
     world.presence("attic", runtimes=["wasm", "streams"])
     stream = {"topics": ["sensors/{proplet}/{sensor}"], "to": "alarms"}
     inputs = [{"name": "limits", "topic": "limits/{proplet}"}]
@@ -236,7 +236,7 @@ def test_placeholders_are_expanded_in_input_topics_even_for_an_older_proplet(wor
     "feature", [{"topics": []}, {"topics": ["a/+/c", "a/{proplet}/+"]}, {"lines": "base64"}]
 )
 def test_extended_stream_reaches_no_older_proplet_or_client(world: World, feature: dict) -> None:
-    """STREAM-011."""
+    """Newer stream features require `streams-2` and have their own state field (STREAM-011)."""
     stream = {"topics": ["a"], "to": "b", **feature}
     world.presence("old", runtimes=["wasm", "streams"])
     world.launch("pinned", stream=stream, proplet="old")
@@ -250,7 +250,7 @@ def test_extended_stream_reaches_no_older_proplet_or_client(world: World, featur
 
 
 def test_local_topics_reach_no_older_proplet(world: World) -> None:
-    """STREAM-011, STREAM-020."""
+    """A stream on `$local` topics requires a proplet with `streams-2` (STREAM-011, STREAM-020)."""
     stream = {"topics": ["$local/+/{proplet}"], "to": "$local/out"}
     for name, more in (("old", []), ("new", ["streams-2"])):
         world.presence(name, runtimes=["wasm", "streams", "services", *more])

@@ -87,7 +87,7 @@ EVENTS: dict[str, Callable[[float], Any]] = {
 
 @pytest.mark.parametrize("name", EVENTS)
 def test_proplet_event_cost_is_independent_of_fleet_size(name: str) -> None:
-    """TASK-029."""
+    """An event costs the same reads, writes and effects with 100 devices as with 30 (TASK-029)."""
     costs = []
     for devices in (30, 100):
         world = launched(devices)
@@ -107,7 +107,7 @@ def test_duplicate_launch_is_not_expanded() -> None:
 
 
 def test_task_index_is_rebuilt_after_a_restart() -> None:
-    """TASK-029."""
+    """A restarted manager still finds a proplet's tasks when its presence arrives (TASK-029)."""
     world = launched(3)
     world.restart()
     world.connect()
@@ -126,7 +126,7 @@ NOBODY = ANYWHERE.replace(
 
 @pytest.mark.parametrize("binding", [ANYWHERE, NOBODY], ids=["anybody", "nobody"])
 def test_placing_many_unpinned_tasks_takes_linear_proplet_reads(binding: str) -> None:
-    """TASK-029."""
+    """Proplet reads grow with the sum of tasks and proplets, not their product (TASK-029)."""
     tasks, proplets = 40, 30
     world = make_world(binding)
     for number in range(proplets):
@@ -181,7 +181,7 @@ ONE_MORE: dict[str, Callable[[float], Any]] = {
 
 @pytest.mark.parametrize("name", ONE_MORE)
 def test_per_task_cost_is_independent_of_queue_length(name: str) -> None:
-    """TASK-029."""
+    """An event costs the same with 40 waiting tasks as with 10 (TASK-029)."""
     costs = []
     for size in (10, 40):
         world = waiting(size, size)
@@ -192,7 +192,7 @@ def test_per_task_cost_is_independent_of_queue_length(name: str) -> None:
 
 
 def test_silent_proplets_are_not_rescanned_until_their_next_heartbeat() -> None:
-    """TASK-025, TASK-029."""
+    """Placement reads no silent proplet, but uses it after a heartbeat (TASK-025, TASK-029)."""
     world = make_world()
     for number in range(20):
         world.presence(f"p{number:03d}", labels={"room": "attic"})
@@ -209,7 +209,7 @@ def test_silent_proplets_are_not_rescanned_until_their_next_heartbeat() -> None:
 
 
 def test_least_loaded_proplet_is_chosen_when_all_are_heavily_loaded() -> None:
-    """TASK-001."""
+    """Placement still compares loads when every proplet has nine tasks or more (TASK-001)."""
     world = make_world()
     for name, tasks in (("a", 12), ("b", 9), ("c", 10)):
         world.presence(name)

@@ -85,7 +85,7 @@ def make_timed() -> ClockedWorld:
 
 
 def test_run_launches_on_time_and_state_shows_next_and_last_run(world: ClockedWorld) -> None:
-    """TASK-120."""
+    """A run starts at its planned time, and the schedule records its outcome (TASK-120)."""
     world.schedule()
     assert world.job()["next_run"] == "2026-01-06T03:00:00+01:00"
     world.wait(7 * HOUR - 1)
@@ -111,7 +111,7 @@ def test_run_launches_on_time_and_state_shows_next_and_last_run(world: ClockedWo
     ],
 )
 def test_schedule_state_shows_the_placement(world: ClockedWorld, where: dict[str, Any]) -> None:
-    """TASK-120."""
+    """A schedule's state repeats the proplet, group or selector of its task (TASK-120)."""
     world.schedule(task={"image": IMAGE, **where})
     job = world.job()
     assert {name: job[name] for name in ("proplet", "proplets", "selector") if name in job} == where
@@ -137,7 +137,7 @@ def test_schedule_state_shows_the_placement(world: ClockedWorld, where: dict[str
 def test_invalid_schedule_is_rejected_and_the_previous_is_kept(
     world: ClockedWorld, fields: Any, culprit: str
 ) -> None:
-    """TASK-121."""
+    """An invalid replacement is explained and leaves the schedule unchanged (TASK-121)."""
     world.schedule()
     before = world.job()
     world.schedule(**fields)
@@ -147,7 +147,7 @@ def test_invalid_schedule_is_rejected_and_the_previous_is_kept(
 
 
 def test_identical_request_is_a_no_op_and_a_changed_cron_reschedules(world: ClockedWorld) -> None:
-    """TASK-121."""
+    """Setting a schedule again changes its next run only if the request differs (TASK-121)."""
     world.schedule()
     before = dict(world.states["schedule"])
     world.schedule()
@@ -157,7 +157,7 @@ def test_identical_request_is_a_no_op_and_a_changed_cron_reschedules(world: Cloc
 
 
 def test_paused_schedule_neither_runs_nor_catches_up(world: ClockedWorld) -> None:
-    """TASK-123."""
+    """A pause survives an edit, and resuming plans the next future run (TASK-123)."""
     world.schedule(missed="once")
     for _ in range(2):
         world.receive(f"{AT}/pause")
@@ -172,7 +172,7 @@ def test_paused_schedule_neither_runs_nor_catches_up(world: ClockedWorld) -> Non
 
 
 def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: ClockedWorld) -> None:
-    """TASK-127."""
+    """A repeated run request launches one task, even if the schedule is paused (TASK-127)."""
     world.schedule()
     world.receive(f"{AT}/pause")
     before = world.job()
@@ -189,7 +189,7 @@ def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: Clock
 
 
 def test_removing_a_schedule_clears_its_state_and_timer(world: ClockedWorld) -> None:
-    """TASK-123."""
+    """A removed schedule leaves nothing behind, and a second removal is rejected (TASK-123)."""
     world.schedule()
     world.wait(7 * HOUR + 1)
     world.presence("a")
@@ -205,7 +205,7 @@ def test_removing_a_schedule_clears_its_state_and_timer(world: ClockedWorld) -> 
 
 @pytest.mark.parametrize("event", ["set", "run"])
 def test_restart_around_the_due_time_launches_exactly_once(world: ClockedWorld, event: str) -> None:
-    """TASK-122."""
+    """A restart just before or after a run neither loses nor repeats that run (TASK-122)."""
     world.schedule()
     world.wait(7 * HOUR - 1 if event == "set" else 7 * HOUR + 1)
     world.at += 100
@@ -217,7 +217,7 @@ def test_restart_around_the_due_time_launches_exactly_once(world: ClockedWorld, 
 
 @given(st.lists(st.tuples(st.floats(0, 4000), st.floats(0, MISFIRE_GRACE_S - 1)), max_size=8))
 def test_short_outages_neither_lose_nor_duplicate_runs(spells: list[tuple[float, float]]) -> None:
-    """TASK-122."""
+    """An hourly schedule runs once per hour despite outages within the grace period (TASK-122)."""
     world = make_timed()
     world.schedule(cron="@hourly")
     for up_s, down_s in spells:
@@ -234,7 +234,7 @@ def test_short_outages_neither_lose_nor_duplicate_runs(spells: list[tuple[float,
 def test_runs_missed_during_downtime_follow_the_missed_policy(
     world: ClockedWorld, missed: str, runs: list[str]
 ) -> None:
-    """TASK-124."""
+    """After days of downtime, `skip` launches nothing and `once` launches one run (TASK-124)."""
     world.schedule(missed=missed)
     world.at += 3 * DAY
     world.restart()
@@ -247,7 +247,7 @@ def test_runs_missed_during_downtime_follow_the_missed_policy(
 
 
 def test_only_the_latest_run_missed_within_the_grace_period_launches(world: ClockedWorld) -> None:
-    """TASK-124."""
+    """A schedule that missed several minutes catches up with a single run (TASK-124)."""
     world.schedule(cron="* * * * *")
     world.at += MISFIRE_GRACE_S - 10
     world.restart()
@@ -255,7 +255,7 @@ def test_only_the_latest_run_missed_within_the_grace_period_launches(world: Cloc
 
 
 def test_run_is_skipped_while_the_previous_run_is_active(world: ClockedWorld) -> None:
-    """TASK-125."""
+    """Runs never overlap, and the state names the task that caused a skip (TASK-125)."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "proplet": "a", "deadline_s": 700.0})
     for minutes, runs in ((11, ["20260105T1905Z"]), (10, ["20260105T1905Z", "20260105T1920Z"])):
         for _ in range(minutes * 6):
@@ -297,7 +297,7 @@ def test_offline_or_draining_device_does_not_block_the_next_run(
 
 
 def test_run_expiring_at_the_next_due_time_causes_no_skip(world: ClockedWorld) -> None:
-    """TASK-125."""
+    """A run whose deadline is the next due time does not block the next run (TASK-125)."""
     world.schedule(cron="*/5 * * * *", task={"image": IMAGE, "proplet": "away"})
     for _ in range(8):
         world.wait(2 * MINUTE)
@@ -307,7 +307,7 @@ def test_run_expiring_at_the_next_due_time_causes_no_skip(world: ClockedWorld) -
 
 
 def test_forward_clock_jump_reschedules_within_a_minute(world: ClockedWorld) -> None:
-    """TASK-126."""
+    """When the clock jumps a month ahead, the runs in between are not launched (TASK-126)."""
     world.schedule()
     world.set_clock("2026-02-05T20:00:00+01:00")
     world.wait(61)
@@ -316,7 +316,7 @@ def test_forward_clock_jump_reschedules_within_a_minute(world: ClockedWorld) -> 
 
 
 def test_backward_clock_jump_does_not_repeat_a_daily_run(world: ClockedWorld) -> None:
-    """TASK-126."""
+    """A run that has happened is not repeated when the clock passes its time again (TASK-126)."""
     world.schedule()
     world.wait(7 * HOUR + 1)
     world.set_clock("2026-01-06T02:30:00+01:00")
@@ -326,7 +326,7 @@ def test_backward_clock_jump_does_not_repeat_a_daily_run(world: ClockedWorld) ->
 
 
 def test_runs_resume_after_correcting_a_clock_that_was_years_ahead(world: ClockedWorld) -> None:
-    """TASK-126."""
+    """A run recorded in the future does not block runs at the corrected time (TASK-126)."""
     world.set_clock("2036-01-05T20:00:00+01:00")
     world.schedule()
     world.wait(8 * HOUR)
@@ -336,7 +336,7 @@ def test_runs_resume_after_correcting_a_clock_that_was_years_ahead(world: Clocke
 
 
 def test_frequent_schedule_continues_after_a_backward_clock_jump(world: ClockedWorld) -> None:
-    """TASK-126."""
+    """A five-minute schedule repeats a planned time under a task id with a suffix (TASK-126)."""
     world.schedule(cron="*/5 * * * *")
     world.wait(5 * MINUTE)
     world.report("a", "job:20260105T1905Z", 1, "succeeded")
@@ -346,7 +346,7 @@ def test_frequent_schedule_continues_after_a_backward_clock_jump(world: ClockedW
 
 
 def test_unset_clock_suspends_runs_and_is_reported(world: ClockedWorld) -> None:
-    """TASK-126."""
+    """While the clock shows 1970, nothing runs and the schedule has a problem (TASK-126)."""
     world.schedule(missed="once")
     world.set_clock("1970-01-01T01:00:00+00:00")
     world.restart()
@@ -360,7 +360,7 @@ def test_unset_clock_suspends_runs_and_is_reported(world: ClockedWorld) -> None:
 
 
 def test_daylight_saving_changes_neither_lose_nor_duplicate_runs(world: ClockedWorld) -> None:
-    """TASK-120."""
+    """A daily run happens once in both nights, and a half-hourly run continues (TASK-120)."""
     world.schedule(cron="30 2 * * *")
     for night, runs in (("2026-03-29", 1), ("2026-10-25", 2)):
         world.set_clock(f"{night}T00:00:00+00:00")
@@ -379,7 +379,7 @@ def test_daylight_saving_changes_neither_lose_nor_duplicate_runs(world: ClockedW
 
 
 def test_daily_run_is_not_due_again_in_the_repeated_dst_hour() -> None:
-    """TASK-120."""
+    """During the second 02:10 of the night, the next 02:30 run is the next day's (TASK-120)."""
     second = moment("2026-10-25T02:10:00+01:00")
     due = cron.next_run_after("30 2 * * *", "Europe/Berlin", second)
     assert due == moment("2026-10-26T02:30:00+01:00")
@@ -388,7 +388,7 @@ def test_daily_run_is_not_due_again_in_the_repeated_dst_hour() -> None:
 def test_missing_time_zone_stops_only_the_affected_schedule(
     world: ClockedWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TASK-120."""
+    """A schedule whose zone disappears reports a problem, and others do not (TASK-120)."""
     world.schedule()
     world.wait(8 * HOUR)
     world.receive("tasks/schedules/other/set", {**NIGHTLY, "zone": "UTC"})
@@ -407,7 +407,7 @@ def _only_utc(name: str) -> ZoneInfo:
 
 
 def test_schedule_beyond_the_limit_is_rejected(world: ClockedWorld) -> None:
-    """TASK-121."""
+    """At the maximum number of schedules, a new one is not stored (TASK-121)."""
     world.schedule()
     known = world.states["schedule"]["job"]
     world.states["schedule"].update({f"s{i}": known for i in range(MAX_SCHEDULES - 1)})
@@ -432,7 +432,7 @@ outputs = [{{ file = "f", topic = "backups/{{proplet}}" }}]
 def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(
     world: ClockedWorld,
 ) -> None:
-    """BIND-030."""
+    """A reload adds, resets and removes only the schedules that files define (BIND-030)."""
     world.schedule()
     world.load(bindings_of(NIGHT.format(name="one"), NIGHT.format(name="two")))
     assert world.job("one")["next_run"] == "2026-01-06T03:00:00+01:00"
@@ -450,7 +450,7 @@ def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(
 def test_file_schedule_beyond_the_limit_is_rejected_and_logged(
     world: ClockedWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """BIND-030."""
+    """A file's schedule does not displace an existing one when the limit is reached (BIND-030)."""
     monkeypatch.setattr(schedules, "MAX_SCHEDULES", 1)
     world.schedule()
     world.load(bindings_of(NIGHT.format(name="one")))

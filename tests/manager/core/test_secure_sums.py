@@ -50,7 +50,7 @@ def decoded(payload: bytes) -> Any:
 
 
 def test_launch_sends_the_contributing_devices_to_the_sum_server() -> None:
-    """SUM-002, SUM-023."""
+    """The sum request lists the devices, and every task gets the sum's id (SUM-002, SUM-023)."""
     world = rooms()
     world.launch("warm", proplets="all", outputs=[OUTPUT], deadline_s=50)
     orders, begun = told(world)
@@ -76,7 +76,7 @@ def test_cancel_clears_the_retained_sum_request() -> None:
 
 
 def test_binding_launches_a_sum_named_after_the_launch_key() -> None:
-    """SUM-002."""
+    """The sum request and all tasks use the message's key as the sum's id (SUM-002)."""
     world = rooms(EACH)
     devices = ["room-0", "room-2", "room-3"]
     world.receive("warm/start", {"id": "w1", "devices": devices})
@@ -175,7 +175,7 @@ def test_a_total_that_the_acl_allows_is_launched(topic):
 
 
 def test_a_binding_passes_thresholds_that_an_earlier_sum_server_rejects() -> None:
-    """SUM-060, SUM-065."""
+    """Only a sum request with thresholds uses version 2 of the format (SUM-060, SUM-065)."""
     binding = EACH.replace("limit = 2.5", 'thresholds = "{thresholds}"')
     world = rooms(binding.replace("[launch.task]", 'defaults.thresholds = ""\n[launch.task]'))
     devices = [f"room-{n}" for n in range(3)]
@@ -204,7 +204,7 @@ def test_an_invalid_sum_is_rejected_before_any_task_starts(proplets, outputs, re
 
 @pytest.mark.parametrize("proplets", ["all", 65])
 def test_sum_that_cannot_close_so_early_starts_on_no_device(proplets: str | int) -> None:
-    """SUM-083."""
+    """If `enough` is too low for the group, the launch fails and names the minimum (SUM-083)."""
     world = rooms(count=65)
     world.launch("warm", proplets=proplets, outputs=[OUTPUT | {"sum": {"enough": 22}}])
     world.wait(3)
@@ -215,7 +215,7 @@ def test_sum_that_cannot_close_so_early_starts_on_no_device(proplets: str | int)
 
 @pytest.mark.parametrize("fields", [{}, {"at_least": 3}, {"timeout_is_default": True}])
 def test_shipped_binding_plans_the_sum_for_tolerated_dropouts(fields: dict[str, int]) -> None:
-    """SUM-082."""
+    """A round's `at_least` and `timeout_is_default` reach the sum request (SUM-082)."""
     binding = Path(__file__).parents[3] / "workloads/federated-learning.toml"
     world = rooms(binding.read_text(encoding="utf-8"))
     request = {

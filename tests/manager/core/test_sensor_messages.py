@@ -45,7 +45,10 @@ def last_refusal(world):
     [("z/Küche 1/a/b", "Küche 1", "a/b"), ("z/台所", "台所", ""), ("z//", "", "")],
 )
 def test_variables_hold_the_topic_and_the_payload_unchanged(topic, first, rest):
-    """BIND-050, BIND-051, BIND-052."""
+    """Wildcard levels, the topic and the payload reach the task verbatim.
+
+    A payload field cannot override a variable (BIND-050, BIND-051, BIND-052).
+    """
     env = 'env = { A = "{$1}", B = "{$2}", T = "{$topic}", P = "{$payload}", N = "{name|$1}" }'
     world, payload = make_world(binding(task=env, topic="z/+/#")), '{"$1": "forged",  "v": 1.50}'
     world.receive(topic, payload.encode())
@@ -55,7 +58,7 @@ def test_variables_hold_the_topic_and_the_payload_unchanged(topic, first, rest):
 
 
 def test_names_that_are_not_ids_get_distinct_readable_ids():
-    """BIND-052."""
+    """Similar, non-ASCII and long names map to unique ids of at most 32 characters (BIND-052)."""
     names = ["Küche 1", "Kuche 1", "Kuche-1", "台所", "居間", "_a", "x" * 33, "x" * 34]
     ids = [text_to_id(name) for name in names]
     assert (len(set(ids)), max(map(len, ids))) == (len(names), 32)
@@ -63,7 +66,7 @@ def test_names_that_are_not_ids_get_distinct_readable_ids():
 
 
 def test_wildcard_of_an_attributed_topic_selects_the_device_and_conditions():
-    """BIND-050, BIND-052."""
+    """`{$1}` ignores the requester prefix and works in conditions too (BIND-050, BIND-052)."""
     rule = f'{EVERY}\nreject = [{{ when = {{ "$1" = ["bridge"] }}, reason = "no sensor" }}]'
     task = 'proplet = "{$1}"\ninputs = [{ name = "a", text = "", only_if = { "$1" = "plug_1" } }]'
     world = make_world(binding(rule, task))
@@ -78,7 +81,7 @@ def test_wildcard_of_an_attributed_topic_selects_the_device_and_conditions():
 
 
 def test_payload_must_be_text_and_its_fields_are_not_checked():
-    """BIND-051."""
+    """`{$payload}` needs UTF-8, and its unused fields cause no warning (BIND-051)."""
     world = make_world(binding('key = "{$1}"', 'env.P = "{$payload}"'))
     world.receive(TOPIC, b"\xff")
     assert "byte 0 is not UTF-8, and {$payload}" in last_refusal(world)
@@ -89,7 +92,7 @@ def test_payload_must_be_text_and_its_fields_are_not_checked():
 
 
 def test_equal_message_of_another_device_is_not_mistaken_for_a_repeat():
-    """BIND-052."""
+    """The same payload on another topic is rejected as a reused key, with a hint (BIND-052)."""
     world = make_world(binding('key = "{Time}"', output("power/{$1}")))
     for topic in (TOPIC, TOPIC, "tele/plug_2/SENSOR"):
         world.receive(topic, READING)
@@ -139,7 +142,10 @@ FORWARD = '[[forward]]\nfrom = "power/+"\nto = "tele/all/SENSOR"'
     ],
 )
 def test_invalid_rule_is_rejected_with_the_fix(text, problem):
-    """BIND-050, BIND-053, BIND-054, BIND-060."""
+    """A rule with an unusable key, variable or option fails to load.
+
+    The error explains what to write instead (BIND-050, BIND-053, BIND-054, BIND-060).
+    """
     with pytest.raises(InvalidBindingsError) as caught:
         bindings_of(text)
     assert problem in str(caught.value)
@@ -156,7 +162,7 @@ def test_invalid_rule_is_rejected_with_the_fix(text, problem):
     ],
 )
 def test_acl_covers_output_topics_with_variables(topic, task, granted):
-    """BIND-053."""
+    """A variable becomes a wildcard, or `%u` if it also names the proplet (BIND-053)."""
     assert topics_of(bindings_of(binding(task=task, topic=topic))).outputs == (granted,)
 
 
@@ -172,7 +178,10 @@ def test_acl_covers_output_topics_with_variables(topic, task, granted):
     ],
 )
 def test_only_the_redelivery_of_a_committed_message_is_dropped(second, launches):
-    """BIND-060, BIND-061."""
+    """A duplicate needs the same packet id, topic and payload, and the redelivery flag.
+
+    Every other message launches a task, also after a restart (BIND-060, BIND-061).
+    """
     world = make_world(binding())
     world.receive(TOPIC, READING, packet_id=7)
     world.restart()
@@ -182,7 +191,7 @@ def test_only_the_redelivery_of_a_committed_message_is_dropped(second, launches)
 
 
 def test_clearing_a_retained_reading_launches_nothing():
-    """BIND-063."""
+    """An empty payload is neither a reading nor a rejected request (BIND-063)."""
     world = make_world(binding())
     world.receive(TOPIC, READING)
     world.receive(TOPIC, b"")
@@ -190,7 +199,7 @@ def test_clearing_a_retained_reading_launches_nothing():
 
 
 def test_receipt_expires_only_after_an_uninterrupted_connection():
-    """BIND-062."""
+    """A redelivery after a long outage is still recognized as a duplicate (BIND-062)."""
     world = make_world(binding())
     world.receive(TOPIC, READING, packet_id=7)
     world.disconnect()
@@ -204,7 +213,7 @@ def test_receipt_expires_only_after_an_uninterrupted_connection():
 
 
 def test_state_stops_growing_under_steady_readings():
-    """BIND-062."""
+    """Records, timers and retained topics stay constant, and other tasks remain (BIND-062)."""
     world, sizes = make_world(binding(task="deadline_s = 5")), []
     world.launch("other", deadline_s=5)
     for packet_id in range(1, 181):
@@ -218,7 +227,7 @@ def test_state_stops_growing_under_steady_readings():
 
 
 def test_burst_of_tasks_that_end_in_one_event_is_stored():
-    """BIND-062."""
+    """Twelve readings' tasks that one cancellation ends are all recorded (BIND-062)."""
     world = make_world(binding(task='after = ["first"]'))
     world.launch("first")
     for _ in range(12):
@@ -237,7 +246,7 @@ def test_burst_of_tasks_that_end_in_one_event_is_stored():
     ],
 )
 def test_audit_trail_omits_only_routine_readings(text, prefix, entries):
-    """BIND-064."""
+    """A reading is audited if it has a requester, mounts data or picks the image (BIND-064)."""
     world, payload = make_world(text), json.dumps({"image": IMAGE}).encode()
     message = resolve_requester(ReceivedMessage(prefix + TOPIC, payload))
     event = decode(message, world.at)
@@ -251,7 +260,7 @@ def test_audit_trail_omits_only_routine_readings(text, prefix, entries):
     [("{$1}", "tele/%u/SENSOR", None), ("gateway", "tele/+/SENSOR", "gateway")],
 )
 def test_sensor_opens_its_own_level_or_the_whole_topic(sensor, granted, user):
-    """BIND-054."""
+    """`sensor` grants each device its own topic, or one named user the whole filter (BIND-054)."""
     bindings = bindings_of(binding(f'{EVERY}\nsensor = "{sensor}"'))
     (launch,) = topics_of(bindings).sensor_launches
     assert (launch.granted, launch.user) == (granted, user)

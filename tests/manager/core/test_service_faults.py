@@ -50,7 +50,7 @@ def world() -> World:
 
 
 def test_a_service_that_never_started_has_a_fault_until_it_starts(world):
-    """TASK-193."""
+    """Repeated refusals mark a service as failing, and a real start clears that (TASK-193)."""
     assert faults(world) == ("pending", None)
     for restarts in (1, 2, 3):
         send_status(world, "a", REFUSAL, restarts, restarting=True)
@@ -74,7 +74,7 @@ def test_an_older_devices_refusal_ends_when_no_other_follows(world):
 
 
 def test_a_service_that_crashes_on_every_rare_message_keeps_its_fault(world):
-    """TASK-193."""
+    """Crashes minutes apart remain a fault until the service runs stably (TASK-193)."""
     for restarts, fault in enumerate(("restarting", "restarting", "crashing"), 1):
         settle(world, "a", 300)
         for restarting in (True, False):
@@ -103,7 +103,7 @@ def test_a_service_has_no_fault_while_a_device_may_run_it(world):
 
 @pytest.mark.parametrize("flags", [(True, False), (None, None)], ids=["current", "0.4.0"])
 def test_a_repaired_refusal_leaves_the_updates_message(world, flags):
-    """TASK-306."""
+    """Once a refusing device runs the service, the update counts it as updated (TASK-306)."""
     announce(world, "b")
     settle(world, "ab", 5)
     send_status(world, "a", REFUSAL, 1, flags[0])
@@ -119,7 +119,7 @@ def test_a_repaired_refusal_leaves_the_updates_message(world, flags):
 
 @pytest.mark.parametrize("retain", [False, True])
 def test_a_lost_report_does_not_stall_an_update(world, retain):
-    """TASK-194."""
+    """A presence that lists the new attempt substitutes for the missing report (TASK-194)."""
     settle(world, "a", 5)
     declare(world, "2")
     report(world, "a", "accepted")
@@ -134,7 +134,7 @@ def test_a_lost_report_does_not_stall_an_update(world, retain):
 
 
 def test_a_presence_reveals_a_lost_exit_but_a_stale_one_hides_none(world):
-    """TASK-194."""
+    """A presence updates the restart count unless its count is outdated (TASK-194)."""
     send_status(world, "a", REFUSAL, 2, restarting=True)
     for restarts, restarting in ((1, False), (2, True)):
         list_started(world, "a", 1, retain=True, restarts=restarts, restarting=restarting)
@@ -147,7 +147,7 @@ def test_a_presence_reveals_a_lost_exit_but_a_stale_one_hides_none(world):
 
 
 def test_a_revoked_device_is_not_selected_later(world):
-    """TASK-300."""
+    """A new declaration omits a revoked device until that device announces itself (TASK-300)."""
     announce(world, "b")
     settle(world, "ab", 5)
     announce(world, "b", status="offline")

@@ -92,7 +92,7 @@ def world(fleet: World) -> World:
 
 
 def test_a_device_that_starts_to_match_gets_the_service(world: World) -> None:
-    """TASK-300, TASK-304."""
+    """A new device, label or program adds a member and updates the counts (TASK-300, TASK-304)."""
     announce(world, "d")
     announce(world, "c")
     announce(world, "e", programs=[])
@@ -104,7 +104,7 @@ def test_a_device_that_starts_to_match_gets_the_service(world: World) -> None:
 
 
 def test_the_service_outlasts_its_devices_and_keeps_their_task_ids(world: World) -> None:
-    """TASK-301."""
+    """A service with no matching device waits, and resumes with the next attempt (TASK-301)."""
     announce(world, "a", "cellar")
     announce(world, "b", programs=[])
     assert stops(world) == [("a", 1, "cancelled"), ("b", 1, "cancelled")]
@@ -118,7 +118,7 @@ def test_the_service_outlasts_its_devices_and_keeps_their_task_ids(world: World)
 
 
 def test_an_offline_device_keeps_the_service_until_it_is_revoked(world: World) -> None:
-    """TASK-301."""
+    """An offline member is counted as offline and removed only by revocation (TASK-301)."""
     world.restart()
     world.connect()
     announce(world, "a", status="offline", programs=[])
@@ -128,7 +128,7 @@ def test_an_offline_device_keeps_the_service_until_it_is_revoked(world: World) -
 
 
 def test_a_failed_member_is_retried_but_a_cancelled_one_is_not(world: World) -> None:
-    """TASK-302."""
+    """After five minutes, a failed member restarts and a stopped one stays stopped (TASK-302)."""
     report(world, "a", "failed", reason="image_refused")
     world.receive("tasks/s:b/cancel")
     world.launch("other", image="program:x", proplets=["c"], restart="always")
@@ -148,7 +148,7 @@ def test_a_failed_member_is_retried_but_a_cancelled_one_is_not(world: World) -> 
 
 
 def test_a_named_device_gets_the_service_once_it_allows_the_program(fleet: World) -> None:
-    """TASK-302."""
+    """A member that failed for lack of its program starts when it announces it (TASK-302)."""
     declare(fleet, image="program:y", proplets=["a"])
     settle(fleet, seconds=310)
     assert counts(fleet) == {"desired": 1, "failed": 1}
@@ -164,7 +164,7 @@ def test_a_program_that_exited_counts_as_unhealthy_for_a_minute(world: World) ->
 
 
 def test_a_new_selector_stops_the_old_devices_only_after_it_succeeded(world: World) -> None:
-    """TASK-303."""
+    """The old devices run the service until the new devices have proved stable (TASK-303)."""
     declare(world, "bad", "cellar")
     assert members(world) == {"a": "1", "b": "1", "c": "bad"}
     report(world, "c", "failed", reason="image_refused", message="not signed")
@@ -178,7 +178,7 @@ def test_a_new_selector_stops_the_old_devices_only_after_it_succeeded(world: Wor
 
 
 def test_changing_a_list_restarts_no_other_device(world: World) -> None:
-    """TASK-303."""
+    """Editing the device list starts only the devices that were added (TASK-303)."""
     declare(world, proplets=["a", "c", "unseen"])
     assert starts(world) == [("c", 1)]
     settle(world)
@@ -201,7 +201,7 @@ def test_devices_that_join_or_rejoin_during_an_update_get_it(world: World) -> No
 
 
 def test_a_late_device_is_updated_once_it_allows_the_new_program(world: World) -> None:
-    """TASK-203."""
+    """A returning device runs the old version until it can run the new program (TASK-203)."""
     announce(world, "a", programs=["x", "y"])
     announce(world, "b", status="offline")
     declare(world, "2", image="program:y")
@@ -218,7 +218,7 @@ def test_a_late_device_is_updated_once_it_allows_the_new_program(world: World) -
 def test_only_a_number_of_devices_is_replenished(
     fleet: World, proplets: Any, expected: str
 ) -> None:
-    """TASK-300."""
+    """A count replaces a member that stops matching, but `online` does not (TASK-300)."""
     declare(fleet, proplets=proplets)
     announce(fleet, "c")
     assert set(members(fleet)) == {"a", "b"}
@@ -232,7 +232,7 @@ def test_only_a_number_of_devices_is_replenished(
 def test_heartbeats_and_joins_read_no_more_in_a_larger_fleet(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TASK-304."""
+    """The 200th device to join costs no more reads than the first ten did (TASK-304)."""
     reads: list[str] = []
     get = world.get
     monkeypatch.setattr(world, "_check_places", lambda: None)
@@ -248,7 +248,7 @@ def test_heartbeats_and_joins_read_no_more_in_a_larger_fleet(
 
 
 def test_a_reload_reports_each_result(fleet: World) -> None:
-    """BIND-033."""
+    """A reload reports whether a service started, changed, stopped or was refused (BIND-033)."""
     bad = FILE.replace('"1"', '"bad"')
     results = [reload(fleet, text)["result"] for text in (FILE, FILE, bad, bad)]
     assert results == ["started", "unchanged", "updating", "updating"]
@@ -285,7 +285,7 @@ def test_a_start_launches_a_service_whose_table_has_returned(fleet: World) -> No
 
 @pytest.mark.parametrize("place", [{"proplet": "a"}, {"proplets": "all"}])
 def test_a_service_that_ended_before_it_started_is_still_a_service(place: dict[str, str]) -> None:
-    """TASK-304."""
+    """The state of a cancelled service distinguishes it from an ordinary task (TASK-304)."""
     world = make_world()
     for name, fields in (("s", {"restart": "always"}), ("once", {})):
         world.launch(name, image="program:x", **place, **fields)

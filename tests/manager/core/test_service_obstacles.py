@@ -40,7 +40,7 @@ def world() -> World:
 
 
 def test_a_device_that_already_refused_does_not_roll_back_an_update(world: World) -> None:
-    """TASK-306."""
+    """A refusal that predates the update is reported, and the update completes (TASK-306)."""
     exit_with(world, "a")
     declare(world, "2")
     world.restart()
@@ -83,7 +83,7 @@ def test_an_update_can_resolve_a_refusal(world: World) -> None:
 def test_a_failure_that_the_new_version_causes_rolls_back(
     world: World, before: str, running_s: int, after: str
 ) -> None:
-    """TASK-306."""
+    """A failure rolls back unless the device was still refusing for that reason (TASK-306)."""
     exit_with(world, "a", before)
     settle(world, "ab", running_s)
     declare(world, "2")
@@ -92,7 +92,7 @@ def test_a_failure_that_the_new_version_causes_rolls_back(
 
 
 def test_a_matching_device_with_an_older_release_is_named() -> None:
-    """TASK-307."""
+    """The service's message lists such a device until it is upgraded or revoked (TASK-307)."""
     world = make_world()
     announce(world, "a", runtimes=OLD)
     announce(world, "elsewhere", "cellar", runtimes=OLD)

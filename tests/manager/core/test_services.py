@@ -16,7 +16,7 @@ def serve(world: World, **more: Any) -> None:
 
 
 def test_service_has_no_deadline_or_attempt_limit_until_cancelled(world: World) -> None:
-    """TASK-171."""
+    """A service outlasts eight lost attempts and two years, and ends on request (TASK-171)."""
     world.presence("a", runtimes=["wasm", "services"])
     serve(world, proplet="a")
     for attempt in range(1, 9):
@@ -41,7 +41,7 @@ def test_service_has_no_deadline_or_attempt_limit_until_cancelled(world: World) 
     ],
 )
 def test_invalid_service_request_is_rejected(world: World, more: Any, why: str) -> None:
-    """TASK-173."""
+    """A service needs devices and no outputs; health and updates need a service (TASK-173)."""
     serve(world, **more)
     world.wait(1)
     assert why in world.workloads_state()["last_refusal"]
@@ -73,7 +73,7 @@ def test_state_records_the_first_and_last_exit_of_a_restarting_service(world: Wo
 
 
 def test_health_status_is_shown_and_requires_health_check_support(world: World) -> None:
-    """TASK-192."""
+    """The state shows reported health, and an older proplet is asked to upgrade (TASK-192)."""
     world.presence("a", runtimes=["wasm", "services", "health"])
     serve(world, proplet="a", health={"interval_s": 60})
     ill = {"restarts": 1, "health": "unhealthy"}
@@ -90,7 +90,7 @@ def test_health_status_is_shown_and_requires_health_check_support(world: World) 
 
 
 def test_service_does_not_occupy_a_slot(world: World) -> None:
-    """TASK-172."""
+    """A proplet with one slot runs a service and one ordinary task together (TASK-172)."""
     world.presence("a", runtimes=["wasm", "services"], slots=1)
     serve(world, proplet="a")
     world.launch("t")
@@ -120,7 +120,7 @@ def test_cancelled_service_relaunches_with_the_next_attempt_number(world: World)
 
 
 def test_task_id_cannot_be_reused_between_a_service_and_an_ordinary_task(world: World) -> None:
-    """TASK-008."""
+    """Even after cancellation, an id cannot switch between service and task (TASK-008)."""
     world.presence("a", runtimes=["wasm", "services"])
     serve(world, proplet="a")
     world.receive("tasks/s/cancel")
@@ -134,7 +134,7 @@ def test_task_id_cannot_be_reused_between_a_service_and_an_ordinary_task(world: 
 
 
 def test_group_service_can_be_relaunched_on_different_devices(world: World) -> None:
-    """TASK-174."""
+    """After cancellation, a device that is selected again gets its next attempt (TASK-174)."""
     for name in "abc":
         world.presence(name, runtimes=["wasm", "services"])
     world.wait(3)
@@ -160,7 +160,7 @@ def reload(world: World, *texts: str) -> None:
 
 
 def test_file_service_stops_when_removed_and_restarts_when_restored() -> None:
-    """BIND-032."""
+    """A reload starts and stops only the services that binding files define (BIND-032)."""
     world = make_world(FILE)
     world.presence("a", runtimes=["program", "services"], programs=["s", "other"])
     world.launch("other", image="program:other", proplet="a", restart="always")
@@ -174,7 +174,7 @@ def test_file_service_stops_when_removed_and_restarts_when_restored() -> None:
 
 
 def test_cancelled_file_service_relaunches_on_reload_but_not_on_restart() -> None:
-    """BIND-032."""
+    """A cancellation survives a restart, but a reload or an edit undoes it (BIND-032)."""
     world = make_world(FILE)
     world.presence("a", runtimes=["program", "services"], programs=["s"])
     assert starts(world) == [("a", 1)]

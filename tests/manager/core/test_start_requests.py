@@ -40,7 +40,7 @@ def test_start_is_not_resent_before_the_broker_acknowledges(world: World) -> Non
 
 
 def test_backoff_counts_from_each_broker_acknowledgement(world: World) -> None:
-    """TASK-012."""
+    """The resend delay begins when the broker has the start, and is at most 30 s (TASK-012)."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p", deadline_s=3600)
@@ -55,7 +55,7 @@ def test_backoff_counts_from_each_broker_acknowledgement(world: World) -> None:
 
 
 def test_broker_ack_after_acceptance_or_cancellation_schedules_no_resend(world: World) -> None:
-    """TASK-012."""
+    """A late acknowledgement does not revive a start that is no longer needed (TASK-012)."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p")
@@ -112,7 +112,7 @@ def test_reconnect_resends_only_starts_that_the_broker_acknowledged(world: World
 def test_resend_delay_grows_with_pending_starts_up_to_a_limit(
     monkeypatch: pytest.MonkeyPatch, each_s: float, due_s: float
 ) -> None:
-    """TASK-012."""
+    """With 100 unanswered starts, the manager waits longer before it resends (TASK-012)."""
     monkeypatch.setattr(start_requests, "WAIT_PER_PENDING_S", each_s)
     world = make_world(EACH_BINDING)
     launch(world, 100)
@@ -124,7 +124,7 @@ def test_resend_delay_grows_with_pending_starts_up_to_a_limit(
 
 
 def test_starts_are_not_resent_while_earlier_acceptances_keep_arriving() -> None:
-    """TASK-012."""
+    """Steady acceptances indicate a backlog, so the remaining starts wait (TASK-012)."""
     world = make_world(EACH_BINDING)
     launch(world, 60)
     world.take()
@@ -137,7 +137,7 @@ def test_starts_are_not_resent_while_earlier_acceptances_keep_arriving() -> None
 
 
 def test_start_is_resent_when_later_starts_are_accepted_first(world: World) -> None:
-    """TASK-012."""
+    """An overtaken start was probably lost, so it is resent without extra delay (TASK-012)."""
     for proplet in ("deaf", "p", "q"):
         world.presence(proplet)
         world.launch(f"t-{proplet}", proplet=proplet)
@@ -151,7 +151,7 @@ def test_start_is_resent_when_later_starts_are_accepted_first(world: World) -> N
 
 
 def test_starts_are_resent_once_acceptances_stop_arriving(world: World) -> None:
-    """TASK-012."""
+    """An acceptance postpones a resend only until a quiet period has passed (TASK-012)."""
     for proplet in ("p", "q"):
         world.presence(proplet)
         world.launch(f"t-{proplet}", proplet=proplet)
@@ -165,7 +165,7 @@ def test_starts_are_resent_once_acceptances_stop_arriving(world: World) -> None:
 
 
 def test_restarted_proplet_gets_the_start_immediately_then_with_backoff(world: World) -> None:
-    """TASK-012, TASK-027."""
+    """A new boot id resends the start, and the next resend awaits the ack (TASK-012, TASK-027)."""
     world.answers = False
     world.presence("p")
     world.launch("t", proplet="p")
@@ -204,7 +204,7 @@ def test_reassigned_task_has_resend_and_lease_timers(world: World) -> None:
 
 
 def test_broker_ack_for_an_earlier_attempt_starts_no_resend_timer(world: World) -> None:
-    """TASK-011, TASK-012."""
+    """Only the acknowledgement of the current attempt starts the timer (TASK-011, TASK-012)."""
     world.answers = False
     world.presence("a")
     world.launch("t", deadline_s=1000)

@@ -19,7 +19,7 @@ def take(world):
 
 
 def test_project_is_stored_until_its_last_delivery_ends():
-    """TASK-317, TASK-318."""
+    """A bundle is stored once and deleted when no task needs it any more (TASK-317, TASK-318)."""
     world = make_world()
     world.wait(3)
     for name in ("first", "second"):
@@ -39,7 +39,7 @@ def test_project_is_stored_until_its_last_delivery_ends():
 
 
 def test_schedules_and_dependent_tasks_keep_their_inputs_and_images():
-    """TASK-317."""
+    """Blobs of work that has not started are stored and survive pruning (TASK-317)."""
     world = make_world()
     world.launch("first", proplet="x", image=f"blob:operator/{A}", deadline_s=86_400)
     world.launch("next", after=["first"], inputs=[blob(B)], deadline_s=86_400)

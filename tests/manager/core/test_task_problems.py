@@ -135,7 +135,7 @@ def test_an_update_that_fails_on_a_returning_device_is_a_problem_but_its_absence
 
 @pytest.mark.parametrize("works_on", ["", "b"], ids=["all devices", "one device"])
 def test_the_rollback_of_a_followed_input_alerts_at_once_and_only_once(works_on):
-    """TASK-312, WIRE-102."""
+    """Rolled-back content opens one problem, on one device or on all (TASK-312, WIRE-102)."""
     site = start_site()
     site.add("ab", runtimes=late_rollbacks.RUNTIMES)
     site.run(10)

@@ -113,7 +113,7 @@ def events(at: float) -> Iterator[TaskEvent]:
 
 @pytest.mark.parametrize("status", list(TaskStatus))
 def test_state_changes_only_as_the_transition_table_specifies(status: TaskStatus) -> None:
-    """TASK-010."""
+    """An event without a row in the table leaves the task untouched (TASK-010)."""
     table = {(row.source, row.trigger): row.target for row in TRANSITIONS}
     assert len(table) == len(TRANSITIONS)
     task = at_state(status)
@@ -142,7 +142,7 @@ def lost_often(status: TaskStatus) -> Task:
 
 
 def test_every_transition_is_reachable() -> None:
-    """TASK-010."""
+    """Some task and event trigger each row of the table, and no other transition (TASK-010)."""
     going = [status for status in TaskStatus if not status.final]
     tasks = [at_state(status) for status in going] + [lost_often(status) for status in going]
     tasks += [
@@ -162,19 +162,19 @@ def test_every_transition_is_reachable() -> None:
 
 
 def test_final_states_have_no_transitions() -> None:
-    """TASK-010."""
+    """No row of the transition table leads out of a finished task (TASK-010)."""
     assert not any(row.source.final for row in TRANSITIONS)
 
 
 def test_deadline_counts_from_receipt_of_the_launch() -> None:
-    """TASK-002."""
+    """A queued task already has its deadline and a timer for that time (TASK-002)."""
     task = at_state(TaskStatus.QUEUED)
     assert task.deadline_at == AT + 100
     assert task.wake_at == AT + 100
 
 
 def test_durations_are_accumulated_per_state() -> None:
-    """TASK-022."""
+    """Time is split into queued, dispatched (including accepted) and running (TASK-022)."""
     task = new_task(REQUEST, None, AT)
     task = apply_event(task, PropletAssigned(AT + 1, "p", IMAGE)).task
     task = apply_event(task, AttemptReported(AT + 3, "p", report("accepted"))).task
@@ -185,13 +185,13 @@ def test_durations_are_accumulated_per_state() -> None:
 
 
 def test_backward_clock_jump_gives_no_negative_duration() -> None:
-    """TASK-022."""
+    """An event with an earlier timestamp than the launch adds zero seconds (TASK-022)."""
     task = apply_event(new_task(REQUEST, None, AT), PropletAssigned(AT - 50, "p", IMAGE)).task
     assert task.queued_s == 0
 
 
 def test_missing_from_presence_counts_only_after_acceptance() -> None:
-    """TASK-013."""
+    """An unlisted task gets one grace period, which a listing or a report ends (TASK-013)."""
     task = at_state(TaskStatus.DISPATCHED)
     assert apply_event(task, ListedInPresence(AT, "p", None)).trigger is TransitionTrigger.STALE
     task = apply_event(task, AttemptReported(AT, "p", report("accepted"))).task
@@ -207,7 +207,7 @@ def test_missing_from_presence_counts_only_after_acceptance() -> None:
 
 
 def test_lost_task_is_retried_until_the_attempt_limit() -> None:
-    """TASK-011, TASK-016."""
+    """Each assignment is a new attempt, and the last loss fails the task (TASK-011, TASK-016)."""
     task = at_state(TaskStatus.QUEUED)
     for attempt in range(1, MAX_ATTEMPTS + 1):
         task = apply_event(task, PropletAssigned(AT, "p", IMAGE)).task
@@ -220,7 +220,7 @@ def test_lost_task_is_retried_until_the_attempt_limit() -> None:
 
 
 def test_new_attempt_resets_progress_usage_and_message() -> None:
-    """TASK-011."""
+    """A reassigned task shows nothing that its lost attempt reported (TASK-011)."""
     task = at_state(TaskStatus.RUNNING)
     task = apply_event(task, AttemptReported(AT, "p", report("progress", progress={"x": 1}))).task
     task = apply_event(
@@ -230,13 +230,13 @@ def test_new_attempt_resets_progress_usage_and_message() -> None:
 
 
 def test_only_unpinned_tasks_have_a_lease() -> None:
-    """TASK-014, TASK-015."""
+    """A dispatched task gets a 30 s lease unless it names its proplet (TASK-014, TASK-015)."""
     assert at_state(TaskStatus.DISPATCHED).lease_at is None
     assert at_state(TaskStatus.DISPATCHED, MOVABLE).lease_at == AT + 30
 
 
 def test_failure_keeps_reason_exit_code_stderr_message_and_usage() -> None:
-    """TASK-021."""
+    """The task stores every diagnostic detail of a failure report (TASK-021)."""
     task = at_state(TaskStatus.RUNNING)
     said = Report.decode(
         b'{"attempt":1,"boot_id":"b","status":"failed","reason":"exit_code","exit_code":3,'
@@ -269,7 +269,7 @@ def test_a_failure_without_a_reason_is_internal() -> None:
     ],
 )  # fmt: skip
 def test_expiry_message_names_the_stage_that_timed_out(way: list[TaskEvent], why: str) -> None:
-    """TASK-017."""
+    """The message distinguishes tasks that were not started, accepted or finished (TASK-017)."""
     task = new_task(REQUEST, None, AT)
     for event in (*way, DeadlinePassed(AT + 100)):
         task = apply_event(task, event).task

@@ -42,7 +42,7 @@ def filled(text: str, message: Mapping[str, object], **more: object) -> str:
     ],
 )
 def test_placeholders_are_filled_from_the_message_then_defaults(text: str, result: str) -> None:
-    """BIND-020."""
+    """A default applies only if the message lacks the field (BIND-020)."""
     message = {"a": "1", "b": {"c": "deep"}, "x-y_z": "dashed"}
     defaults = {"a": "unused", "d": "by default", "b.none": "inner default",
                 "a.b": "not an object"}  # fmt: skip
@@ -50,13 +50,13 @@ def test_placeholders_are_filled_from_the_message_then_defaults(text: str, resul
 
 
 def test_each_element_shadows_a_field_named_each() -> None:
-    """BIND-020."""
+    """`{each}` is the list element if there is one, and otherwise a message field (BIND-020)."""
     assert filled("{each}", {"each": "a field"}, each="p1") == "p1"
     assert filled("{each}", {"each": "a field"}) == "a field"
 
 
 def test_missing_field_error_names_field_and_line() -> None:
-    """BIND-016."""
+    """A missing nested field is reported by its full path and template location (BIND-016)."""
     with pytest.raises(RejectedError) as caught:
         filled("x {a.b}", {"a": {}})
     assert caught.value.refusal.name == "launch_field"
@@ -81,20 +81,20 @@ def test_missing_field_error_names_field_and_line() -> None:
     ],
 )
 def test_malformed_template_is_rejected(text: str, why: str) -> None:
-    """BIND-020, BIND-022."""
+    """Unmatched braces and Python format syntax are template errors (BIND-020, BIND-022)."""
     with pytest.raises(TemplateError, match=why.replace("{", r"\{").replace("}", r"\}")):
         parse(text, "x:1")
 
 
 @given(PLAIN, PLAIN, st.text())
 def test_field_values_are_not_expanded_as_templates(before: str, after: str, value: str) -> None:
-    """BIND-022."""
+    """Any value is inserted verbatim, even if it contains braces (BIND-022)."""
     assert filled(before + "{f}" + after, {"f": value}) == before + value + after
 
 
 @given(st.text())
 def test_doubled_braces_are_literal(text: str) -> None:
-    """BIND-020."""
+    """Any text with its braces doubled renders as the original text (BIND-020)."""
     escaped = text.replace("{", "{{").replace("}", "}}")
     assert filled(escaped, {}) == text
 
@@ -106,7 +106,7 @@ def test_template_lists_its_fields() -> None:
 
 
 def test_dotted_lookup_traverses_objects_but_not_lists() -> None:
-    """BIND-020."""
+    """A dot selects an object's member, never a list index or a dotted key (BIND-020)."""
     assert get_field({"a": {"b": None}}, "a.b") == (True, None)
     assert get_field({"a": [1]}, "a.0") == (False, None)
     assert get_field({"a.b": 1}, "a.b") == (False, None)
@@ -130,7 +130,7 @@ def test_each_subscript_selects_the_elements_value_or_the_default(
 
 
 def test_count_subscript_gives_list_length_and_rejects_other_types():
-    """BIND-025."""
+    """`{a[count]}` renders the number of elements, and a string is an error (BIND-025)."""
     assert filled("{a.b[count]}", {"a": {"b": ["x", "y"]}}) == "2"
     with pytest.raises(RejectedError, match=r"'a' must be a list \(f.toml:7 counts it\)"):
         filled("{a[count]}", {"a": "xy"})

@@ -24,7 +24,7 @@ def stored(world):
 
 
 def test_only_the_latest_launches_of_each_series_and_unfinished_ones_remain():
-    """BIND-040."""
+    """Older finished launches are deleted together with their retained topics (BIND-040)."""
     world = rooms(TRANSIENT)
     launch(world, "b:1")
     launch(world, "a:0", ends=False)

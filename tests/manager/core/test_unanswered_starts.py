@@ -59,7 +59,10 @@ def test_size_is_not_blamed_while_the_device_is_offline(world: World) -> None:
 
 
 def test_the_dispatched_state_precedes_the_start(world: World) -> None:
-    """TASK-012. Regression: a fast device's output arrived while its task still seemed queued."""
+    """The manager publishes the task's state before it sends the start.
+
+    Otherwise a fast device's output can arrive while its task still seems queued (TASK-012).
+    """
     world.presence("p")
     world.launch("t", proplet="p")
     topics = [message.topic for message in world.take() if "tasks/t/" in message.topic]

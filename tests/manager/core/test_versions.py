@@ -39,7 +39,7 @@ def test_adjacent_protocol_versions_are_compatible(world: World, theirs: int, re
 def test_proplet_two_or_more_versions_apart_gets_no_task(
     world: World, theirs: int, retain: bool
 ) -> None:
-    """TASK-102."""
+    """A task pinned to an incompatible proplet reports why, waits and expires (TASK-102)."""
     world.presence("p", protocols={"task": theirs}, retain=retain)
     world.launch("t", proplet="p", deadline_s=100)
     assert starts(world) == []
@@ -54,7 +54,7 @@ def test_proplet_two_or_more_versions_apart_gets_no_task(
 def test_missing_protocol_version_defaults_to_1(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TASK-100."""
+    """A proplet without a task protocol version is compatible with 2 but not 5 (TASK-100)."""
     world.presence("p", protocols={"other": OURS})
     world.launch("t", proplet="p")
     assert world.state("t")["message"] == why(1)
@@ -67,7 +67,7 @@ def test_missing_protocol_version_defaults_to_1(
 
 
 def test_unpinned_task_skips_incompatible_proplets(world: World) -> None:
-    """TASK-102."""
+    """The task names the incompatible proplet and waits for a compatible one (TASK-102)."""
     world.presence("p", protocols={"task": OURS + 2}, labels={"a": "b"})
     world.launch("t", selector={"a": "b"})
     assert world.state("t")["message"] == f"no proplet is online with a=b; {why(OURS + 2)}"
@@ -76,7 +76,7 @@ def test_unpinned_task_skips_incompatible_proplets(world: World) -> None:
 
 
 def test_queued_task_reports_the_version_mismatch_once(world: World) -> None:
-    """TASK-102."""
+    """Repeated heartbeats of an incompatible proplet publish and log nothing new (TASK-102)."""
     world.launch("t", proplet="p")
     assert "never seen" in world.state("t")["message"]
     world.take()
@@ -90,7 +90,7 @@ def test_queued_task_reports_the_version_mismatch_once(world: World) -> None:
 
 
 def test_queued_task_starts_after_a_compatible_upgrade(world: World) -> None:
-    """TASK-103."""
+    """A waiting task starts when its proplet returns only one version behind (TASK-103)."""
     world.presence("p", protocols={"task": OURS - 2})
     world.launch("t", proplet="p")
     assert starts(world) == []
@@ -100,7 +100,7 @@ def test_queued_task_starts_after_a_compatible_upgrade(world: World) -> None:
 
 
 def test_incompatible_upgrade_requeues_only_unaccepted_tasks(world: World) -> None:
-    """TASK-102."""
+    """An accepted task can finish on a proplet that has become incompatible (TASK-102)."""
     world.presence("p", protocols={"task": OURS})
     for task in ("kept", "sent"):
         world.launch(task, proplet="p")

@@ -21,7 +21,7 @@ JOB = {"id": "j1", "image": IMAGE, "devices": ["a", "b"], "options": {}}
 
 
 def test_reload_switches_bindings_and_publishes_state_once_applied(world: World) -> None:
-    """TASK-050, BIND-003."""
+    """After a reload, only the new launch topics create tasks (TASK-050, BIND-003)."""
     world.receive("workloads/reload", {"reload_id": "x1"})
     assert world.asked == [ReadBindings("x1")]
     world.handle(BindingsRead(world.at, bindings_of(EACH_BINDING.replace("jobs/", "w/")), "x1"))
@@ -53,7 +53,7 @@ def test_state_lists_schedules_and_services(world: World) -> None:
 
 
 def test_rejected_reload_keeps_the_previous_bindings(world: World) -> None:
-    """TASK-050, BIND-001."""
+    """Launches still work, and the error is shown until a valid reload (TASK-050, BIND-001)."""
     world.handle(BindingsRefused(world.at, "a.toml:3: wrong", "x2"))
     assert (world.workloads_state()["refused"], world.workloads_state()["reload_id"]) == (
         "a.toml:3: wrong",
@@ -67,27 +67,27 @@ def test_rejected_reload_keeps_the_previous_bindings(world: World) -> None:
 
 
 def test_rejected_subscription_is_shown_in_the_state(world: World) -> None:
-    """TASK-050."""
+    """If the broker rejects a subscription, the workloads state gives the reason (TASK-050)."""
     world.handle(BindingsApplied(world.at, "x1", "not authorized"))
     assert world.workloads_state()["refused"] == "not authorized"
 
 
 def test_malformed_reload_request_is_rejected(world: World) -> None:
-    """TASK-050."""
+    """An empty reload request is counted as malformed and reads no files (TASK-050)."""
     world.receive("workloads/reload", b"")
     assert world.asked == []
     assert world.workloads_state()["refusals"] == {"malformed": 1}
 
 
 def test_dropped_forward_is_counted_in_refusals(world: World) -> None:
-    """TASK-051."""
+    """The workloads state shows the count and the cause of a dropped forward (TASK-051)."""
     world.handle(ForwardDropped(world.at, "forward_too_large", "a -> b: 5 MB"))
     assert world.workloads_state()["refusals"] == {"forward_too_large": 1}
     assert world.workloads_state()["last_refusal"] == "a -> b: 5 MB"
 
 
 def test_dead_lettered_message_is_counted_in_refusals(world: World) -> None:
-    """WIRE-030."""
+    """A message whose handling raised an error appears as `set_aside` (WIRE-030)."""
     world.handle(DeadLettered(world.at, "topic=jobs/start: KeyError()"))
     assert world.workloads_state()["refusals"] == {"set_aside": 1}
     assert (
@@ -101,7 +101,7 @@ def digest_of(message: dict[str, Any]) -> str:
 
 
 def test_last_20_rejected_launches_are_listed_by_digest(world: World) -> None:
-    """TASK-052."""
+    """The list holds only binding launches, and a repeat moves to the end (TASK-052)."""
     bad = [{**JOB, "id": f"j{number}", "image": "no image"} for number in range(22)]
     for message in (*bad, bad[5]):
         world.receive("jobs/start", message)
@@ -118,7 +118,7 @@ def test_last_20_rejected_launches_are_listed_by_digest(world: World) -> None:
 
 
 def test_accepted_launch_is_removed_from_the_rejected_list(world: World) -> None:
-    """TASK-052."""
+    """A message that succeeds after a binding is fixed is no longer listed (TASK-052)."""
     other = {**JOB, "id": "other", "image": "no image"}
     world.handle(BindingsRead(world.at, bindings_of(EACH_BINDING.replace("{id}", "{name}", 1))))
     world.handle(BindingsApplied(world.at))
@@ -137,7 +137,7 @@ def test_accepted_launch_is_removed_from_the_rejected_list(world: World) -> None
 
 
 def test_rejections_publish_at_most_one_state_per_second(world: World) -> None:
-    """TASK-051."""
+    """A burst of 100 rejections publishes two states and loses no count (TASK-051)."""
     for _ in range(100):
         world.receive("jobs/start", b"")
     assert len(world.take("workloads/state")) == 1
@@ -147,7 +147,7 @@ def test_rejections_publish_at_most_one_state_per_second(world: World) -> None:
 
 
 def test_finished_tasks_and_their_retained_states_are_pruned_after_a_week(world: World) -> None:
-    """TASK-021."""
+    """Retention counts from a task's end, so a task that ended later remains (TASK-021)."""
     world.launch("t", proplet="p", deadline_s=1)
     world.launch("u", proplet="p", deadline_s=604_800)
     world.wait(1)
@@ -159,7 +159,7 @@ def test_finished_tasks_and_their_retained_states_are_pruned_after_a_week(world:
 
 
 def test_oldest_finished_tasks_are_pruned_above_the_limit(world: World) -> None:
-    """TASK-021."""
+    """The hourly prune retains only the newest `MAX_ENDED` finished tasks (TASK-021)."""
     for i in range(MAX_ENDED + 2):
         task = new_task(TaskRequest(task_id=f"t{i}", image=IMAGE), None, world.at)
         world.states.setdefault("ended", {})[task.id] = task
@@ -172,7 +172,7 @@ def test_oldest_finished_tasks_are_pruned_above_the_limit(world: World) -> None:
 def test_finished_tasks_stay_bounded_between_hourly_prunes(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TASK-021."""
+    """A burst of finished tasks triggers pruning early and retains the newest (TASK-021)."""
     monkeypatch.setattr(core, "MAX_ENDED", 5)
     monkeypatch.setattr(core, "PRUNE_SLACK", 3)
     for number in range(20):
@@ -222,6 +222,6 @@ def test_fixed_size_limits_are_published(
 
 
 def test_a_reload_needs_no_id(world: World) -> None:
-    """TASK-050."""
+    """A reload request without an id reads the bindings as `unnamed` (TASK-050)."""
     world.receive("workloads/reload", b"{}")
     assert world.asked[-1] == ReadBindings("unnamed")
