@@ -3,15 +3,15 @@
 from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import user_permissions
 
-from tests.manager.core.test_sensor_messages import EVERY, binding
+from tests.manager.core.test_sensor_messages import EVERY_MESSAGE_RULE, binding
 from tests.manager.world import bindings_of
 
 
 def test_sensors_may_publish_only_on_the_launch_topics_opened_to_them():
     """BIND-054, BROKER-017."""
     bindings = bindings_of(
-        binding(f'{EVERY}\nsensor = "{{$1}}"'),
-        binding(f'{EVERY}\nsensor = "gateway"', topic="z/#"),
+        binding(f'{EVERY_MESSAGE_RULE}\nsensor = "{{$1}}"'),
+        binding(f'{EVERY_MESSAGE_RULE}\nsensor = "gateway"', topic="z/#"),
         binding(topic="closed/+"),
     )
     nobody = dict.fromkeys(("proplets", "operators", "administrators", "analysts", "viewers"), ())

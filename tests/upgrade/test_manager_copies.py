@@ -21,12 +21,12 @@ from roost.manager.adapters.input_copies import InputCopies
 from roost.manager.core.handle import ManagerCore
 from roost.wire.blob import Manifest
 
-from tests.manager.core.test_service_membership import FILE, announce, report, settle
+from tests.manager.core.test_service_membership import SERVICE_BINDING, announce, report, settle
 from tests.manager.world import World, bindings_of, make_world
 from tests.support.releases import RELEASES, export_release
 
 FOLDER = Path(__file__).parent / "manager_copies"
-FOLLOWING = FILE + 'inputs = [{ name = "c", topic = "config", follow = true }]\n'
+FOLLOWING = SERVICE_BINDING + 'inputs = [{ name = "c", topic = "config", follow = true }]\n'
 OLD, NEW, UPLOAD = b"old", b"new", b"upload"
 SERIALIZER = Serializer(ManagerCore.kinds, ())
 

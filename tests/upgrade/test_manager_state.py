@@ -10,7 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.manager.core.test_input_faults import DOWN, RUNTIMES, STREAM, exit_with, outcome, run
+from tests.manager.core.test_input_faults import (
+    BROKER_DOWN,
+    RUNTIMES,
+    STREAM,
+    exit_with,
+    outcome,
+    run,
+)
 from tests.manager.core.test_late_rollbacks import crash, handle_message
 from tests.manager.core.test_problems import start_site
 from tests.manager.core.test_service_membership import declare, members, report
@@ -46,7 +53,7 @@ def lose_broker_during_update():
     site = start_service()
     declare(site, "2", stream=STREAM)
     run(site, 5)
-    run(site, 5, a=[DOWN])
+    run(site, 5, a=[BROKER_DOWN])
     exit_with(site, "a")
     return site
 
@@ -112,9 +119,9 @@ def test_a_crashing_device_alone_returns_to_the_stored_fallback(resume):
 def test_a_version_that_had_started_when_the_broker_went_down_is_rolled_back(resume):
     """TASK-209."""
     site = resume(lose_broker_during_update, "abc")
-    run(site, 30, a=[DOWN])
+    run(site, 30, a=[BROKER_DOWN])
     assert members(site) == {"a": "2", "b": "1", "c": "1"}
-    run(site, 90, a=[DOWN])
+    run(site, 90, a=[BROKER_DOWN])
     assert outcome(site) == ("rolled_back", 0)
     assert "a: its local broker went down after" in site.state("s")["update"]["message"]
 

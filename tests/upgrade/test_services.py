@@ -12,11 +12,17 @@ from roost.manager.core.events import BindingsRead
 from roost.manager.core.handle import ManagerCore
 
 from tests.manager.core.test_followed_inputs import contents, publish
-from tests.manager.core.test_service_membership import FILE, announce, counts, members, settle
+from tests.manager.core.test_service_membership import (
+    SERVICE_BINDING,
+    announce,
+    counts,
+    members,
+    settle,
+)
 from tests.manager.world import World, bindings_of, make_world, starts, stops
 
 FOLDER = Path(__file__).parent / "services"
-FOLLOWING = FILE + 'inputs = [{ name = "c", topic = "config", follow = true }]\n'
+FOLLOWING = SERVICE_BINDING + 'inputs = [{ name = "c", topic = "config", follow = true }]\n'
 
 
 def record(file: Path) -> None:
@@ -38,7 +44,7 @@ def record(file: Path) -> None:
     file.write_text(json.dumps(states, indent=1) + "\n")
 
 
-def resume(name: str, text: str = FILE) -> World:
+def resume(name: str, text: str = SERVICE_BINDING) -> World:
     """Start a manager on a recording. Device b has lost its label, and c is new."""
     world = World()
     world.at += 3600
@@ -57,17 +63,19 @@ def resume(name: str, text: str = FILE) -> World:
 def test_a_released_service_keeps_its_devices_until_it_is_updated() -> None:
     """TASK-305."""
     world = resume("800f087e")
-    world.handle(BindingsRead(world.at, bindings_of(FILE), "reload"))
+    world.handle(BindingsRead(world.at, bindings_of(SERVICE_BINDING), "reload"))
     assert (starts(world), stops(world), members(world)) == ([], [], {"a": "1", "b": "1"})
     assert counts(world)["frozen"]
-    world.handle(BindingsRead(world.at, bindings_of(FILE.replace('"1"', '"2"')), "reload"))
+    world.handle(
+        BindingsRead(world.at, bindings_of(SERVICE_BINDING.replace('"1"', '"2"')), "reload")
+    )
     settle(world, "abcx")
     assert members(world) == {"a": "2", "c": "2"}
 
 
 def test_an_edit_that_the_release_refused_is_not_applied_by_the_upgrade() -> None:
     """TASK-305."""
-    world = resume("800f087e", FILE.replace('"all"', '["c"]'))
+    world = resume("800f087e", SERVICE_BINDING.replace('"all"', '["c"]'))
     assert (starts(world), stops(world)) == ([], [])
 
 

@@ -17,7 +17,14 @@ from roost.protocol.task.topics import PRESENCE, STATE
 from roost.site.fleet import rollout
 
 from tests.manager.core.test_rolling_updates import wait
-from tests.manager.core.test_rollouts import CARD, NAMES, pass_canary, roll_out, run, world
+from tests.manager.core.test_rollouts import (
+    CAPABILITIES,
+    DEVICES,
+    pass_canary,
+    roll_out,
+    run,
+    world,
+)
 from tests.manager.world import make_world, starts
 
 __all__ = ["world"]
@@ -55,14 +62,14 @@ def test_a_restored_manager_sends_no_release_to_devices(
     later.restart()
     later.wait(0)
     later.connect()
-    for name in NAMES:
-        later.presence(name, **CARD)
+    for name in DEVICES:
+        later.presence(name, **CAPABILITIES)
     later.wait(20)
     assert {name for name, _ in starts(later)} == {"a"}
     assert later.state(UPDATE)["state"] == "cancelled"
     assert list(later.all("task")) == [f"{UPDATE}s"]
     roll_out(later, "Z")
-    assert {name for name, _ in starts(later)} == set(NAMES)
+    assert {name for name, _ in starts(later)} == set(DEVICES)
 
 
 def test_restoring_a_site_without_a_rollout_mentions_none(roost, state):
@@ -86,7 +93,7 @@ def update(broker, roost, monkeypatch):
         "resources": Resources(cpus=1, memory_mb=1, arch="x86_64"),
     }
     cards = {
-        **dict.fromkeys(NAMES, able),
+        **dict.fromkeys(DEVICES, able),
         "ancient": {},
         "opted-out": {"release": "0.2.0"},
         "phone": {"labels": {"kind": "phone"}},
@@ -121,7 +128,7 @@ def test_devices_dropped_from_an_unfinished_rollout_are_named(update, broker, wo
         run(world, "b", 2)
         wait(world, 60, "a", "b")
     with BrokerConnection.connect(broker.url) as wire:
-        for task in (UPDATE, *(f"{UPDATE}:{name}" for name in NAMES)):
+        for task in (UPDATE, *(f"{UPDATE}:{name}" for name in DEVICES)):
             state = TaskState.decode(json.dumps(world.state(task)).encode())
             wire.publish(STATE.format(task_id=task), state, retain=True)
     answer = update("a")

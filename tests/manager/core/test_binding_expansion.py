@@ -17,7 +17,7 @@ from roost.wire.refusal import RejectedError
 
 from tests.manager.world import EACH_BINDING, IMAGE, bindings_of
 
-ONE_BINDING = """\
+SINGLE_TASK_BINDING = """\
 [[launch]]
 topic = "one/+/start"
 key = "{id}-{n}"
@@ -43,7 +43,7 @@ MESSAGE: dict[str, Any] = {
     "text": "{not a template}",
     "to": "out/r1",
 }
-EACH_MESSAGE: dict[str, Any] = {
+FOR_EACH_MESSAGE: dict[str, Any] = {
     "id": "r1", "image": IMAGE, "devices": ["a", "b"], "options": {"z": [1, None], "a": "é"},
 }  # fmt: skip
 
@@ -65,12 +65,12 @@ def expanded(rule: LaunchRule, payload: bytes) -> Expansion:
 def one(**changes: Any) -> Expansion:
     """Expand the binding that launches one task; a field changed to None is left out."""
     message = {name: value for name, value in {**MESSAGE, **changes}.items() if value is not None}
-    return expanded(bindings_of(ONE_BINDING).launches[0], json.dumps(message).encode())
+    return expanded(bindings_of(SINGLE_TASK_BINDING).launches[0], json.dumps(message).encode())
 
 
 def each(**changes: Any) -> Expansion:
     """Expand the binding that launches a task for each device."""
-    message = {**EACH_MESSAGE, **changes}
+    message = {**FOR_EACH_MESSAGE, **changes}
     message = {name: value for name, value in message.items() if value is not None}
     return expanded(bindings_of(EACH_BINDING).launches[0], json.dumps(message).encode())
 
@@ -167,7 +167,7 @@ def test_key_may_contain_a_colon() -> None:
 
 def test_dotted_placeholder_reads_a_nested_field() -> None:
     """The placeholder `{job.id}` reads the field `id` of the object `job` (BIND-020)."""
-    text = ONE_BINDING.replace('key = "{id}-{n}"', 'key = "{job.id}"')
+    text = SINGLE_TASK_BINDING.replace('key = "{id}-{n}"', 'key = "{job.id}"')
     payload = json.dumps({**MESSAGE, "job": {"id": "j7"}}).encode()
     assert expanded(bindings_of(text).launches[0], payload).key == "j7"
 
@@ -194,7 +194,11 @@ def test_size_limit_includes_text_and_base64_inputs() -> None:
         '[[launch.task.inputs]]\nname = "t"\ntext = "{options}"\n'
         '[[launch.task.inputs]]\nname = "b"\nbase64 = "{options}"\n[[launch.task.outputs]]',
     )
-    message = {**EACH_MESSAGE, "options": "x" * 900_000, "devices": [f"d{i}" for i in range(30)]}
+    message = {
+        **FOR_EACH_MESSAGE,
+        "options": "x" * 900_000,
+        "devices": [f"d{i}" for i in range(30)],
+    }
     with pytest.raises(RejectedError, match="together exceed"):
         expanded(bindings_of(text).launches[0], json.dumps(message).encode())
 
@@ -213,7 +217,7 @@ def test_parse_number_accepts_only_json_numbers(text: str, value: float | None) 
     assert type(parse_number(text)) is type(value)
 
 
-CHOICE = """
+CONDITIONAL_OUTPUTS_BINDING = """
 [[launch]]
 topic = "jobs/start"
 key = "{id}"
@@ -237,7 +241,7 @@ only_if = { kind = "short" }
 )
 def test_conditional_output_depends_on_a_field_or_its_default(more: str, files: list[str]) -> None:
     """`only_if` and `unless` decide from the message which outputs a task has (BIND-018)."""
-    (rule,) = bindings_of(CHOICE).launches
+    (rule,) = bindings_of(CONDITIONAL_OUTPUTS_BINDING).launches
     message = read_launch_message(rule, f'{{"id": "j"{more}}}'.encode())
     (request,) = expand_launch_message(rule, message)
     assert [each.file for each in request.outputs] == files
@@ -247,10 +251,10 @@ def test_conditional_output_depends_on_a_field_or_its_default(more: str, files: 
 def test_malformed_condition_is_reported_with_its_line(wrong: str) -> None:
     """A condition of the wrong type makes the binding file invalid (BIND-018)."""
     with pytest.raises(InvalidBindingsError, match=r"0\.toml:16"):
-        bindings_of(CHOICE.replace('only_if = { kind = "short" }', wrong))
+        bindings_of(CONDITIONAL_OUTPUTS_BINDING.replace('only_if = { kind = "short" }', wrong))
 
 
-REJECT = """
+REJECT_TABLE = """
 [[launch.reject]]
 when = { zone = ["cellar", "shed-*"], "options.fast" = ["*"] }
 reason = "too slow there"
@@ -264,7 +268,7 @@ reason = "too slow there"
 )
 def test_a_binding_rejects_messages_that_match_all_fields(zone, fast, is_rejected):
     """A `reject` rule applies only if every field matches, and empty means unset (BIND-019)."""
-    (rule,) = bindings_of(ONE_BINDING + REJECT).launches
+    (rule,) = bindings_of(SINGLE_TASK_BINDING + REJECT_TABLE).launches
     payload = json.dumps({**MESSAGE, "zone": zone, "options": {"fast": fast}}).encode()
     if is_rejected:
         with pytest.raises(RejectedError, match="too slow there"):
@@ -284,7 +288,7 @@ def test_a_binding_rejects_messages_that_match_all_fields(zone, fast, is_rejecte
 )
 def test_a_malformed_rejection_is_reported(old, new, problem):
     with pytest.raises(InvalidBindingsError, match=problem):
-        bindings_of(ONE_BINDING + REJECT.replace(old, new))
+        bindings_of(SINGLE_TASK_BINDING + REJECT_TABLE.replace(old, new))
 
 
 @pytest.mark.parametrize(

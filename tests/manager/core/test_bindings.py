@@ -345,7 +345,7 @@ def test_bundled_workloads_load() -> None:
     assert {"federated-learning.toml", "word-count.toml", "sensor-summary.toml"} <= names
 
 
-AGAIN = '\n[[schedule]]\nname = "n"\ncron = "@daily"\ntask.image = "program:x"'
+DUPLICATE_SCHEDULE = '\n[[schedule]]\nname = "n"\ncron = "@daily"\ntask.image = "program:x"'
 
 
 @pytest.mark.parametrize(
@@ -355,7 +355,7 @@ AGAIN = '\n[[schedule]]\nname = "n"\ncron = "@daily"\ntask.image = "program:x"'
         ('"n"', "7", "0.toml:2: 'name' must be a non-empty string"),
         ('"program:x"', '"program:x"\nproplet = "{p}"', "0.toml:1: schedule 'n': "),
         ('"program:x"', '"program:x"\nenv.A = 2026-01-01', "dates and times as quoted strings"),
-        ('"program:x"', f'"program:x"{AGAIN}',
+        ('"program:x"', f'"program:x"{DUPLICATE_SCHEDULE}',
          "0.toml:6: schedule 'n' is already defined at 0.toml:1"),
     ],
 )  # fmt: skip

@@ -98,9 +98,9 @@ def test_last_will_suspends_dispatch_without_failing_tasks(world: World) -> None
 
 
 def test_empty_task_list_in_a_last_will_does_not_mark_tasks_lost(world: World) -> None:
-    """The will is written at connect time, before the proplet has any tasks.
+    """A task keeps its attempt although the proplet's last will does not list it.
 
-    TASK-013, TASK-015.
+    The will is written at connect time, before the proplet has any tasks (TASK-013, TASK-015).
     """
     world.presence("p")
     world.launch("t", proplet="p")
@@ -181,9 +181,9 @@ def test_telemetry_does_not_wake_a_sleeping_proplet(world: World) -> None:
 def test_selector_task_starts_when_labels_arrive_after_telemetry(
     world: World, status: str, *, retain: bool
 ) -> None:
-    """A retained last will is older than the telemetry, but a live will is newer.
+    """Labels that arrive after telemetry start the task, unless they come in a live last will.
 
-    TASK-001, TASK-025.
+    A retained will is older than the telemetry, but a live will is newer (TASK-001, TASK-025).
     """
     world.launch("t", selector={"zone": "attic"})
     world.telemetry("p")

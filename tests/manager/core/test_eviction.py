@@ -118,12 +118,18 @@ def test_least_recently_seen_idle_proplet_is_evicted_over_the_limit(
     assert known(world) == {"busy", "second", "third", "fourth"}
 
 
-NAMES = st.one_of(st.sampled_from(["real", "busy"]), st.integers(0, 400).map("forged-{}".format))
-HOW = st.sampled_from(["presence", "telemetry", "report", "offline", "kept"])
+PROPLET_NAMES = st.one_of(
+    st.sampled_from(["real", "busy"]), st.integers(0, 400).map("forged-{}".format)
+)
+MESSAGE_KINDS = st.sampled_from(["presence", "telemetry", "report", "offline", "kept"])
 
 
 @examples(40)
-@given(news=st.lists(st.tuples(NAMES, HOW, st.floats(0.01, 5.0)), min_size=15, max_size=120))
+@given(
+    news=st.lists(
+        st.tuples(PROPLET_NAMES, MESSAGE_KINDS, st.floats(0.01, 5.0)), min_size=15, max_size=120
+    )
+)
 def test_forged_names_are_bounded_and_do_not_evict_active_proplets(
     news: list[tuple[str, str, float]],
 ) -> None:

@@ -15,13 +15,13 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 
 from tests.manager.world import EACH_BINDING, IMAGE, bindings_of, make_world
 
-RUNNING = {"running": [{"task_id": "other", "attempt": 1}], "serving": ["other"]}
+BUSY_PRESENCE = {"running": [{"task_id": "other", "attempt": 1}], "serving": ["other"]}
 PRESENCES = (
     {},
-    RUNNING,
+    BUSY_PRESENCE,
     {"retain": True},
     {"labels": {"room": "attic"}},
-    {"labels": {"room": "attic"}, **RUNNING},
+    {"labels": {"room": "attic"}, **BUSY_PRESENCE},
     {"release": "2"},
     {"draining": True},
     {"boot_id": "b2"},
@@ -62,7 +62,7 @@ def test_a_presence_that_only_lists_other_tasks_is_skipped(monkeypatch):
     world.presence("p")
     monkeypatch.setattr(dispatcher, "_apply_change", None)
     monkeypatch.setattr(proplet_records, "_store", None)
-    world.presence("p", **RUNNING)
+    world.presence("p", **BUSY_PRESENCE)
     assert world.get("proplet", "p").presence.serving == ("other",)
 
 

@@ -10,7 +10,7 @@ from roost.manager.core.dispatch.secure_sums import build_sum_order
 from roost.manager.core.events import ImageResolved
 from roost.wire.requester import Requester, RequesterRole
 
-from .test_secure_sums import ABLE, rooms
+from .test_secure_sums import SUM_RUNTIMES, rooms
 from .test_transient_launches import DEVICES, stored
 
 BINDING = """
@@ -126,7 +126,10 @@ def test_discard_lets_a_lingering_task_end(world):
 def test_nothing_runs_if_a_device_is_draining(world):
     """A follow-up is neither sent nor stored if one of its devices is draining (BIND-041)."""
     world.presence(
-        "room-1", runtimes=ABLE, draining=True, running=[{"task_id": "a:1:room-1", "attempt": 1}]
+        "room-1",
+        runtimes=SUM_RUNTIMES,
+        draining=True,
+        running=[{"task_id": "a:1:room-1", "attempt": 1}],
     )
     launch(world, "a:2", continues="a:1")
     assert (world.take(), stored(world)) == ([], ["a:1"])

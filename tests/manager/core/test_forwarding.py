@@ -11,11 +11,11 @@ from roost.manager.core.bindings import forwarding
 from roost.manager.core.bindings.forwarding import ForwardingTable, forwarded_copy
 
 TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0"), max_size=40)
-USER = st.lists(st.tuples(TEXT | st.just("source-topic"), TEXT), max_size=6)
+USER_PROPERTIES = st.lists(st.tuples(TEXT | st.just("source-topic"), TEXT), max_size=6)
 
 
 @given(
-    TEXT, USER, st.none() | TEXT, st.none() | st.binary(max_size=300),
+    TEXT, USER_PROPERTIES, st.none() | TEXT, st.none() | st.binary(max_size=300),
     st.none() | st.integers(1, 2**32 - 1),
 )  # fmt: skip
 def test_forwarded_copy_keeps_payload_and_properties_and_sets_source_topic(

@@ -19,7 +19,7 @@ proplet = "{{each}}"
 image = "{IMAGE}"
 deadline_s = 100
 """
-TASK = "j:a"
+TASK_ID = "j:a"
 
 
 def launch(**decision) -> World:
@@ -38,21 +38,21 @@ def launch(**decision) -> World:
 
 def fail(world, attempt, reason="exit_code"):
     details = {"message": "stale handle", "exit_code": 1, "stderr_tail": "OSError"}
-    world.report("a", TASK, attempt, "failed", reason=reason, **details)
+    world.report("a", TASK_ID, attempt, "failed", reason=reason, **details)
 
 
 def retry(world, attempt, **more):
-    world.receive(f"tasks/{TASK}/resend", {"attempt": attempt}, **more)
+    world.receive(f"tasks/{TASK_ID}/resend", {"attempt": attempt}, **more)
 
 
 def describe(world):
-    state = world.state(TASK)
+    state = world.state(TASK_ID)
     names = ("state", "message_code", "reason", "message", "stderr_tail")
     return tuple(state.get(name) for name in names)
 
 
-HELD = ("queued", "awaiting_retry_decision", "exit_code", "stale handle", "OSError")
-FAILED = ("failed", None, *HELD[2:])
+HELD_STATE = ("queued", "awaiting_retry_decision", "exit_code", "stale handle", "OSError")
+FAILED_STATE = ("failed", None, *HELD_STATE[2:])
 
 
 @pytest.fixture
@@ -66,13 +66,15 @@ def world():
 def test_consumer_retries_up_to_its_limit(world):
     """Each failure awaits a retry request until no retries are left (BIND-034, BIND-035)."""
     for attempt in (1, 2):
-        assert describe(world) == HELD
+        assert describe(world) == HELD_STATE
         retry(world, attempt)
         assert starts(world) == [("a", attempt + 1)]
         assert describe(world) == ("dispatched", None, None, None, None)
         fail(world, attempt + 1)
-    assert describe(world) == FAILED
-    assert [failure["message"] for failure in world.state(TASK)["failures"]] == ["stale handle"] * 2
+    assert describe(world) == FAILED_STATE
+    assert [failure["message"] for failure in world.state(TASK_ID)["failures"]] == [
+        "stale handle"
+    ] * 2
 
 
 def test_nothing_else_dispatches_a_held_failure_or_changes_its_message(world):
@@ -81,22 +83,22 @@ def test_nothing_else_dispatches_a_held_failure_or_changes_its_message(world):
     world.connect()
     world.presence("a", "offline")
     world.presence("a", draining=True)
-    world.presence("a", boot_id="b2", running=[{"task_id": TASK, "attempt": 1}])
-    world.receive(f"tasks/{TASK}/resend")
+    world.presence("a", boot_id="b2", running=[{"task_id": TASK_ID, "attempt": 1}])
+    world.receive(f"tasks/{TASK_ID}/resend")
     fail(world, 1)
     world.wait(90)
-    assert (starts(world), describe(world)) == ([], HELD)
+    assert (starts(world), describe(world)) == ([], HELD_STATE)
     assert stops(world) == [("a", 1, "recorded")]
 
 
 def test_device_deletes_its_checkpoint_once_no_retry_can_follow(world):
     """A cancellation or a final failure sends the device an `expired` stop (GUEST-070)."""
-    world.receive(f"tasks/{TASK}/cancel")
+    world.receive(f"tasks/{TASK_ID}/cancel")
     assert stops(world) == [("a", 1, "expired")]
     refused = launch(retries=2)
     fail(refused, 1, "image_refused")
     assert stops(refused) == [("a", 1, "recorded"), ("a", 1, "expired")]
-    assert refused.state(TASK)["state"] == "failed"
+    assert refused.state(TASK_ID)["state"] == "failed"
 
 
 def test_repeated_request_does_not_retry_the_next_failure(world):
@@ -105,35 +107,39 @@ def test_repeated_request_does_not_retry_the_next_failure(world):
     retry(world, 1)
     fail(world, 2)
     retry(world, 1)
-    assert (starts(world), describe(world)) == ([("a", 2)], HELD)
+    assert (starts(world), describe(world)) == ([("a", 2)], HELD_STATE)
 
 
 def test_retry_waits_for_an_offline_device(world):
     world.presence("a", "offline")
     retry(world, 1)
-    assert (starts(world), world.state(TASK)["message_code"]) == ([], "proplet_offline")
+    assert (starts(world), world.state(TASK_ID)["message_code"]) == ([], "proplet_offline")
     world.presence("a")
     assert starts(world) == [("a", 2)]
 
 
 def test_analyst_cannot_retry_another_users_task(world):
     retry(world, 1, requester=Requester.parse("analyst/eve"))
-    assert (starts(world), describe(world)) == ([], HELD)
+    assert (starts(world), describe(world)) == ([], HELD_STATE)
 
 
 @pytest.mark.parametrize(
-    "end", [lambda world: world.receive(f"tasks/{TASK}/cancel"), lambda world: world.wait(101)]
+    "end", [lambda world: world.receive(f"tasks/{TASK_ID}/cancel"), lambda world: world.wait(101)]
 )
 def test_cancellation_or_deadline_makes_the_failure_final(world, end):
     """A held failure ends as failed, and a later retry request starts nothing (BIND-035)."""
     end(world)
     retry(world, 1)
-    assert (starts(world), stops(world), describe(world)) == ([], [("a", 1, "expired")], FAILED)
+    assert (starts(world), stops(world), describe(world)) == (
+        [],
+        [("a", 1, "expired")],
+        FAILED_STATE,
+    )
 
 
 def test_abandoning_the_sum_cancels_the_task_instead(world):
     """A held failure ends as cancelled, not failed, if its sum is abandoned (SUM-014)."""
-    world.receive(f"tasks/{TASK}/cancel", {"reason": "sum_abandoned"})
+    world.receive(f"tasks/{TASK_ID}/cancel", {"reason": "sum_abandoned"})
     assert describe(world)[:4] == ("cancelled", None, "cancelled", "sum_abandoned")
 
 
@@ -148,4 +154,4 @@ def test_refusals_and_launches_without_retries_fail_immediately(decision, reason
     """A failure is not held after a refusal or a time limit, or without retries (BIND-034)."""
     world = launch(**decision)
     fail(world, 1, reason)
-    assert world.state(TASK)["state"] == "failed"
+    assert world.state(TASK_ID)["state"] == "failed"

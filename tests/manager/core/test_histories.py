@@ -22,7 +22,7 @@ TASK_DEADLINE_S = 200
 # Mostly a guest: what only some can run has fewer ways to go on.
 IMAGES = st.sampled_from([IMAGE, IMAGE, f"program:x {IMAGE}", "program:x"])
 DEADLINES = st.sampled_from([TASK_DEADLINE_S, TASK_DEADLINE_S, TASK_DEADLINE_S, 1])
-FINAL = {status.value for status in TaskStatus if status.final}
+FINAL_STATES = {status.value for status in TaskStatus if status.final}
 pick = st.randoms(use_true_random=False)
 
 
@@ -211,7 +211,7 @@ class Histories(RuleBasedStateMachine):
     def state_shown(self, task_id: str, payload: bytes, body: Any) -> None:
         """Judge a state that was published (TASK-010, TASK-011)."""
         assert task_id not in self.ended, "a terminal state was left"
-        if body["state"] not in FINAL:
+        if body["state"] not in FINAL_STATES:
             return
         self.ended[task_id] = payload
         own = ("lost", "image_refused")  # the manager's reasons

@@ -12,7 +12,7 @@ from roost.protocol.task.report import FailureReason
 from tests.manager.world import EACH_BINDING, IMAGE, World, make_world, starts
 
 TAG = "oci://registry.test/guest:1"
-OTHER = f"oci://registry.test/guest:2@sha256:{6:064x}"
+OTHER_IMAGE = f"oci://registry.test/guest:2@sha256:{6:064x}"
 BLOBS = ("a" * 64, "b" * 64)
 
 
@@ -269,17 +269,17 @@ def test_unused_image_is_withdrawn_except_for_shared_blobs(world: World) -> None
     world.report("far", "j:far", 1, "succeeded")
     world.wait(PRUNE_EVERY_S - 10)
     announce_broker_only(world, "far")
-    world.receive("tasks/launch", {"task_id": "t", "image": OTHER, "proplet": "far",
+    world.receive("tasks/launch", {"task_id": "t", "image": OTHER_IMAGE, "proplet": "far",
                                    "deadline_s": 100_000})  # fmt: skip
-    world.handle(ImageOffered(world.at, OTHER, ("c" * 64, BLOBS[1])))
+    world.handle(ImageOffered(world.at, OTHER_IMAGE, ("c" * 64, BLOBS[1])))
     asked(world)
     world.wait(20)
     assert asked(world) == [WithdrawImage(IMAGE, (BLOBS[0],))]
-    assert list(world.states["offer"]) == [OTHER]
+    assert list(world.states["offer"]) == [OTHER_IMAGE]
     world.handle(ImageOffered(world.at, IMAGE, BLOBS))
-    assert list(world.states["offer"]) == [OTHER]
+    assert list(world.states["offer"]) == [OTHER_IMAGE]
     world.wait(3 * OFFER_RETENTION_S)
     assert asked(world) == []
     world.receive("tasks/t/cancel")
     world.wait(PRUNE_EVERY_S)
-    assert asked(world) == [WithdrawImage(OTHER, ("c" * 64, BLOBS[1]))]
+    assert asked(world) == [WithdrawImage(OTHER_IMAGE, ("c" * 64, BLOBS[1]))]

@@ -8,8 +8,8 @@ from .test_service_membership import declare, members, report
 
 STREAM = {"topics": ["$local/in"], "to": "$local/out"}
 RUNTIMES = ["program", "services", "streams", "streams-2"]
-UNREACHABLE = "input_unavailable: cannot connect to the local broker: timed out after 5 s"
-DOWN = {"code": "local_broker_down"}
+UNREACHABLE_REASON = "input_unavailable: cannot connect to the local broker: timed out after 5 s"
+BROKER_DOWN = {"code": "local_broker_down"}
 
 
 def run(site, seconds, **faults):
@@ -22,7 +22,7 @@ def run(site, seconds, **faults):
         site.wait(5)
 
 
-def exit_with(site, name, reason=UNREACHABLE, restarts=1, restarting=True):
+def exit_with(site, name, reason=UNREACHABLE_REASON, restarts=1, restarting=True):
     service = {"restarts": restarts, "pause_s": 8.0, "restarting": restarting}
     report(site, name, service=service, message=restart_message(8, reason))
 
@@ -48,10 +48,10 @@ def test_a_device_without_its_broker_is_reported_skipped_and_updated_later(site)
     The device counts as updated, and the problem closes, once its broker is back (TASK-209,
     STREAM-028).
     """
-    run(site, 10, a=[DOWN])
+    run(site, 10, a=[BROKER_DOWN])
     assert site.listed == ["local_broker_down a: is unreachable"]
     declare(site, "2", stream=STREAM)
-    run(site, 700, a=[DOWN])
+    run(site, 700, a=[BROKER_DOWN])
     assert (outcome(site), members(site)) == (("completed", 2), {"a": "1", "b": "2", "c": "2"})
     assert "a cannot reach its local broker" in site.state("s")["update"]["message"]
     assert site.listed == ["local_broker_down a: is unreachable"]
@@ -88,7 +88,7 @@ def test_a_version_that_fails_after_the_recovery_is_rolled_back_there(site):
 @pytest.mark.parametrize("is_known", [True, False])
 def test_an_update_that_no_device_can_verify_waits_and_can_still_roll_back(site, is_known):
     """With every local broker down, the update waits, and a later crash fails it (TASK-209)."""
-    faults = {name: [DOWN] for name in "abc"} if is_known else {}
+    faults = {name: [BROKER_DOWN] for name in "abc"} if is_known else {}
     run(site, 5, **faults)
     declare(site, "2", stream=STREAM)
     for name in "" if is_known else "abc":
@@ -114,28 +114,28 @@ def test_a_broker_that_dies_during_monitoring_excuses_only_silence(site, reason,
     while members(site)["b"] == "1":
         run(site, 5)
     report(site, "b", service={"restarts": 0})
-    run(site, 5, b=[DOWN])
+    run(site, 5, b=[BROKER_DOWN])
     exit_with(site, "b", reason)
-    run(site, 60, b=[DOWN])
+    run(site, 60, b=[BROKER_DOWN])
     assert outcome(site) == (state, 2 * (state == "completed"))
 
 
-@pytest.mark.parametrize("reason", [UNREACHABLE, "unhealthy: it printed nothing"])
+@pytest.mark.parametrize("reason", [UNREACHABLE_REASON, "unhealthy: it printed nothing"])
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_version_that_takes_the_first_broker_down_reaches_no_other(site, reason, is_restarted):
     """If the canary's broker fails after the update, the update is rolled back (TASK-209)."""
     declare(site, "2", stream=STREAM)
     run(site, 5)
-    run(site, 5, a=[DOWN])
+    run(site, 5, a=[BROKER_DOWN])
     exit_with(site, "a", reason)
     for _ in range(8):
         if is_restarted:
             report(site, "a", service={"restarts": 1, "restarting": False})
             run(site, 5)
-        run(site, 5 if is_restarted else 10, a=[DOWN])
+        run(site, 5 if is_restarted else 10, a=[BROKER_DOWN])
         assert members(site) == {"a": "2", "b": "1", "c": "1"}
     assert "a cannot reach its local broker" in site.state("s")["update"]["message"]
-    run(site, 30, a=[DOWN])
+    run(site, 30, a=[BROKER_DOWN])
     assert (outcome(site), {*members(site).values()}) == (("rolled_back", 0), {"1"})
     assert "a: its local broker went down after" in site.state("s")["update"]["message"]
 
@@ -143,13 +143,13 @@ def test_a_version_that_takes_the_first_broker_down_reaches_no_other(site, reaso
 def test_a_broker_that_returns_in_time_lets_the_update_continue(site):
     declare(site, "2", stream=STREAM)
     run(site, 5)
-    run(site, 40, a=[DOWN])
+    run(site, 40, a=[BROKER_DOWN])
     run(site, 90)
     assert outcome(site) == ("completed", 3)
 
 
 @pytest.mark.parametrize(
-    ("reason", "version"), [(UNREACHABLE, "2"), ("exit_code: 3", "1"), (None, "2")]
+    ("reason", "version"), [(UNREACHABLE_REASON, "2"), ("exit_code: 3", "1"), (None, "2")]
 )
 def test_an_exit_during_an_outage_is_judged_only_when_its_reason_arrives(site, reason, version):
     """An exit during an outage causes a rollback only if its reason is a crash.
@@ -168,7 +168,7 @@ def test_an_exit_during_an_outage_is_judged_only_when_its_reason_arrives(site, r
 
 
 def test_an_excused_device_that_goes_offline_rolls_nothing_back(site):
-    faults = {name: [DOWN] for name in "bc"}
+    faults = {name: [BROKER_DOWN] for name in "bc"}
     run(site, 5, **faults)
     declare(site, "2", stream=STREAM)
     exit_with(site, "a", restarting=None)
@@ -179,7 +179,7 @@ def test_an_excused_device_that_goes_offline_rolls_nothing_back(site):
 
 def test_a_version_that_first_needs_the_broker_does_not_replace_a_working_one(site):
     declare(site, "2")
-    run(site, 90, a=[DOWN])
+    run(site, 90, a=[BROKER_DOWN])
     assert outcome(site) == ("completed", 3)
     run(site, 5)
     declare(site, "3", stream=STREAM)

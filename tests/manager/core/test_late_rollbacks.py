@@ -12,7 +12,7 @@ from tests.manager.world import World, make_world
 
 STREAM = {"topics": ["in"], "to": "out"}
 RUNTIMES = ["program", "services", "streams"]
-WHY = "a: crashed 3 times before it handled a message: exit_code: KeyError"
+ROLLBACK_REASON = "a: crashed 3 times before it handled a message: exit_code: KeyError"
 
 
 def update(world: World, version: str, names: str = "ab", **more) -> None:
@@ -61,7 +61,7 @@ def test_a_completed_update_is_rolled_back_after_days_and_a_restart(world):
     assert members(world) == {"a": "2", "b": "2"}
     crash(world)
     status = world.state("s")["update"]
-    assert (status["state"], status["message"]) == ("rolled_back", WHY)
+    assert (status["state"], status["message"]) == ("rolled_back", ROLLBACK_REASON)
     announce(world, "c", runtimes=RUNTIMES)
     crash(world)
     assert members(world) == dict.fromkeys("abc", "1")
@@ -95,7 +95,7 @@ def test_a_device_is_rolled_back_alone_if_the_version_works_on_another(world, of
         assert (members(world)["a"], members(world)["b"]) == ("2", "3")
     status = world.state("s")["update"]
     assert (status["state"], status["updated"]) == ("completed", 1)
-    assert status["message"].startswith(f"{WHY}: rolled back to the previous version")
+    assert status["message"].startswith(f"{ROLLBACK_REASON}: rolled back to the previous version")
 
 
 def test_untried_versions_lead_back_to_the_last_one_that_worked(world):

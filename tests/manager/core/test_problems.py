@@ -17,11 +17,11 @@ from roost.wire.redaction import redact_payload
 from tests.manager.world import IMAGE, bindings_of
 from tests.support.problems import last_list
 
-from .test_schedules import AT, ClockedWorld
+from .test_schedules import SCHEDULE_TOPIC, ClockedWorld
 from .test_service_membership import announce, declare, report
 
-AFTER_S = 600.0
-EXIT = "restarted 1 s after its last exit: exit_code: secret"
+ALERT_AFTER_S = 600.0
+EXIT_MESSAGE = "restarted 1 s after its last exit: exit_code: secret"
 
 
 class _Site(ClockedWorld):
@@ -54,7 +54,9 @@ class _Site(ClockedWorld):
 
 
 def start_site():
-    site = _Site(ProblemReportingCore(ManagerCore(alert_after_s=AFTER_S), work_problems(AFTER_S)))
+    site = _Site(
+        ProblemReportingCore(ManagerCore(alert_after_s=ALERT_AFTER_S), work_problems(ALERT_AFTER_S))
+    )
     site.set_clock("2026-01-10T01:00:05+00:00")
     site.handle(Started(site.at))
     site.load(bindings_of())
@@ -69,7 +71,7 @@ def site():
 
 def crash(site, restarts, names="a"):
     for name in names:
-        report(site, name, service={"restarts": restarts, "pause_s": 1}, message=EXIT)
+        report(site, name, service={"restarts": restarts, "pause_s": 1}, message=EXIT_MESSAGE)
 
 
 def test_a_service_that_crashes_on_rare_messages_is_one_problem_across_a_restart(site):
@@ -204,12 +206,12 @@ def test_a_manual_run_clears_a_nightly_schedule_but_a_cancelled_one_does_not(sit
     site.schedule(cron="1 1 * * *", zone="UTC", task={"image": IMAGE, "proplet": "a"})
     site.run(60)
     end_run(site, "failed", reason="exit_code", message="No module named x")
-    site.receive(f"{AT}/run", {"task_id": "first"})
+    site.receive(f"{SCHEDULE_TOPIC}/run", {"task_id": "first"})
     site.receive("tasks/first/cancel")
     site.run(610)
     assert site.listed == ["schedule_failing job: fails on a"]
     assert "Install that module" in site.alerts[0]
-    site.receive(f"{AT}/run", {"task_id": "second"})
+    site.receive(f"{SCHEDULE_TOPIC}/run", {"task_id": "second"})
     end_run(site, "succeeded", "second")
     site.run(10)
     assert (site.listed, len(site.alerts)) == ([], 2)
@@ -221,7 +223,7 @@ def test_a_failure_that_an_earlier_release_stored_is_a_problem_until_a_pause(sit
     site.states["schedule"]["job"] = replace(site.get("schedule", "job"), failed_runs=None)
     site.run(10)
     assert site.listed == ["schedule_failing job: fails"]
-    site.receive(f"{AT}/pause")
+    site.receive(f"{SCHEDULE_TOPIC}/pause")
     site.run(10)
     assert site.listed == []
 
@@ -249,7 +251,7 @@ def test_a_manager_that_was_frozen_does_not_report_its_devices_as_offline(site):
     """Regression: its overdue check ran before it had received their heartbeats."""
     site.add("ab")
     site.run(1200)
-    site.at += 2 * AFTER_S
+    site.at += 2 * ALERT_AFTER_S
     site.wait(0)
     assert (site.listed, site.alerts) == ([], [])
     site.online = "a"

@@ -10,9 +10,9 @@ from roost.protocol.task.report import FailureReason
 
 from tests.manager.world import IMAGE, World, bindings_of, make_world, starts
 
-NAMES = ("a", "b", "c")
-CAN = ("wasm", "services", "health")
-POLICY = {"monitor_s": 30, "timeout_s": 100}
+DEVICES = ("a", "b", "c")
+RUNTIMES = ("wasm", "services", "health")
+UPDATE_POLICY = {"monitor_s": 30, "timeout_s": 100}
 
 
 def say(world: World, *names: str) -> None:
@@ -37,14 +37,14 @@ def run(world: World, name: str, attempt: int, **service: Any) -> None:
 
 def launch(world: World, version: str, **more: Any) -> None:
     """Launch a version of the service on all devices."""
-    policy = {**POLICY, **more.pop("update", {})}
-    order = {"proplets": list(NAMES), "restart": "always", "env": {"VERSION": version}}
+    policy = {**UPDATE_POLICY, **more.pop("update", {})}
+    order = {"proplets": list(DEVICES), "restart": "always", "env": {"VERSION": version}}
     world.launch("s", **{**order, "update": policy, **more})
 
 
 def versions(world: World) -> dict[str, str]:
     """Return which version each device has, or is to have."""
-    found = {name: world.get("task", f"s:{name}") for name in NAMES}
+    found = {name: world.get("task", f"s:{name}") for name in DEVICES}
     return {name: task.request.env["VERSION"] for name, task in found.items() if task is not None}
 
 
@@ -52,11 +52,11 @@ def versions(world: World) -> dict[str, str]:
 def world() -> World:
     """Return a manager whose service runs in version 1 on three devices."""
     made = make_world()
-    for name in NAMES:
-        made.presence(name, runtimes=CAN)
+    for name in DEVICES:
+        made.presence(name, runtimes=RUNTIMES)
     made.wait(3)
     launch(made, "1")
-    for name in NAMES:
+    for name in DEVICES:
         run(made, name, 1)
     starts(made)
     return made
@@ -66,15 +66,15 @@ def test_devices_are_updated_sequentially_after_each_monitoring_period(world: Wo
     """The next device is updated only after the previous one ran stably (TASK-200, TASK-201)."""
     launch(world, "2")
     began = format_time(world.at, "UTC")
-    for number, name in enumerate(NAMES, 1):
+    for number, name in enumerate(DEVICES, 1):
         assert set(starts(world)) == {(name, 2)}
         assert world.state("s")["update"] == {
             "state": "updating", "devices": 3, "updated": number - 1, "since": began
         }  # fmt: skip
         run(world, name, 2)
-        wait(world, 20, *NAMES)
+        wait(world, 20, *DEVICES)
         assert starts(world) == []
-        wait(world, 20, *NAMES)
+        wait(world, 20, *DEVICES)
     assert world.state("s")["update"]["state"] == "completed"
     assert set(versions(world).values()) == {"2"}
     assert world.all("update") == {}
@@ -86,7 +86,7 @@ def test_batch_follows_the_canary_and_an_offline_device_does_not_block(world: Wo
     launch(world, "2", update={"then_at_once": 5})
     assert starts(world) == [("a", 2)]
     run(world, "a", 2)
-    wait(world, 40, *NAMES)
+    wait(world, 40, *DEVICES)
     assert set(starts(world)) == {("b", 2), ("c", 2)}
     run(world, "b", 2)
     wait(world, 200, "a", "b")  # nothing of c, which is longer than `timeout_s`
@@ -95,7 +95,7 @@ def test_batch_follows_the_canary_and_an_offline_device_does_not_block(world: Wo
     assert set(versions(world).values()) == {"2"}
     say(world, "c")
     run(world, "c", 2)
-    wait(world, 60, *NAMES)
+    wait(world, 60, *DEVICES)
     assert world.state("s")["update"]["updated"] == 3
 
 
@@ -111,13 +111,13 @@ def test_failure_rolls_back_all_updated_devices(world: World) -> None:
         "state": "rolled_back", "devices": 3, "updated": 0, "message": "b: started again",
         "since": format_time(world.at, "UTC"),
     }  # fmt: skip
-    wait(world, 200, *NAMES)
+    wait(world, 200, *DEVICES)
     assert ("c", 2) not in starts(world)
 
 
 def test_offline_device_is_skipped_and_updated_on_return(world: World) -> None:
     """An update completes without an offline device and reaches it a day later (TASK-203)."""
-    world.presence("a", "offline", runtimes=CAN)
+    world.presence("a", "offline", runtimes=RUNTIMES)
     wait(world, 40, "b", "c")
     launch(world, "2")
     assert starts(world) == [("b", 2)]
@@ -133,26 +133,26 @@ def test_offline_device_is_skipped_and_updated_on_return(world: World) -> None:
     world.wait(86_400)
     world.restart()
     world.connect()
-    world.presence("a", runtimes=CAN, running=[{"task_id": "s:a", "attempt": 1}])
-    wait(world, 40, *NAMES)
+    world.presence("a", runtimes=RUNTIMES, running=[{"task_id": "s:a", "attempt": 1}])
+    wait(world, 40, *DEVICES)
     assert set(starts(world)) == {("a", 2)}
     assert world.state("s")["update"] == told
     run(world, "a", 2)
-    wait(world, 40, *NAMES)
+    wait(world, 40, *DEVICES)
     assert world.state("s")["update"] == {**told, "updated": 3}
     assert world.all("update") == {}
 
 
 def test_late_device_that_fails_is_rolled_back_alone(world: World) -> None:
     """Regression: it was not monitored, so a crashing version restarted forever."""
-    world.presence("a", "offline", runtimes=CAN)
+    world.presence("a", "offline", runtimes=RUNTIMES)
     wait(world, 40, "b", "c")
     launch(world, "2", update={"at_once": 2})
     run(world, "b", 2)
     run(world, "c", 2)
     wait(world, 40, "b", "c")
-    world.presence("a", runtimes=CAN, running=[{"task_id": "s:a", "attempt": 1}])
-    wait(world, 20, *NAMES)
+    world.presence("a", runtimes=RUNTIMES, running=[{"task_id": "s:a", "attempt": 1}])
+    wait(world, 20, *DEVICES)
     assert versions(world) == {"a": "2", "b": "2", "c": "2"}
     run(world, "a", 2, restarts=1)
     assert versions(world) == {"a": "1", "b": "2", "c": "2"}
@@ -169,15 +169,15 @@ def test_update_resumes_after_a_manager_restart(world: World) -> None:
     """Downtime does not count as monitoring, and the update then continues (TASK-204)."""
     launch(world, "2")
     run(world, "a", 2)
-    wait(world, 20, *NAMES)
+    wait(world, 20, *DEVICES)
     world.disconnect()
     world.restart()
     world.wait(1000)
     world.connect()
     starts(world)
-    wait(world, 20, *NAMES)
+    wait(world, 20, *DEVICES)
     assert versions(world) == {"a": "2", "b": "1", "c": "1"}
-    wait(world, 30, *NAMES)
+    wait(world, 30, *DEVICES)
     assert versions(world) == {"a": "2", "b": "2", "c": "1"}
 
 
@@ -220,7 +220,7 @@ def test_reverting_mid_update_restarts_only_updated_devices(world: World) -> Non
     launch(world, "1", update={"at_once": 3, "id": "back"})
     assert starts(world) == [("a", 3)]
     run(world, "a", 3)
-    wait(world, 40, *NAMES)
+    wait(world, 40, *DEVICES)
     assert starts(world) == []
     assert world.state("s")["update"]["state"] == "completed"
     assert world.state("s")["update"]["id"] == "back"
@@ -234,7 +234,7 @@ def test_device_cancel_skips_the_device_and_service_cancel_stops_the_update(worl
     world.receive("tasks/s/cancel")
     assert world.all("update") == {}
     assert world.state("s")["state"] == "cancelled"
-    wait(world, 100, *NAMES)
+    wait(world, 100, *DEVICES)
     assert starts(world) == []
 
 
@@ -262,7 +262,7 @@ def test_single_device_service_can_be_updated_and_rolled_back(world: World) -> N
     world.launch("t", proplet="a", restart="always", env={"VERSION": "1"})
     world.report("a", "t", 1, "running")
     starts(world)
-    policy = {"restart": "always", "update": POLICY, "proplet": "a"}
+    policy = {"restart": "always", "update": UPDATE_POLICY, "proplet": "a"}
     world.launch("t", env={"VERSION": "2"}, **policy)
     assert starts(world) == [("a", 2)]
     ended = {"restarts": 1}
@@ -279,7 +279,7 @@ def test_single_device_service_can_be_updated_and_rolled_back(world: World) -> N
 
 def test_changed_request_without_an_update_policy_is_rejected(world: World) -> None:
     """Without `update`, a new version of a service counts as a reused launch key (TASK-007)."""
-    world.launch("s", proplets=list(NAMES), restart="always", env={"VERSION": "2"})
+    world.launch("s", proplets=list(DEVICES), restart="always", env={"VERSION": "2"})
     assert "launch_key_reused" in world.workloads_state()["last_refusal"]
 
 
@@ -299,8 +299,8 @@ def test_superseding_update_rolls_back_to_the_last_fully_deployed_version(world:
 
 def test_failed_image_offer_aborts_the_update(world: World) -> None:
     """If the image cannot be put on the broker, the update reports the reason (TASK-202)."""
-    for name in NAMES:
-        world.presence(name, runtimes=CAN, image_source="broker")
+    for name in DEVICES:
+        world.presence(name, runtimes=RUNTIMES, image_source="broker")
     other = IMAGE.replace("5", "6")
     launch(world, "2", image=other)
     assert starts(world) == []
@@ -310,7 +310,7 @@ def test_failed_image_offer_aborts_the_update(world: World) -> None:
     assert world.state("s")["update"]["message"] == "it is too large"
 
 
-SERVICE = """\
+SERVICE_BINDING = """\
 [[service]]
 name = "s2"
 [service.task]
@@ -322,14 +322,16 @@ env = { VERSION = "%s" }
 
 def test_changed_service_in_a_binding_file_triggers_an_update(world: World) -> None:
     """An edited `[[service]]` table is rolled out, even after a manager restart (BIND-031)."""
-    world.presence("a", runtimes=CAN, programs=["x"])
-    world.load(bindings_of(SERVICE % 1))
+    world.presence("a", runtimes=RUNTIMES, programs=["x"])
+    world.load(bindings_of(SERVICE_BINDING % 1))
     world.report("a", "s2:a", 1, "running")
     world.restart()
     world.connect()
-    world.presence("a", runtimes=CAN, programs=["x"], running=[{"task_id": "s2:a", "attempt": 1}])
+    world.presence(
+        "a", runtimes=RUNTIMES, programs=["x"], running=[{"task_id": "s2:a", "attempt": 1}]
+    )
     starts(world)
-    world.load(bindings_of(SERVICE % 2))
+    world.load(bindings_of(SERVICE_BINDING % 2))
     assert starts(world) == [("a", 2)]
 
 

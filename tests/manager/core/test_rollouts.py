@@ -11,14 +11,14 @@ from tests.manager.world import make_world, starts
 
 from .test_rolling_updates import wait
 
-NAMES = ("a", "b", "c")
-CARD = {"runtimes": ("wasm", "program", "services", "health"), "programs": [UPDATE]}
+DEVICES = ("a", "b", "c")
+CAPABILITIES = {"runtimes": ("wasm", "program", "services", "health"), "programs": [UPDATE]}
 
 
 def roll_out(world, release):
     policy = {"monitor_s": 5, "timeout_s": 3600, "then_at_once": 10}
     world.launch(
-        UPDATE, image=f"program:{UPDATE}", proplets=list(NAMES), restart="always",
+        UPDATE, image=f"program:{UPDATE}", proplets=list(DEVICES), restart="always",
         env={"RELEASE": release}, update=policy,
     )  # fmt: skip
 
@@ -32,11 +32,11 @@ def run(world, name, attempt, restarts=0, **more):
 def world():
     """Return a manager that keeps three devices on release X."""
     made = make_world()
-    for name in NAMES:
-        made.presence(name, **CARD)
+    for name in DEVICES:
+        made.presence(name, **CAPABILITIES)
     made.wait(3)
     roll_out(made, "X")
-    for name in NAMES:
+    for name in DEVICES:
         run(made, name, 1)
     starts(made)
     return made
@@ -45,7 +45,7 @@ def world():
 def pass_canary(world):
     roll_out(world, "Y")
     run(world, "a", 2)
-    wait(world, 20, *NAMES)
+    wait(world, 20, *DEVICES)
     assert set(starts(world)) >= {("b", 2), ("c", 2)}
 
 
@@ -54,14 +54,14 @@ def test_the_rollout_waits_for_devices_that_restart(world, start_s):
     """A device that stops to change its release is awaited, even for minutes (RELEASE-011)."""
     pass_canary(world)
     for name in "bc":
-        world.presence(name, "offline", stopped=True, **CARD)
+        world.presence(name, "offline", stopped=True, **CAPABILITIES)
     wait(world, start_s, "a")
     assert world.state(UPDATE)["update"]["state"] == "updating"
     assert world.get("known", "b").why == "it is restarting to change its release of Roost"
     for name in "bc":
-        world.presence(name, boot_id="b2", **CARD)
+        world.presence(name, boot_id="b2", **CAPABILITIES)
         run(world, name, 2)
-    wait(world, 20, *NAMES)
+    wait(world, 20, *DEVICES)
     update = world.state(UPDATE)["update"]
     assert (update["state"], update["updated"]) == ("completed", 3)
 
@@ -71,7 +71,7 @@ def test_rollout_completes_and_reports_a_device_that_stays_offline(world, stoppe
     """A device that does not return is named instead of blocking the rollout (RELEASE-011)."""
     pass_canary(world)
     run(world, "b", 2)
-    world.presence("c", "offline", stopped=stopped, **CARD)
+    world.presence("c", "offline", stopped=stopped, **CAPABILITIES)
     wait(world, seconds, "a", "b")
     update = world.state(UPDATE)["update"]
     assert (update["state"], update["updated"]) == ("completed", 2)
@@ -99,12 +99,12 @@ def test_older_state_does_not_undo_a_later_rollout(world, news):
     world.connect()
     world.take()
     if news == "presence":
-        world.presence("a", running=[{"task_id": f"{UPDATE}:a", "attempt": 2}], **CARD)
+        world.presence("a", running=[{"task_id": f"{UPDATE}:a", "attempt": 2}], **CAPABILITIES)
     else:
         run(world, "a", 2)
-    for name in NAMES:
-        world.presence(name, **CARD)
-    wait(world, 60, *NAMES)
+    for name in DEVICES:
+        world.presence(name, **CAPABILITIES)
+    wait(world, 60, *DEVICES)
     assert starts(world) == []
     assert world.state(UPDATE)["state"] == "cancelled"
 

@@ -9,10 +9,10 @@ from roost.protocol.task.runtimes import can_run_image
 
 from tests.manager.world import EACH_BINDING, IMAGE, World, make_world, starts
 
-DIGITS = "program:digits"
+DIGITS_PROGRAM = "program:digits"
 TAG = "oci://registry.test/guest:1"
 WORKSTATION = {"runtimes": ["wasm", "program"], "programs": ["digits", "words"]}
-BOARD = {"runtimes": ["wasi-preview1"]}
+WASM_ONLY_DEVICE = {"runtimes": ["wasi-preview1"]}
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def world() -> World:
     """Return a manager with a workstation, a board, and a proplet of an earlier Roost."""
     made = make_world(EACH_BINDING)
     made.presence("ws", **WORKSTATION)
-    made.presence("board", **BOARD)
+    made.presence("board", **WASM_ONLY_DEVICE)
     made.presence("old")
     return made
 
@@ -40,13 +40,13 @@ def started_images(world: World) -> dict[str, str]:
     ("image", "card", "able"),
     [
         (IMAGE, {}, True),
-        (IMAGE, BOARD, True),
+        (IMAGE, WASM_ONLY_DEVICE, True),
         (IMAGE, {"runtimes": ["wasm"]}, True),
         (IMAGE, {"runtimes": ["nodejs-20"]}, True),
         (IMAGE, {"runtimes": ["program"], "programs": ["digits"]}, False),
-        (DIGITS, {}, False),
-        (DIGITS, BOARD, False),
-        (DIGITS, WORKSTATION, True),
+        (DIGITS_PROGRAM, {}, False),
+        (DIGITS_PROGRAM, WASM_ONLY_DEVICE, False),
+        (DIGITS_PROGRAM, WORKSTATION, True),
         ("program:digit", WORKSTATION, False),
         ("file:/digits", {"runtimes": ["program"], "programs": ["digits"]}, False),
     ],
@@ -61,7 +61,7 @@ def test_runnable_images_are_derived_from_presence(
 def test_unpinned_task_goes_to_a_capable_proplet_regardless_of_load(world: World) -> None:
     """Every task goes to the only proplet with the program, though others are idle (TASK-111)."""
     for number in range(3):
-        world.launch(f"t{number}", image=DIGITS)
+        world.launch(f"t{number}", image=DIGITS_PROGRAM)
     assert starts(world) == [("ws", 1)] * 3
 
 
@@ -89,8 +89,8 @@ def test_task_without_a_capable_online_proplet_waits_with_an_explanation(world: 
 def test_task_pinned_to_an_incapable_proplet_fails_immediately(world: World, status: str) -> None:
     """The task fails as `image_refused` and names a proplet that can run it (TASK-111)."""
     world.presence("phone", status, runtimes=["wasm"])
-    launch(world, DIGITS, "ws", "phone", "board")
-    assert started_images(world) == {"ws": DIGITS}
+    launch(world, DIGITS_PROGRAM, "ws", "phone", "board")
+    assert started_images(world) == {"ws": DIGITS_PROGRAM}
     state = world.state("j:phone")
     assert (state["state"], state["reason"]) == ("failed", "image_refused")
     assert state["message"] == ("proplet 'phone' cannot run program:digits; only ws can")
@@ -98,18 +98,18 @@ def test_task_pinned_to_an_incapable_proplet_fails_immediately(world: World, sta
 
 def test_offline_proplet_capability_is_checked_on_return(world: World) -> None:
     """The device owner may allow the program in the meantime (TASK-111)."""
-    world.presence("board", "offline", **BOARD)
-    launch(world, DIGITS, "board", "new")
+    world.presence("board", "offline", **WASM_ONLY_DEVICE)
+    launch(world, DIGITS_PROGRAM, "board", "new")
     assert {world.state(f"j:{each}")["state"] for each in ("board", "new")} == {"queued"}
     world.presence("board", boot_id="b2", **WORKSTATION)
-    assert started_images(world) == {"board": DIGITS}
-    world.presence("new", **BOARD)
+    assert started_images(world) == {"board": DIGITS_PROGRAM}
+    world.presence("new", **WASM_ONLY_DEVICE)
     assert world.state("j:new")["reason"] == "image_refused"
 
 
 def test_sleeping_phone_presence_fails_an_unsupported_task(world: World) -> None:
     """The bridge publishes the presence and knows the phone's runtimes (TASK-111)."""
-    launch(world, DIGITS, "phone")
+    launch(world, DIGITS_PROGRAM, "phone")
     world.presence("phone", "asleep", runtimes=["wasm"])
     assert world.state("j:phone")["reason"] == "image_refused"
 
@@ -117,30 +117,30 @@ def test_sleeping_phone_presence_fails_an_unsupported_task(world: World) -> None
 def test_program_task_waits_for_presence_if_only_telemetry_is_known(world: World) -> None:
     """After a manager restart, the presence may arrive after the telemetry."""
     world.telemetry("late")
-    launch(world, DIGITS, "late")
+    launch(world, DIGITS_PROGRAM, "late")
     assert world.state("j:late")["state"] == "queued"
     world.presence("late", retain=True, **WORKSTATION)
-    assert started_images(world) == {"late": DIGITS}
+    assert started_images(world) == {"late": DIGITS_PROGRAM}
 
 
 def test_each_proplet_runs_its_first_supported_image(world: World) -> None:
     """The order of the image list decides, and the state shows the chosen image (TASK-112)."""
-    launch(world, f"{DIGITS} {IMAGE}", "ws", "board", "old", "away")
-    assert started_images(world) == {"ws": DIGITS, "board": IMAGE, "old": IMAGE}
-    assert world.state("j:ws")["image"] == DIGITS
-    assert world.state("j:away")["image"] == f"{DIGITS} {IMAGE}"
-    launch(world, f"{IMAGE} {DIGITS}", "ws", key="k")
+    launch(world, f"{DIGITS_PROGRAM} {IMAGE}", "ws", "board", "old", "away")
+    assert started_images(world) == {"ws": DIGITS_PROGRAM, "board": IMAGE, "old": IMAGE}
+    assert world.state("j:ws")["image"] == DIGITS_PROGRAM
+    assert world.state("j:away")["image"] == f"{DIGITS_PROGRAM} {IMAGE}"
+    launch(world, f"{IMAGE} {DIGITS_PROGRAM}", "ws", key="k")
     assert started_images(world) == {"ws": IMAGE}
 
 
 def test_image_is_chosen_again_after_a_lost_attempt(world: World) -> None:
     """A task that moves to another kind of proplet gets an image that suits it (TASK-112)."""
-    world.launch("t", image=f"{DIGITS} {IMAGE}", selector={"room": "lab"})
+    world.launch("t", image=f"{DIGITS_PROGRAM} {IMAGE}", selector={"room": "lab"})
     world.presence("ws2", labels={"room": "lab"}, **WORKSTATION)
-    assert started_images(world) == {"ws2": DIGITS}
+    assert started_images(world) == {"ws2": DIGITS_PROGRAM}
     world.report("ws2", "t", 1, "running")
     world.presence("ws2", "offline")
-    world.presence("board2", labels={"room": "lab"}, **BOARD)
+    world.presence("board2", labels={"room": "lab"}, **WASM_ONLY_DEVICE)
     for _ in range(5):
         world.wait(10)
         world.telemetry("board2")
@@ -149,15 +149,15 @@ def test_image_is_chosen_again_after_a_lost_attempt(world: World) -> None:
 
 
 def test_program_starts_without_waiting_for_tag_resolution(world: World) -> None:
-    launch(world, f"{DIGITS} {TAG}", "ws", "board")
-    assert started_images(world) == {"ws": DIGITS}
+    launch(world, f"{DIGITS_PROGRAM} {TAG}", "ws", "board")
+    assert started_images(world) == {"ws": DIGITS_PROGRAM}
     [effect] = world.asked
     world.handle(ImageResolved(world.at, effect.id, IMAGE))
     assert started_images(world) == {"board": IMAGE}
     world.report("board", "j:board", 1, "accepted")
     # Should the workstation lose the program with the attempt, it runs the same guest.
     world.report("ws", "j:ws", 1, "accepted")
-    world.presence("ws", boot_id="b2", **BOARD)
+    world.presence("ws", boot_id="b2", **WASM_ONLY_DEVICE)
     world.wait(6)
     assert started_images(world) == {"ws": IMAGE}
 
@@ -165,23 +165,26 @@ def test_program_starts_without_waiting_for_tag_resolution(world: World) -> None
 def test_unavailable_image_fails_only_the_tasks_that_need_the_image(world: World) -> None:
     """A task whose proplet can run an alternative image survives a failed lookup (TASK-112)."""
     world.presence("ws", "offline")
-    launch(world, f"{DIGITS} {TAG}", "ws", "board")
+    launch(world, f"{DIGITS_PROGRAM} {TAG}", "ws", "board")
     [effect] = world.asked
     why = (FailureReason.IMAGE_UNAVAILABLE, "no such image")
     world.handle(ImageUnresolved(world.at, effect.id, *why))
     assert world.state("j:board")["message"] == "no such image"
     assert world.state("j:ws")["state"] == "queued"
     world.presence("ws", **WORKSTATION)
-    assert started_images(world) == {"ws": DIGITS}
+    assert started_images(world) == {"ws": DIGITS_PROGRAM}
 
 
 @pytest.mark.parametrize(
     ("image", "why"),
     [
         (" ".join([IMAGE] * 9), "at most 8 images are allowed, got 9"),
-        (f"{DIGITS} file:/{'x' * 640}", "an image reference must have at most 640 characters"),
-        (f"{DIGITS}  {IMAGE}", "should match pattern"),
-        (f"{DIGITS}, {IMAGE}", "should match pattern"),
+        (
+            f"{DIGITS_PROGRAM} file:/{'x' * 640}",
+            "an image reference must have at most 640 characters",
+        ),
+        (f"{DIGITS_PROGRAM}  {IMAGE}", "should match pattern"),
+        (f"{DIGITS_PROGRAM}, {IMAGE}", "should match pattern"),
     ],
 )
 def test_invalid_image_list_is_rejected(world: World, image: str, why: str) -> None:

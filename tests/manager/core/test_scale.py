@@ -75,7 +75,7 @@ def report(at: float, status: ReportStatus) -> ReportArrived:
     return ReportArrived(at, "p006", "j:p006", Report(attempt=1, boot_id="b1", status=status))
 
 
-EVENTS: dict[str, Callable[[float], Any]] = {
+PROPLET_EVENTS: dict[str, Callable[[float], Any]] = {
     "a life sign": lambda at: Heartbeat(at, "p007"),
     "a new proplet": lambda at: Heartbeat(at, "new"),
     "a proplet that came": lambda at: PresenceArrived(at, card("p001"), retained=False),
@@ -85,14 +85,14 @@ EVENTS: dict[str, Callable[[float], Any]] = {
 }
 
 
-@pytest.mark.parametrize("name", EVENTS)
+@pytest.mark.parametrize("name", PROPLET_EVENTS)
 def test_proplet_event_cost_is_independent_of_fleet_size(name: str) -> None:
     """An event costs the same reads, writes and effects with 100 devices as with 30 (TASK-029)."""
     costs = []
     for devices in (30, 100):
         world = launched(devices)
         view = CountingView(world)
-        decision = ManagerCore().handle(EVENTS[name](world.at), view)
+        decision = ManagerCore().handle(PROPLET_EVENTS[name](world.at), view)
         costs.append((len(view.reads), len(decision.puts), len(decision.effects)))
     assert costs[0] == costs[1]
 
@@ -118,13 +118,15 @@ def test_task_index_is_rebuilt_after_a_restart() -> None:
     ]
 
 
-ANYWHERE = EACH_BINDING.replace('proplet = "{each}"\n', "")
-NOBODY = ANYWHERE.replace(
+UNPINNED_BINDING = EACH_BINDING.replace('proplet = "{each}"\n', "")
+UNMATCHED_BINDING = UNPINNED_BINDING.replace(
     "[launch.task.env]", '[launch.task.selector]\ngpu = "yes"\n[launch.task.env]'
 )
 
 
-@pytest.mark.parametrize("binding", [ANYWHERE, NOBODY], ids=["anybody", "nobody"])
+@pytest.mark.parametrize(
+    "binding", [UNPINNED_BINDING, UNMATCHED_BINDING], ids=["anybody", "nobody"]
+)
 def test_placing_many_unpinned_tasks_takes_linear_proplet_reads(binding: str) -> None:
     """Proplet reads grow with the sum of tasks and proplets, not their product (TASK-029)."""
     tasks, proplets = 40, 30
@@ -169,7 +171,7 @@ def request(task_id: str, room: str) -> bytes:
     return json.dumps({"task_id": task_id, "image": IMAGE, "selector": {"room": room}}).encode()
 
 
-ONE_MORE: dict[str, Callable[[float], Any]] = {
+TASK_EVENTS: dict[str, Callable[[float], Any]] = {
     "a task for the busy": lambda at: RequestReceived(at, "tasks/launch", request("new", "hall")),
     "a task for nobody": lambda at: RequestReceived(at, "tasks/launch", request("new", "cellar")),
     "a task for the idle": lambda at: RequestReceived(at, "tasks/launch", request("new", "attic")),
@@ -179,14 +181,14 @@ ONE_MORE: dict[str, Callable[[float], Any]] = {
 }
 
 
-@pytest.mark.parametrize("name", ONE_MORE)
+@pytest.mark.parametrize("name", TASK_EVENTS)
 def test_per_task_cost_is_independent_of_queue_length(name: str) -> None:
     """An event costs the same with 40 waiting tasks as with 10 (TASK-029)."""
     costs = []
     for size in (10, 40):
         world = waiting(size, size)
         view = CountingView(world)
-        decision = ManagerCore().handle(ONE_MORE[name](world.at), view)
+        decision = ManagerCore().handle(TASK_EVENTS[name](world.at), view)
         costs.append((len(view.reads), len(decision.puts), len(decision.effects)))
     assert costs[0] == costs[1]
 

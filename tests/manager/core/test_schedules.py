@@ -19,12 +19,12 @@ from roost.protocol.task import cron
 from tests.manager.world import IMAGE, World, bindings_of
 
 MINUTE, HOUR, DAY = 60.0, 3600.0, 86_400.0
-NIGHTLY: Any = {
+NIGHTLY_REQUEST: Any = {
     "cron": "0 3 * * *",
     "zone": "Europe/Berlin",
     "task": {"image": IMAGE, "proplet": "a"},
 }
-AT = "tasks/schedules/job"
+SCHEDULE_TOPIC = "tasks/schedules/job"
 
 
 def moment(text: str) -> float:
@@ -56,7 +56,7 @@ class ClockedWorld(World):
 
     def schedule(self, **fields: Any) -> None:
         """Set a schedule."""
-        self.receive(f"{AT}/set", {**NIGHTLY, **fields})
+        self.receive(f"{SCHEDULE_TOPIC}/set", {**NIGHTLY_REQUEST, **fields})
 
     def runs(self) -> list[str]:
         """Return the ids of all tasks so far, without the schedule's name."""
@@ -95,7 +95,7 @@ def test_run_launches_on_time_and_state_shows_next_and_last_run(world: ClockedWo
     assert world.job()["next_run"] == "2026-01-07T03:00:00+01:00"
     run = {"planned": "2026-01-06T03:00:00+01:00", "task_id": "job:20260106T0200Z"}
     assert world.job()["last_run"] == run
-    assert world.state("job:20260106T0200Z")["launch"]["topic"] == f"{AT}/set"
+    assert world.state("job:20260106T0200Z")["launch"]["topic"] == f"{SCHEDULE_TOPIC}/set"
     world.presence("a")
     world.report("a", "job:20260106T0200Z", 1, "failed", reason="exit_code", exit_code=2)
     assert world.job()["last_run"] == {**run, "outcome": "failed", "reason": "exit_code"}
@@ -129,7 +129,8 @@ def test_schedule_state_shows_the_placement(world: ClockedWorld, where: dict[str
         ({"zone": "Europe/Berln"}, "unknown time zone 'Europe/Berln'; use a name such as"),
         ({"task": {}}, "field 'image' is missing"),
         ({"task": {"image": IMAGE, "after": ["a"]}}, "cannot depend on other tasks"),
-        ({"task": {**NIGHTLY["task"], "restart": "always"}}, "have restart 'always'; launch it"),
+        ({"task": {**NIGHTLY_REQUEST["task"], "restart": "always"}},
+         "have restart 'always'; launch it"),
         ({"task": {"image": IMAGE, "outputs": [{"file": "x", "topic": "tasks/launch"}]}},
          "is reserved for Roost"),
     ],
@@ -160,12 +161,12 @@ def test_paused_schedule_neither_runs_nor_catches_up(world: ClockedWorld) -> Non
     """A pause survives an edit, and resuming plans the next future run (TASK-123)."""
     world.schedule(missed="once")
     for _ in range(2):
-        world.receive(f"{AT}/pause")
+        world.receive(f"{SCHEDULE_TOPIC}/pause")
     world.schedule(missed="once", cron="0 4 * * *")
     world.wait(DAY)
     assert (world.job()["paused"], world.runs()) == (True, [])
     assert world.job()["paused_since"] == "2026-01-05T20:00:00+01:00"
-    world.receive(f"{AT}/pause", {"pause": False})
+    world.receive(f"{SCHEDULE_TOPIC}/pause", {"pause": False})
     assert "paused_since" not in world.job()
     assert world.job()["next_run"] == "2026-01-07T04:00:00+01:00"
     assert not world.job()["paused"]
@@ -174,10 +175,10 @@ def test_paused_schedule_neither_runs_nor_catches_up(world: ClockedWorld) -> Non
 def test_manual_run_is_idempotent_and_leaves_the_schedule_unchanged(world: ClockedWorld) -> None:
     """A repeated run request launches one task, even if the schedule is paused (TASK-127)."""
     world.schedule()
-    world.receive(f"{AT}/pause")
+    world.receive(f"{SCHEDULE_TOPIC}/pause")
     before = world.job()
     for _ in range(2):
-        world.receive(f"{AT}/run", {"task_id": "now"})
+        world.receive(f"{SCHEDULE_TOPIC}/run", {"task_id": "now"})
     assert world.runs() == ["now"]
     world.presence("a")
     world.report("a", "now", 1, "succeeded")
@@ -193,12 +194,12 @@ def test_removing_a_schedule_clears_its_state_and_timer(world: ClockedWorld) -> 
     world.schedule()
     world.wait(7 * HOUR + 1)
     world.presence("a")
-    world.receive(f"{AT}/remove")
-    assert world.retained[f"{AT}/state"] == b""
+    world.receive(f"{SCHEDULE_TOPIC}/remove")
+    assert world.retained[f"{SCHEDULE_TOPIC}/state"] == b""
     world.report("a", "job:20260106T0200Z", 1, "succeeded")
     world.wait(2 * DAY)
     assert "schedules" not in world.timers
-    world.receive(f"{AT}/remove")
+    world.receive(f"{SCHEDULE_TOPIC}/remove")
     world.wait(1)
     assert "no schedule 'job'" in world.workloads_state()["last_refusal"]
 
@@ -391,7 +392,7 @@ def test_missing_time_zone_stops_only_the_affected_schedule(
     """A schedule whose zone disappears reports a problem, and others do not (TASK-120)."""
     world.schedule()
     world.wait(8 * HOUR)
-    world.receive("tasks/schedules/other/set", {**NIGHTLY, "zone": "UTC"})
+    world.receive("tasks/schedules/other/set", {**NIGHTLY_REQUEST, "zone": "UTC"})
     monkeypatch.setattr("roost.protocol.task.cron.ZoneInfo", _only_utc)
     world.restart()
     world.connect()
@@ -411,13 +412,13 @@ def test_schedule_beyond_the_limit_is_rejected(world: ClockedWorld) -> None:
     world.schedule()
     known = world.states["schedule"]["job"]
     world.states["schedule"].update({f"s{i}": known for i in range(MAX_SCHEDULES - 1)})
-    world.receive("tasks/schedules/more/set", NIGHTLY)
+    world.receive("tasks/schedules/more/set", NIGHTLY_REQUEST)
     world.wait(1)
     assert "more" not in world.states["schedule"]
     assert "remove one to set 'more'" in world.workloads_state()["last_refusal"]
 
 
-NIGHT = """\
+NIGHTLY_BINDING = """\
 [[schedule]]
 name = "{name}"
 cron = "0 3 * * *"
@@ -434,14 +435,14 @@ def test_reload_syncs_file_schedules_and_keeps_schedules_set_by_message(
 ) -> None:
     """A reload adds, resets and removes only the schedules that files define (BIND-030)."""
     world.schedule()
-    world.load(bindings_of(NIGHT.format(name="one"), NIGHT.format(name="two")))
+    world.load(bindings_of(NIGHTLY_BINDING.format(name="one"), NIGHTLY_BINDING.format(name="two")))
     assert world.job("one")["next_run"] == "2026-01-06T03:00:00+01:00"
     world.receive("tasks/schedules/two/pause", {})
-    world.load(bindings_of(NIGHT.format(name="two")))
+    world.load(bindings_of(NIGHTLY_BINDING.format(name="two")))
     assert world.retained.get("tasks/schedules/one/state", b"") == b""
     assert world.job("two")["paused"], "what has not changed stays as it is"
-    world.receive("tasks/schedules/two/set", {**NIGHTLY, "cron": "@hourly"})
-    world.load(bindings_of(NIGHT.format(name="two")))
+    world.receive("tasks/schedules/two/set", {**NIGHTLY_REQUEST, "cron": "@hourly"})
+    world.load(bindings_of(NIGHTLY_BINDING.format(name="two")))
     assert world.job("two")["cron"] == "0 3 * * *"
     world.load(bindings_of(""))
     assert set(world.all("schedule")) == {"job"}
@@ -453,6 +454,6 @@ def test_file_schedule_beyond_the_limit_is_rejected_and_logged(
     """A file's schedule does not displace an existing one when the limit is reached (BIND-030)."""
     monkeypatch.setattr(schedules, "MAX_SCHEDULES", 1)
     world.schedule()
-    world.load(bindings_of(NIGHT.format(name="one")))
+    world.load(bindings_of(NIGHTLY_BINDING.format(name="one")))
     assert set(world.all("schedule")) == {"job"}
     assert world.logged_reasons("schedule.refused") == ["schedule_invalid"]

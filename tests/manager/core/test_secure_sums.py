@@ -9,8 +9,8 @@ from roost.manager.core.handle import ManagerCore
 from tests.manager.world import World, make_world, starts
 
 OUTPUT = {"file": "numbers", "topic": "warm", "sum": {"at_least": 3}}
-ABLE = ["wasm", "program", "sums"]
-EACH = """
+SUM_RUNTIMES = ["wasm", "program", "sums"]
+SUM_BINDING = """
 [[launch]]
 topic = "warm/start"
 key = "{id}"
@@ -25,7 +25,7 @@ sum = { at_least = 3, limit = 2.5 }
 """
 
 
-def rooms(*texts: str, count: int = 4, runtimes: list[str] = ABLE) -> World:
+def rooms(*texts: str, count: int = 4, runtimes: list[str] = SUM_RUNTIMES) -> World:
     """A manager that has heard of some devices."""
     world = make_world(*texts)
     for number in range(count):
@@ -77,7 +77,7 @@ def test_cancel_clears_the_retained_sum_request() -> None:
 
 def test_binding_launches_a_sum_named_after_the_launch_key() -> None:
     """The sum request and all tasks use the message's key as the sum's id (SUM-002)."""
-    world = rooms(EACH)
+    world = rooms(SUM_BINDING)
     devices = ["room-0", "room-2", "room-3"]
     world.receive("warm/start", {"id": "w1", "devices": devices})
     orders, begun = told(world)
@@ -126,7 +126,7 @@ def test_devices_without_sum_support_do_not_count_toward_the_minimum() -> None:
     assert "only 2 can contribute: update Roost on room-1, room-3" in world.state("warm")["message"]
 
 
-NIGHTLY = """
+NIGHTLY_BINDING = """
 [[launch]]
 topic = "any/start"
 key = "{id}"
@@ -146,7 +146,7 @@ outputs = [{ file = "numbers", topic = "nightly/total", sum = { at_least = 3 } }
 
 
 def secured_rooms():
-    world = rooms(EACH, NIGHTLY)
+    world = rooms(SUM_BINDING, NIGHTLY_BINDING)
     world.core = ManagerCore(generated_acl=True)
     return world
 
@@ -176,7 +176,7 @@ def test_a_total_that_the_acl_allows_is_launched(topic):
 
 def test_a_binding_passes_thresholds_that_an_earlier_sum_server_rejects() -> None:
     """Only a sum request with thresholds uses version 2 of the format (SUM-060, SUM-065)."""
-    binding = EACH.replace("limit = 2.5", 'thresholds = "{thresholds}"')
+    binding = SUM_BINDING.replace("limit = 2.5", 'thresholds = "{thresholds}"')
     world = rooms(binding.replace("[launch.task]", 'defaults.thresholds = ""\n[launch.task]'))
     devices = [f"room-{n}" for n in range(3)]
     thresholds = {"min_count": 5, "ranges": [{"rule": "merge", "start": 2, "cells": 4}]}
@@ -233,14 +233,14 @@ def test_shipped_binding_plans_the_sum_for_tolerated_dropouts(fields: dict[str, 
 
 def test_int32_sum_excludes_earlier_proplets_and_sum_servers() -> None:
     """They would read the integers as text (SUM-025)."""
-    world = rooms(runtimes=[*ABLE, "sums-int32"])
-    world.presence("room-1", runtimes=ABLE)
+    world = rooms(runtimes=[*SUM_RUNTIMES, "sums-int32"])
+    world.presence("room-1", runtimes=SUM_RUNTIMES)
     output = {**OUTPUT, "sum": {"type": "int32"}}
     world.launch("warm", proplets="all", outputs=[output])
     orders, begun = told(world)
     assert [(order["v"], order["type"]) for order in orders.values()] == [(3, "int32")]
     assert len(begun) == 3
     assert "does not support secure sums of type int32" in world.state("warm:room-1")["message"]
-    world.presence("room-2", runtimes=ABLE)
+    world.presence("room-2", runtimes=SUM_RUNTIMES)
     world.launch("cold", proplets="all", outputs=[output])
     assert "only 2 can contribute: update Roost on room-1, room-2" in world.state("cold")["message"]

@@ -15,11 +15,11 @@ from roost.manager.core.handlers.numbered_launches import RECEIPT_LIFETIME_S, SW
 from tests.manager.world import IMAGE, bindings_of, make_world
 
 TOPIC, READING = "tele/plug_1/SENSOR", b'{"Time": "2027-01-04T16:20:38", "ENERGY": {"Power": 48}}'
-EVERY = 'key = "power-{$1}"\nevery_message = true'
+EVERY_MESSAGE_RULE = 'key = "power-{$1}"\nevery_message = true'
 EXPIRY_S = RECEIPT_LIFETIME_S + SWEEP_EVERY_S
 
 
-def binding(rule=EVERY, task="", topic="tele/+/SENSOR", image=IMAGE):
+def binding(rule=EVERY_MESSAGE_RULE, task="", topic="tele/+/SENSOR", image=IMAGE):
     return f'[[launch]]\ntopic = "{topic}"\n{rule}\n[launch.task]\nimage = "{image}"\n{task}\n'
 
 
@@ -67,7 +67,9 @@ def test_names_that_are_not_ids_get_distinct_readable_ids():
 
 def test_wildcard_of_an_attributed_topic_selects_the_device_and_conditions():
     """`{$1}` ignores the requester prefix and works in conditions too (BIND-050, BIND-052)."""
-    rule = f'{EVERY}\nreject = [{{ when = {{ "$1" = ["bridge"] }}, reason = "no sensor" }}]'
+    rule = (
+        EVERY_MESSAGE_RULE + '\nreject = [{ when = { "$1" = ["bridge"] }, reason = "no sensor" }]'
+    )
     task = 'proplet = "{$1}"\ninputs = [{ name = "a", text = "", only_if = { "$1" = "plug_1" } }]'
     world = make_world(binding(rule, task))
     message = resolve_requester(ReceivedMessage(f"tasks/by/analyst/ada/{TOPIC}", b"ON"))
@@ -124,13 +126,19 @@ FORWARD = '[[forward]]\nfrom = "power/+"\nto = "tele/all/SENSOR"'
         (binding(task='env.A = "{+}"'), "{$1} for the topic's first wildcard"),
         (binding(task='env.A = "{$2}"'), "0.toml:7: 'tele/+/SENSOR' has no wildcard for {$2}"),
         (binding('key = "a b"\nevery_message = true'), "the key must be an id"),
-        (binding(f"{EVERY}\ntransient = true"), "transient needs messages with an id"),
+        (binding(f"{EVERY_MESSAGE_RULE}\ntransient = true"), "transient needs messages with an id"),
         (binding(task='restart = "always"\nproplet = "p"'), "needs messages with an id"),
         (binding(task=output("{$topic}")), "and launch again"),
         (binding(task=output("power/{$1}")) + FORWARD, "and launch again"),
         (binding(task=output("out/{$1}/x"), topic="z/#"), "must come last"),
-        (binding(f'{EVERY}\nsensor = "{{$1}}"', topic="z/#"), "'sensor' must be a user's name"),
-        (binding(f'{EVERY}\nsensor = "gateway"', image="{image}"), "write a fixed image"),
+        (
+            binding(f'{EVERY_MESSAGE_RULE}\nsensor = "{{$1}}"', topic="z/#"),
+            "'sensor' must be a user's name",
+        ),
+        (
+            binding(f'{EVERY_MESSAGE_RULE}\nsensor = "gateway"', image="{image}"),
+            "write a fixed image",
+        ),
         (binding(task=output("out/{$1}"), topic="z#"), "launch topic 'z#'"),
         (binding(task=output("{$topic}/x"), topic="z/#/y"), "launch topic 'z/#/y'"),
         (binding(topic="#"), "reserved for Roost"),
@@ -261,6 +269,6 @@ def test_audit_trail_omits_only_routine_readings(text, prefix, entries):
 )
 def test_sensor_opens_its_own_level_or_the_whole_topic(sensor, granted, user):
     """`sensor` grants each device its own topic, or one named user the whole filter (BIND-054)."""
-    bindings = bindings_of(binding(f'{EVERY}\nsensor = "{sensor}"'))
+    bindings = bindings_of(binding(f'{EVERY_MESSAGE_RULE}\nsensor = "{sensor}"'))
     (launch,) = topics_of(bindings).sensor_launches
     assert (launch.granted, launch.user) == (granted, user)

@@ -10,8 +10,8 @@ from roost.protocol.task.state import TaskState
 
 from tests.manager.world import World, bindings_of, make_world, starts, stops
 
-POLICY = {"monitor_s": 10, "timeout_s": 100}
-FILE = """\
+UPDATE_POLICY = {"monitor_s": 10, "timeout_s": 100}
+SERVICE_BINDING = """\
 [[service]]
 name = "s"
 [service.task]
@@ -32,7 +32,7 @@ def announce(world: World, name: str, room: str = "attic", **more: Any) -> None:
 
 def declare(world: World, version: str = "1", room: str = "attic", **more: Any) -> None:
     """Launch or update the service."""
-    fields = {"image": "program:x", "proplets": "all", "restart": "always", "update": POLICY}
+    fields = {"image": "program:x", "proplets": "all", "restart": "always", "update": UPDATE_POLICY}
     world.launch("s", **{**fields, "selector": {"room": room}, "env": {"V": version}, **more})
 
 
@@ -249,15 +249,17 @@ def test_heartbeats_and_joins_read_no_more_in_a_larger_fleet(
 
 def test_a_reload_reports_each_result(fleet: World) -> None:
     """A reload reports whether a service started, changed, stopped or was refused (BIND-033)."""
-    bad = FILE.replace('"1"', '"bad"')
-    results = [reload(fleet, text)["result"] for text in (FILE, FILE, bad, bad)]
+    bad = SERVICE_BINDING.replace('"1"', '"bad"')
+    results = [
+        reload(fleet, text)["result"] for text in (SERVICE_BINDING, SERVICE_BINDING, bad, bad)
+    ]
     assert results == ["started", "unchanged", "updating", "updating"]
     report(fleet, "a", service={"restarts": 1})
     assert reload(fleet, bad)["result"] == "rolled_back"
     fleet.receive("tasks/s/cancel")
     fleet.receive("tasks/s/rerun", {"task_id": "s"})
     assert reload(fleet)["result"] == "stopped", "the file still governs a restarted service"
-    single = FILE.replace('proplets = "all"', 'proplet = "a"')
+    single = SERVICE_BINDING.replace('proplets = "all"', 'proplet = "a"')
     reload(fleet, single)
     fleet.wait(2)
     refused = reload(fleet, single.replace('"a"', '"b"'))
@@ -277,7 +279,11 @@ def test_timers_of_a_cancelled_service_do_nothing(world: World) -> None:
 
 def test_a_start_launches_a_service_whose_table_has_returned(fleet: World) -> None:
     """Regression: after one start without the file, only a reload brought the service back."""
-    for texts, expected in (((FILE,), {"a", "b"}), ((), set()), ((FILE,), {"a", "b"})):
+    for texts, expected in (
+        ((SERVICE_BINDING,), {"a", "b"}),
+        ((), set()),
+        ((SERVICE_BINDING,), {"a", "b"}),
+    ):
         fleet.handle(BindingsRead(fleet.at, bindings_of(*texts), None))
         settle(fleet, seconds=10)
         assert members(fleet).keys() == expected

@@ -6,7 +6,7 @@ import pytest
 from roost.protocol.task.services.health import restart_message
 
 from tests.manager.core.test_service_membership import (
-    FILE,
+    SERVICE_BINDING,
     announce,
     counts,
     declare,
@@ -18,7 +18,7 @@ from tests.manager.core.test_service_membership import (
 from tests.manager.world import World, make_world
 
 REFUSAL = "data_refused: no local broker"
-OLD = ["program", "services", "streams"]
+OLD_RUNTIMES = ["program", "services", "streams"]
 
 
 def exit_with(world: World, name: str, reason: str = REFUSAL, restarts: int = 1) -> None:
@@ -94,8 +94,8 @@ def test_a_failure_that_the_new_version_causes_rolls_back(
 def test_a_matching_device_with_an_older_release_is_named() -> None:
     """The service's message lists such a device until it is upgraded or revoked (TASK-307)."""
     world = make_world()
-    announce(world, "a", runtimes=OLD)
-    announce(world, "elsewhere", "cellar", runtimes=OLD)
+    announce(world, "a", runtimes=OLD_RUNTIMES)
+    announce(world, "elsewhere", "cellar", runtimes=OLD_RUNTIMES)
     world.wait(3)
     stream = {"topics": ["$local/in"], "to": "$local/out"}
     declare(world, proplets=2, stream=stream)
@@ -103,13 +103,13 @@ def test_a_matching_device_with_an_older_release_is_named() -> None:
     declare(world, stream=stream)
     world.wait(1)
     assert "can run it is online with room=attic; a cannot run it" in world.state("s")["message"]
-    announce(world, "b", runtimes=[*OLD, "streams-2"])
+    announce(world, "b", runtimes=[*OLD_RUNTIMES, "streams-2"])
     world.wait(1)
-    announce(world, "c", runtimes=OLD)
+    announce(world, "c", runtimes=OLD_RUNTIMES)
     world.wait(1)
     assert world.state("s")["message"].startswith("a, c cannot run it: ")
     assert "update Roost there" in world.state("s")["message"]
-    announce(world, "a", runtimes=[*OLD, "streams-2"])
+    announce(world, "a", runtimes=[*OLD_RUNTIMES, "streams-2"])
     settle(world, seconds=15)
     assert counts(world)["desired"] == 2
     assert world.state("s")["message"].startswith("c cannot")
@@ -128,8 +128,8 @@ def test_a_revoked_device_is_reported_as_revoked(world: World) -> None:
 
 
 def test_a_service_that_an_earlier_release_restarted_is_unchanged() -> None:
-    world = make_world(FILE)
+    world = make_world(SERVICE_BINDING)
     service = world.get("task", "s")
     rerun = service.launch.model_copy(update={"topic": "tasks/s/rerun", "sha256": "0" * 64})
     world.states["task"]["s"] = replace(service, launch=rerun)
-    assert reload(world, FILE) == {"name": "s", "result": "unchanged"}
+    assert reload(world, SERVICE_BINDING) == {"name": "s", "result": "unchanged"}

@@ -145,7 +145,7 @@ def test_group_service_can_be_relaunched_on_different_devices(world: World) -> N
     assert sorted(starts(world)) == [("b", 2), ("c", 1)]
 
 
-FILE = """\
+SERVICE_BINDING = """\
 [[service]]
 name = "s"
 [service.task]
@@ -161,7 +161,7 @@ def reload(world: World, *texts: str) -> None:
 
 def test_file_service_stops_when_removed_and_restarts_when_restored() -> None:
     """A reload starts and stops only the services that binding files define (BIND-032)."""
-    world = make_world(FILE)
+    world = make_world(SERVICE_BINDING)
     world.presence("a", runtimes=["program", "services"], programs=["s", "other"])
     world.launch("other", image="program:other", proplet="a", restart="always")
     assert starts(world) == [("a", 1), ("a", 1)]
@@ -169,25 +169,25 @@ def test_file_service_stops_when_removed_and_restarts_when_restored() -> None:
     assert world.state("s")["state"] == "cancelled"
     assert "[[service]] table was removed" in world.state("s")["message"]
     assert world.state("other")["state"] == "dispatched", "a message launched it"
-    reload(world, FILE)
+    reload(world, SERVICE_BINDING)
     assert starts(world) == [("a", 2)]
 
 
 def test_cancelled_file_service_relaunches_on_reload_but_not_on_restart() -> None:
     """A cancellation survives a restart, but a reload or an edit undoes it (BIND-032)."""
-    world = make_world(FILE)
+    world = make_world(SERVICE_BINDING)
     world.presence("a", runtimes=["program", "services"], programs=["s"])
     assert starts(world) == [("a", 1)]
     world.receive("tasks/s/cancel")
     world.restart()
     world.connect()
     assert (starts(world), world.state("s")["state"]) == ([], "cancelled")
-    reload(world, FILE)
+    reload(world, SERVICE_BINDING)
     assert world.state("s")["state"] == "queued"
     world.presence("a", runtimes=["program", "services"], programs=["s"])
     assert starts(world) == [("a", 2)]
     world.receive("tasks/s/cancel")
-    world.load(bindings_of(FILE + "args = ['new']"))
+    world.load(bindings_of(SERVICE_BINDING + "args = ['new']"))
     assert starts(world) == [("a", 3)], "its table has changed"
 
 

@@ -181,10 +181,7 @@ def test_restarted_proplet_gets_the_start_immediately_then_with_backoff(world: W
 
 
 def test_reassigned_task_has_resend_and_lease_timers(world: World) -> None:
-    """Regression: the lost attempt's timer replaced the next attempt's timer.
-
-    TASK-012, TASK-014.
-    """
+    """A lost attempt's timer does not replace the next attempt's timer (TASK-012, TASK-014)."""
     world.presence("a")
     world.launch("t", deadline_s=1000)
     world.report("a", "t", 1, "running")

@@ -5,7 +5,7 @@ from roost.protocol.task.runtimes import DELIVERY_IMAGE
 
 from tests.manager.world import IMAGE, make_world
 
-A, B, C = ("a" * 64, "b" * 64, "c" * 64)
+BLOB_A, BLOB_B, BLOB_C = ("a" * 64, "b" * 64, "c" * 64)
 
 
 def blob(sha256, name="data", owner="operator"):
@@ -23,15 +23,17 @@ def test_project_is_stored_until_its_last_delivery_ends():
     world = make_world()
     world.wait(3)
     for name in ("first", "second"):
-        world.launch(name, image=DELIVERY_IMAGE, proplets=["x", "y"], inputs=[blob(A, "bundle")],
-                     deadline_s=86_400)  # fmt: skip
-        assert take(world) == [SyncBlobs((), (A,))]
-    world.launch("other", proplet="x", inputs=[blob(A), blob(B, "more")], deadline_s=86_400)
-    assert take(world) == [SyncBlobs((B,), ())]
+        world.launch(name, image=DELIVERY_IMAGE, proplets=["x", "y"],
+                     inputs=[blob(BLOB_A, "bundle")], deadline_s=86_400)  # fmt: skip
+        assert take(world) == [SyncBlobs((), (BLOB_A,))]
+    world.launch(
+        "other", proplet="x", inputs=[blob(BLOB_A), blob(BLOB_B, "more")], deadline_s=86_400
+    )
+    assert take(world) == [SyncBlobs((BLOB_B,), ())]
     world.receive("tasks/first/cancel")
     world.restart()
     world.connect()
-    assert take(world) == [SyncBlobs((B,), (A,))]
+    assert take(world) == [SyncBlobs((BLOB_B,), (BLOB_A,))]
     for name in ("second", "other"):
         world.receive(f"tasks/{name}/cancel")
     world.wait(3600)
@@ -41,18 +43,18 @@ def test_project_is_stored_until_its_last_delivery_ends():
 def test_schedules_and_dependent_tasks_keep_their_inputs_and_images():
     """Blobs of work that has not started are stored and survive pruning (TASK-317)."""
     world = make_world()
-    world.launch("first", proplet="x", image=f"blob:operator/{A}", deadline_s=86_400)
-    world.launch("next", after=["first"], inputs=[blob(B)], deadline_s=86_400)
-    task = {"image": IMAGE, "inputs": [blob(C)]}
+    world.launch("first", proplet="x", image=f"blob:operator/{BLOB_A}", deadline_s=86_400)
+    world.launch("next", after=["first"], inputs=[blob(BLOB_B)], deadline_s=86_400)
+    task = {"image": IMAGE, "inputs": [blob(BLOB_C)]}
     world.receive("tasks/schedules/nightly/set", {"cron": "0 3 1 1 *", "task": task})
-    assert take(world) == [SyncBlobs((sha256,), ()) for sha256 in (A, B, C)]
+    assert take(world) == [SyncBlobs((sha256,), ()) for sha256 in (BLOB_A, BLOB_B, BLOB_C)]
     world.wait(3600)
-    assert take(world) == [SyncBlobs((A, B, C), ())]
+    assert take(world) == [SyncBlobs((BLOB_A, BLOB_B, BLOB_C), ())]
 
 
 def test_task_that_starts_immediately_and_other_owners_blobs_cause_no_copy():
     world = make_world()
     world.presence("x")
-    world.launch("now", proplet="x", inputs=[blob(A)])
-    world.launch("waits", proplet="y", image="blob:operator/../x", inputs=[blob(B, owner="x")])
+    world.launch("now", proplet="x", inputs=[blob(BLOB_A)])
+    world.launch("waits", proplet="y", image="blob:operator/../x", inputs=[blob(BLOB_B, owner="x")])
     assert take(world) == []

@@ -7,7 +7,7 @@ from tests.manager.world import IMAGE
 from . import test_late_rollbacks as late_rollbacks
 from .test_followed_inputs import follow, publish
 from .test_problems import end_run, start_site
-from .test_schedules import AT
+from .test_schedules import SCHEDULE_TOPIC
 from .test_service_membership import announce, declare, report, settle
 
 
@@ -91,7 +91,7 @@ def test_a_missed_run_is_a_problem_until_another_run(site, is_manual):
     site.run(70)
     assert site.listed == ["schedule_skipping job: skipped its last run"]
     if is_manual:
-        site.receive(f"{AT}/run", {"task_id": "late"})
+        site.receive(f"{SCHEDULE_TOPIC}/run", {"task_id": "late"})
         end_run(site, "succeeded", "late")
     else:
         site.set_clock("2026-01-11T01:59:00+00:00")

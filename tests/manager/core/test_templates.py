@@ -15,7 +15,7 @@ from roost.manager.core.bindings.string_templates import (
 )
 from roost.wire.refusal import RejectedError
 
-PLAIN = st.text(st.characters(blacklist_characters="{}"))
+TEXT_WITHOUT_BRACES = st.text(st.characters(blacklist_characters="{}"))
 
 
 def filled(text: str, message: Mapping[str, object], **more: object) -> str:
@@ -86,7 +86,7 @@ def test_malformed_template_is_rejected(text: str, why: str) -> None:
         parse(text, "x:1")
 
 
-@given(PLAIN, PLAIN, st.text())
+@given(TEXT_WITHOUT_BRACES, TEXT_WITHOUT_BRACES, st.text())
 def test_field_values_are_not_expanded_as_templates(before: str, after: str, value: str) -> None:
     """Any value is inserted verbatim, even if it contains braces (BIND-022)."""
     assert filled(before + "{f}" + after, {"f": value}) == before + value + after

@@ -7,9 +7,9 @@ from roost.manager.core.task.effects import STATE_RETENTION_S
 
 from tests.manager.world import bindings_of
 
-from .test_secure_sums import EACH, rooms, told
+from .test_secure_sums import SUM_BINDING, rooms, told
 
-TRANSIENT = EACH.replace("[launch.task]", "transient = true\n[launch.task]")
+TRANSIENT_BINDING = SUM_BINDING.replace("[launch.task]", "transient = true\n[launch.task]")
 DEVICES = ["room-0", "room-1", "room-2"]
 
 
@@ -25,7 +25,7 @@ def stored(world):
 
 def test_only_the_latest_launches_of_each_series_and_unfinished_ones_remain():
     """Older finished launches are deleted together with their retained topics (BIND-040)."""
-    world = rooms(TRANSIENT)
+    world = rooms(TRANSIENT_BINDING)
     launch(world, "b:1")
     launch(world, "a:0", ends=False)
     assert all(order["transient"] for order in told(world)[0].values())
@@ -38,14 +38,14 @@ def test_only_the_latest_launches_of_each_series_and_unfinished_ones_remain():
 
 
 def test_other_launches_stay():
-    world = rooms(EACH)
+    world = rooms(SUM_BINDING)
     for number in range(5):
         launch(world, f"a:{number}")
     assert (len(stored(world)), world.all("series")) == (5, {})
 
 
 def test_series_is_deleted_with_its_last_tasks():
-    world = rooms(TRANSIENT)
+    world = rooms(TRANSIENT_BINDING)
     launch(world, "a")
     world.restart()
     assert list(world.all("series")) == ["warm/start"]
@@ -56,4 +56,4 @@ def test_series_is_deleted_with_its_last_tasks():
 
 def test_flag_must_be_a_boolean():
     with pytest.raises(InvalidBindingsError, match="'transient' must be true or false"):
-        bindings_of(TRANSIENT.replace("= true", '= "true"'))
+        bindings_of(TRANSIENT_BINDING.replace("= true", '= "true"'))

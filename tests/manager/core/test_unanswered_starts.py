@@ -8,7 +8,7 @@ from roost.manager.core.handle import ManagerCore
 
 from tests.manager.world import World
 
-CAUSE = "a broker silently drops packets above a client's Maximum Packet Size"
+PACKET_SIZE_HINT = "a broker silently drops packets above a client's Maximum Packet Size"
 
 
 def launch_unanswered(world: World) -> None:
@@ -41,14 +41,14 @@ def test_expired_task_keeps_the_cause(world: World) -> None:
     world.wait(18)
     message = world.state("t")["message"]
     assert message.startswith("proplet 'p' did not accept it within 20 s; the device has not")
-    assert message.endswith(CAUSE)
+    assert message.endswith(PACKET_SIZE_HINT)
     assert world.state("t")["message_code"] == "start_unanswered"
 
 
 def test_cancelled_task_keeps_the_cause(world: World) -> None:
     launch_unanswered(world)
     world.receive("tasks/t/cancel", {"reason": "the round ended"})
-    assert re.fullmatch(f"the round ended; .*{CAUSE}", world.state("t")["message"])
+    assert re.fullmatch(f"the round ended; .*{PACKET_SIZE_HINT}", world.state("t")["message"])
 
 
 def test_size_is_not_blamed_while_the_device_is_offline(world: World) -> None:

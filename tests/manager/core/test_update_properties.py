@@ -17,7 +17,7 @@ from roost.protocol.task.services.rolling_update import UpdatePolicy
 from roost.protocol.task.state import Launch
 
 LAUNCH = Launch(topic="tasks/launch", sha256="0" * 64, key="s")
-MONITOR_S, UPDATE_TIMEOUT_S, AWAY_S = 30.0, 100.0, 30.0
+MONITOR_S, UPDATE_TIMEOUT_S, OFFLINE_AFTER_S = 30.0, 100.0, 30.0
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,7 @@ class Fate:
     def seen(self, name: str, got: float | None, now: float) -> DeviceStatus:
         """Return the device as the manager sees it."""
         if now < self.back_at:
-            return DeviceStatus(name, name, is_unavailable=now >= AWAY_S)
+            return DeviceStatus(name, name, is_unavailable=now >= OFFLINE_AFTER_S)
         if got is None:
             return DeviceStatus(name, name, can_update=True)
         heard_at = min(now, got + self.gone_s)
@@ -55,7 +55,7 @@ class Fate:
         return self.well_s < UPDATE_TIMEOUT_S and lasts
 
 
-FATES = st.builds(
+DEVICE_BEHAVIOURS = st.builds(
     Fate,
     st.sampled_from([0.0, 0.0, 0.0, 200.0, inf]),
     st.sampled_from([0.0, 5.0, 95.0, inf]),
@@ -64,7 +64,7 @@ FATES = st.builds(
 )
 
 
-@given(st.lists(FATES, min_size=1, max_size=6), st.integers(1, 3))
+@given(st.lists(DEVICE_BEHAVIOURS, min_size=1, max_size=6), st.integers(1, 3))
 def test_update_completes_or_rolls_back_within_the_concurrency_limit(
     fates: list[Fate], at_once: int
 ) -> None:

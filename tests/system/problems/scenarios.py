@@ -25,7 +25,7 @@ from tests.coordinator.core.test_scheduled_rounds import run_night
 from tests.coordinator.core.test_unscored_candidates import run_without_samples, start_promoting
 from tests.coordinator.world import sha
 from tests.manager.core.test_problems import crash, end_run
-from tests.manager.core.test_schedules import AT
+from tests.manager.core.test_schedules import SCHEDULE_TOPIC
 from tests.manager.core.test_service_membership import announce, declare, report, settle
 from tests.manager.core.test_setup_problems import run_task
 from tests.manager.world import IMAGE
@@ -233,7 +233,7 @@ def program_that_keeps_failing(site):
 def _until_removed(world):
     world.run(80)
     yield
-    world.receive(f"{AT}/remove")
+    world.receive(f"{SCHEDULE_TOPIC}/remove")
     world.run(10)
 
 
