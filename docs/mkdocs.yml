@@ -156,6 +156,7 @@ nav:
       - reference/tasks.md
       - reference/devices.md
       - reference/administration.md
+      - reference/servers.md
       - reference/data-formats.md
       - reference/mappings.md
       - reference/statistics.md
