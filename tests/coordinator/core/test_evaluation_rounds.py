@@ -1,4 +1,4 @@
-"""Rounds that only measure a model, alone and in experiments, on the coordinator's core."""
+"""Rounds that only evaluate a model, alone and in experiments, on the coordinator's core."""
 
 from dataclasses import replace
 from typing import Any

@@ -1,4 +1,4 @@
-"""Rounds whose updates come as one private sum, or not at all."""
+"""Rounds with secure aggregation, whose updates arrive as a single sum."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Tasks that wish free memory go where it is."""
+"""A task that requires free memory is placed on a device that has enough."""
 
 from hypothesis import given
 from hypothesis import strategies as st

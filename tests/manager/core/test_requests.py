@@ -1,4 +1,4 @@
-"""Orders are obeyed once, or refused where people look."""
+"""A request is executed once, or is rejected with a published reason."""
 
 import json
 from hashlib import sha256
