@@ -75,7 +75,7 @@ def test_reusing_an_old_round_id_does_not_adopt_the_model() -> None:
 
 
 def test_lineage_check_waits_for_the_first_index() -> None:
-    """A round that starts before the index prepares, and fails once it arrives (MODEL-045)."""
+    """A round on an unknown model fails only once the first index has arrived (MODEL-045)."""
     world = world_without_state()
     early = World(versions=world.versions)
     early.start_round(model_uri=VERSION_7_TOPIC)

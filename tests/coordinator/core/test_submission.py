@@ -178,7 +178,10 @@ def test_owner_can_fix_a_fault_after_a_review(state, card, code):
 
 
 def test_rejection_and_expiry_fail_and_free_the_id():
-    """An owner's rejection or a week's wait fails; the user may resubmit (EXP-061, EXP-065)."""
+    """An experiment fails if an owner rejects its project, or after a week's wait (EXP-061).
+
+    Another user cannot then reuse its id, but the same user can (EXP-065).
+    """
     study = fleet().submit().report("b", "rejected")
     assert "b: rejected by the owner" in study.message
     study.report("b", "pending").submit().submit(rounds=3, user=Requester.parse("analyst/eve"))
@@ -233,7 +236,10 @@ def test_policy_from_the_review_enables_secure_aggregation(fields):
 
 
 def test_resubmission_conflict_and_stop():
-    """A rival request fails, and only the owner's stop cancels the pending tasks (EXP-065)."""
+    """A rival request fails, and a permitted stop cancels the pending tasks (EXP-065).
+
+    Another analyst's stop cancels nothing.
+    """
     study = (
         study_with_new_model().submit("new", steps={"nonce": "again"}).submit(experiment_id="other")
     )

@@ -22,7 +22,7 @@ LOGS: Final = "disk: logs"
 #: Files that are deleted only after more tasks or days than the test covers.
 RETENTION: Final = {AUDIT: "grows for 400 days", LOGS: "rotated by size"}
 LEAKING_BROKER: Final = "broker (Mosquitto before 2.0.16)"
-#: Additional bytes per task, from the costs in the sizing guide.
+#: Additional bytes per task, from costs that are known to be permanent.
 _DOCUMENTED_GROWTH: Final = {
     f"memory: {LEAKING_BROKER}": 1500,  # 0.9 KB per deleted topic, and 1.5 topics per task
     "disk: manager": 250,  # 0.5 KB per permanent launch key, and two tasks per launch
