@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import csv
-import re
 import sys
 from pathlib import Path
 from typing import Any
@@ -31,11 +30,11 @@ from roost.site.broker import BrokerLaunchPlan
 
 from tests.support.cli import PROPLETS, Roost, RunningRoost
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 
 pytestmark = [pytest.mark.system, pytest.mark.extra]
 
-PAGE = Path(__file__).parents[2] / "docs/guides/python-client.md"
-BLOCK = re.compile(r"```python\n(.*?)```", re.DOTALL)
+PAGE = Page("../guides/python-client.md")
 
 
 def test_documented_python_examples_run(
@@ -47,8 +46,13 @@ def test_documented_python_examples_run(
     if not (folder / ".roost").exists():
         (folder / ".roost").symlink_to(running.state.root)
     names: dict[str, Any] = {}
-    for block in BLOCK.findall(PAGE.read_text()):
-        exec(compile(block, str(PAGE), "exec"), names)
+    outputs = {}
+    for block in PAGE.blocks:
+        if block.language == "python":
+            capsys.readouterr()
+            exec(compile(block.text, str(PAGE.path), "exec"), names)
+        elif block.output_name:
+            outputs[block.output_name] = capsys.readouterr().out
     assert [each.name for each in names["roost"].proplets() if each.online] == list(PROPLETS)
     assert names["change"].state is ExperimentStatus.COMPLETED
     frame, model = names["frame"], names["model"]
@@ -58,10 +62,10 @@ def test_documented_python_examples_run(
     assert model["layers.0.weight"].shape == (16, 64)
     assert model["layers.0.weight"].dtype == np.float32
     assert model.metadata["architecture"] == "mlp"
-    said = capsys.readouterr().out
-    assert "2 updates" in said
-    assert "layers.1.bias (10,) float32\n" in said
-    assert f"{PROPLETS[0]} online" in said
+    PAGE.check("devices", outputs["devices"])
+    PAGE.check("round", outputs["round"])
+    PAGE.check("experiment", outputs["experiment"])
+    PAGE.check("model", outputs["model"])
 
 
 def test_unknown_ids_and_options_raise_descriptive_errors(running: RunningRoost) -> None:

@@ -10,7 +10,6 @@ import tomllib
 from collections import Counter
 from contextlib import ExitStack
 from itertools import count
-from pathlib import Path
 
 import psutil
 import pytest
@@ -27,12 +26,13 @@ from tests.support.cli import roost  # noqa: F401 - fixture
 from tests.support.ports import free_port, wait_open
 from tests.support.processes import Process
 from tests.support.tcp_gate import TcpGate
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, programs.sandboxed]
-GUIDE = (Path(__file__).parents[2] / "docs/guides/tasks/local-broker.md").read_text()
-COMMAND = re.search(r"```sh\nroost (.*)", GUIDE)[1]
-STREAM = tomllib.loads(re.search(r"(?m)^stream = .*", GUIDE)[0])["stream"]
+GUIDE = Page("../guides/tasks/local-broker.md")
+COMMAND = GUIDE.code("sh")[0].removeprefix("roost ")
+STREAM = tomllib.loads(re.search(r"(?m)^stream = .*", GUIDE.text)[0])["stream"]
 # The padding exceeds a pipe's capacity, so the proplet has read the lines when `printed` appears.
 SCRIPT = """
 echo "state:$(cat ~/last 2>/dev/null)"
@@ -86,6 +86,8 @@ class Site:
         command = shlex.split(COMMAND.replace("1884", str(self.local_port)))
         result = self.cli(*command, "--file", self.folder / "data/mounts.toml", *options)
         assert result.code == 0, result.err
+        if not options:
+            GUIDE.check("declaration", result.out)
 
     def deploy(self, **changes):
         """Start the next version of the guide's service."""

@@ -14,6 +14,8 @@ from roost.client.results.baselines import PooledComparison
 from roost.client.results.report import render_report
 from roost.simulation import compare, load_runs, simulate
 
+from tests.support.tutorial import Page
+
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("in_tmp_path")]
 
 # Each user has a separate weight, so averaging over the devices dilutes its steps.
@@ -149,11 +151,9 @@ def test_a_large_gap_gets_a_command_that_narrows_it(roost, rate, rounds, advice)
 
 
 def test_the_guides_example_gets_server_momentum_which_narrows_the_gap(roost):
-    guide = (Path(__file__).parents[2] / "docs/guides/training/simulation.md").read_text("utf-8")
-    blocks = re.findall(r"```\w+\n(.*?)```", guide.partition("<!-- run: ratings -->")[2], re.DOTALL)
-    Path("ratings.py").write_text(blocks[0])
-    out = roost(*blocks[1].split()[1:]).out
-    assert all(part in out for part in blocks[2].split("…"))
+    guide = Page("../guides/training/simulation.md")
+    Path("ratings.py").write_text(guide.commands["ratings"])
+    out = guide.check("baselines", roost(*guide.commands["baselines"].split()[1:]).out)
     before = final_loss()
     follow(roost, out.replace(" --baselines", ""))
     assert final_loss() < before / 2

@@ -23,8 +23,9 @@ from roost.simulation.tuning.ranking import (
 from roost.simulation.tuning.search_grid import apply_trial_setting, expand_grid
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.tutorial import Page
 
-PAGE = Path(__file__).parents[2] / "docs/guides/training/tuning.md"
+PAGE = Page("../guides/training/tuning.md")
 ACCURACY = TuningMetric("accuracy", 400)
 
 
@@ -153,20 +154,20 @@ def test_documented_tune_command_finds_the_best_rate_and_prunes_the_worst(
     roost: Roost, running: RunningRoost, tmp_path: Path
 ) -> None:
     """Tuning leaves the original model unchanged."""
-    block = re.search(r"<!-- run: tune -->\n```sh\nroost (.*?)\n```", PAGE.read_text())
-    assert block is not None
     # The seeds follow from the ID, so a fixed ID makes the ranking reproducible.
-    answer = roost(*shlex.split(block[1]), "--id", "tune", "--json", *running.at)
-    assert answer.code == 0, answer.err
-    *rows, end = answer.json
-    assert [(row["lr"], row["message"]) for row in rows] == [
-        ("0.3", None), ("0.03", "pruned after round 4"), ("0.003", "pruned after round 2")
+    answer = roost(*shlex.split(PAGE.commands["tune"])[1:], "--id", "tune", *running.at, merge=True)
+    assert answer.code == 0, answer.out
+    PAGE.check("tune", answer.out)
+    rows = re.findall(r"(?m)^(0\.\d+) +([\d.]+) +\S+ +(\S+) +(.+)$", answer.out)
+    assert [(rate, message) for rate, _, _, message in rows] == [
+        ("0.3", "-"), ("0.03", "pruned after round 4"), ("0.003", "pruned after round 2")
     ]  # fmt: skip
-    assert rows[0]["best accuracy"] > 0.85
-    assert end["options"] == """--hyperparams '{"lr": 0.3}'"""
+    _, accuracy, best, _ = rows[0]
+    assert float(accuracy) > 0.85
+    assert "To train with it: --set lr=0.3\n" in answer.out
     assert (tmp_path / "tune.svg").read_text().count("<polyline") == 3
     assert roost("model", "pull", "1", "-o", "m", *running.at).code != 0
-    assert roost("model", "pull", rows[0]["best version"], "-o", "m", *running.at).code == 0
+    assert roost("model", "pull", best, "-o", "m", *running.at).code == 0
 
 
 @pytest.mark.system

@@ -35,10 +35,11 @@ from tests.support.secured_broker import (
     Serve,
     invitation_url,
 )
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S
 from tests.system.security.test_multiple_hosts import Host, hosts  # noqa: F401 - a fixture
 
-PAGE = Path(__file__).parents[2] / "docs/guides/operations/users.md"
+PAGE = Page("../guides/operations/users.md")
 Connect = Callable[..., Client]
 _PEOPLES = (Role.OPERATOR, Role.BRIDGE)
 
@@ -292,8 +293,7 @@ def test_teams_guide_commands_run_as_documented(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    marked = re.findall(r"<!-- run: (\w+).*? -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    blocks, (hub, attic, laptop) = dict(marked), hosts.values()
+    blocks, (hub, attic, laptop) = PAGE.commands, hosts.values()
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ROOST_DASHBOARD_PORT")
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
@@ -304,7 +304,7 @@ def test_teams_guide_commands_run_as_documented(
             stack.enter_context(background(host.argv(*sh, f"exec {code}"), until))
 
         start(hub, f"{blocks['site'].strip()} --host {hub.address}", "Roost is up")
-        hub.run(*sh, blocks["add"])
+        PAGE.check("add", hub.run(*sh, f"exec 2>&1\n{blocks['add']}"))
         start(hub, blocks["up"], "Roost is up")
         line = re.findall(r"'roost-join://\S+'", hub.run(*sh, blocks["invite"]))[0]
         Path("t.csv").write_text("a,kind\n0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n")

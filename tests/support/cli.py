@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, redirect_stderr, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -47,13 +47,17 @@ class CommandResult:
 def roost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> Callable[..., CommandResult]:
-    """Run a command line in an empty working directory, as the console script would."""
+    """Run a command line in an empty working directory, as the console script would.
+
+    With `merge=True`, the result's `out` has both streams in the order that a terminal shows.
+    """
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("ROOST_BROKER", raising=False)
 
-    def run(*args: object) -> CommandResult:
+    def run(*args: object, merge: bool = False) -> CommandResult:
         capfd.readouterr()
-        code = app.main([str(arg) for arg in args])
+        with redirect_stderr(sys.stdout) if merge else nullcontext():
+            code = app.main([str(arg) for arg in args])
         said = capfd.readouterr()
         return CommandResult(code, said.out, said.err)
 

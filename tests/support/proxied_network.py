@@ -20,12 +20,12 @@ from roost.site.tls import certificates
 
 from tests.support.network_namespaces import Network, virtual_network
 from tests.support.programs import require_program
-from tests.support.uv import ROOT
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, describe, wait_until
 from tests.system.failover.machines import Machine
 
-GUIDE = (ROOT / "docs/guides/operations/public-url.md").read_text("utf-8")
-BLOCKS = dict(re.findall(r"<!-- run: (.+?) -->\n```\w+\n(.*?)\n```", GUIDE, re.DOTALL))
+GUIDE = Page("../guides/operations/public-url.md")
+BLOCKS = {step: code.removesuffix("\n") for step, code in GUIDE.commands.items()}
 SITE, INDEX = "roost.example", "index.example"
 SERVER_ADDRESS, INDEX_ADDRESS = "10.0.1.10", "10.0.1.11"
 PASSWORD = "hunter2:@/#$ ü"
@@ -159,6 +159,8 @@ class ProxiedNetwork:
         self.server.start(f"exec {command} --proplets 0 {options}")
         lines = ("Roost is up", "join.listening", "gateway.listening")
         self.until(lambda: all(line in self.server.log.read_text() for line in lines))
+        if not behind_nginx and not options:
+            self.until(lambda: GUIDE.shows("serve", self.server.log.read_text()))
 
     def invite(self, name: str, options: str = "") -> str:
         """Return an invitation."""

@@ -1,8 +1,15 @@
-"""Runs a page of docs/getting-started as printed, and compares the output that it shows.
+"""Reads the blocks of a page of the manual, runs its commands, and compares the output it shows.
 
-A step is a `sh` block after `<!-- run: NAME -->`. A `text` block directly below it is its whole
-output, in which `…` stands for omitted lines, or for the omitted part of one line. A block after
+A step is a block after `<!-- run: NAME -->`. A `text` block directly below it is its whole output,
+in which `…` stands for omitted lines, or for the omitted part of one line. A block after
 `<!-- file: PATH -->` is a file to save, and a `diff` after `<!-- edit: NAME -->` changes a file.
+
+These markers can precede an output, each on its own line:
+
+* `<!-- output: NAME -->` names an output that is not directly below a step.
+* `<!-- varies: decimals -->` accepts any number in place of a decimal number, such as a loss.
+* `<!-- varies: numbers -->` also accepts other integers, for example if the test has other data.
+* `<!-- not compared: REASON -->` exempts the output.
 """
 
 import math
@@ -16,12 +23,15 @@ from typing import Self
 from tests.support.uv import ROOT
 from tests.system.install.user import User
 
-_STEP = r"<!-- run: ([\w ]+)[^>]* -->\n```sh\n(.*?)```(?:\n\n```text\n(.*?)```)?"
+_BLOCK = re.compile(r"^((?:<!-- [^\n]* -->\n)*)```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 _DECIMAL = r"(\d+\.\d+)"
+_NUMBER = r"\d+(?:,\d{3})*(?:\.\d+)?(?:e[-+]\d+)?"
+#: The values of the marker `varies`, and the shown numbers that each value makes variable.
+_VARIABLE_NUMBERS = {"decimals": r"\d+\.\d+(?:e[-+]\d+)?", "numbers": _NUMBER}
 #: Text that differs between runs, and its replacement on both sides of a comparison.
 _MASKS = {
     r"\b\d+(\.\d+)? s\b": "DURATION",
-    r"(\d{4}-\d\d-\d\d )?\b\d\d:\d\d(:\d\d)?\b": "TIME",
+    r"(\d{4}-\d\d-\d\d[ T]|\b)\d\d:\d\d(:\d\d)?\b": "TIME",
     r"\b\d{4}-\d{6}-[0-9a-f]{4}\b": "ID",
     r"\b(?<!\.)([0-9a-f]{12}|[0-9a-f]{64})\b": "DIGEST",
     r"\b\d+(\.\d+){3}:\d+": "ADDRESS",
@@ -33,12 +43,21 @@ _MASKS = {
 _WITH_JOBS = "trap 'kill $(jobs -p); wait' INT\n{}echo started; wait"
 
 
-def matches(shown: str, output: str, tolerance: float = 0) -> bool:
-    """Return whether a page shows this output; `tolerance` is relative, for decimal numbers."""
+def matches(shown: str, output: str, tolerance: float = 0, varies: str | None = None) -> bool:
+    """Return whether a page shows this output.
+
+    Args:
+        shown: The page's block.
+        output: The text that the commands printed.
+        tolerance: The relative tolerance of decimal numbers.
+        varies: The value of the block's marker `varies`; None if the block has no such marker.
+    """
     for variable, mask in _MASKS.items():
         shown, output = re.sub(variable, mask, shown), re.sub(variable, mask, output)
+    if varies:
+        shown = re.sub(_VARIABLE_NUMBERS[varies], "\0", shown)
     pieces = re.split(_DECIMAL, shown)
-    pattern = _DECIMAL.join(map(re.escape, pieces[::2]))
+    pattern = _DECIMAL.join(map(re.escape, pieces[::2])).replace("\0", _NUMBER)
     pattern = re.sub(r"(?m)^…\\\n", lambda _: r"(?:.*\n)*?", pattern).replace("…", ".*?")
     match = re.fullmatch(pattern, output.removesuffix("\n") + "\n")
     return match is not None and all(
@@ -47,20 +66,78 @@ def matches(shown: str, output: str, tolerance: float = 0) -> bool:
     )
 
 
+@dataclass(frozen=True)
+class Block:
+    """A fenced block of a page.
+
+    Attributes:
+        language: The word after the opening fence.
+        text: The lines between the fences.
+        markers: The comments directly above the block, such as `{"run": "train"}`.
+        above: The previous block; None if there is no such block, or prose lies between the two.
+    """
+
+    language: str
+    text: str
+    markers: dict[str, str]
+    above: "Block | None"
+
+    @property
+    def step(self) -> str | None:
+        """The name of the step, without a remark such as `background`; None if it is no step."""
+        return self.markers["run"].partition(",")[0] if "run" in self.markers else None
+
+    @property
+    def output_name(self) -> str | None:
+        """The name under which tests compare the block; None if they do not compare it."""
+        if self.language != "text" or self.step or "not compared" in self.markers:
+            return None
+        return self.markers.get("output") or (self.above.step if self.above else None)
+
+
+def read_blocks(text: str) -> list[Block]:
+    """Return the fenced blocks of a Markdown text, in order."""
+    blocks: list[Block] = []
+    end = 0
+    for match in _BLOCK.finditer(text):
+        markers = dict(re.findall(r"<!-- ([\w ]+): (.*) -->", match[1]))
+        above = blocks[-1] if blocks and not text[end : match.start()].strip() else None
+        blocks.append(Block(match[2], match[3], markers, above))
+        end = match.end()
+    return blocks
+
+
 class Page:
     """The commands, outputs, files and edits of a page, each by name."""
 
-    def __init__(self, name: str) -> None:
-        """Read a page of docs/getting-started."""
-        text = (ROOT / "docs/getting-started" / name).read_text("utf-8")
-        steps = re.findall(_STEP, text, re.DOTALL)
-        self.commands = {step: code for step, code, _ in steps}
-        self.outputs = {step: output for step, _, output in steps if output}
-        self.outputs |= re.findall(r"<!-- output: ([\w ]+) -->\n```text\n(.*?)```", text, re.DOTALL)
-        self.files = dict(re.findall(r"<!-- file: (\S+) -->\n```\w+\n(.*?)```", text, re.DOTALL))
-        self.edits = dict(
-            re.findall(r"<!-- edit: ([\w ]+) -->\n```diff\n(.*?)```", text, re.DOTALL)
+    def __init__(self, name: str | Path) -> None:
+        """Read a page, whose path is absolute or relative to docs/getting-started."""
+        self.path = (ROOT / "docs/getting-started" / name).resolve()
+        self.text = self.path.read_text("utf-8")
+        self.blocks = read_blocks(self.text)
+        self.commands = {block.step: block.text for block in self.blocks if block.step}
+        self._outputs = {block.output_name: block for block in self.blocks if block.output_name}
+        self.outputs = {step: block.text for step, block in self._outputs.items()}
+        self.files, self.edits = (
+            {block.markers[kind]: block.text for block in self.blocks if kind in block.markers}
+            for kind in ("file", "edit")
         )
+
+    def code(self, language: str) -> list[str]:
+        """Return the text of each block in a language, with or without markers."""
+        return [block.text for block in self.blocks if block.language == language]
+
+    def shows(self, step: str, output: str, tolerance: float = 0) -> bool:
+        """Return whether the page shows this output for a step."""
+        block = self._outputs[step]
+        return matches(block.text, output, tolerance, block.markers.get("varies"))
+
+    def check(self, step: str, output: str) -> str:
+        """Assert that the page shows this output for a step, and return the output."""
+        assert self.shows(step, output), (
+            f"{self.path.name} shows for {step!r}:\n{self.outputs[step]}\nThe output is:\n{output}"
+        )
+        return output
 
 
 @dataclass
@@ -92,7 +169,7 @@ class Tutorial:
         different = [
             step
             for step, output in self.printed.items()
-            if not matches(self.page.outputs.get(step, "…\n"), output, self.tolerance)
+            if step in self.page.outputs and not self.page.shows(step, output, self.tolerance)
         ]
         assert error_type or not different, f"the page shows another output for {different}"
 

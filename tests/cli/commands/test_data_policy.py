@@ -302,16 +302,24 @@ def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str)
     rules.write_bytes(layout.encode())
     (device / "state").mkdir()
     (device / "proplet.env").write_text("ROOST_PROPLET_ID=ward\n")
-    blocks = Page("../guides/privacy/data-owners.md").commands
-    commands = blocks["terms"] + blocks["audit"]
+    page = Page("../guides/privacy/data-owners.md")
+    blocks = page.commands
+
+    def run(commands: str) -> str:
+        lines = commands.splitlines()
+        results = [roost(*line.split()[1:], "--dir", device, merge=True) for line in lines]
+        assert not any(result.code for result in results), results
+        return "".join(result.out for result in results)
+
     for user in ("ada", "ben"):
-        for line in commands.replace("ada", user).splitlines():
-            result = roost(*line.split()[1:], "--dir", device)
-            assert result.code == 0, result
+        terms = run(blocks["terms"].replace("ada", user))
+        if user == "ada":
+            page.check("terms", terms)
+        run(blocks["audit"].replace("ada", user))
         assert [(grant.topics[:1], grant.requesters) for grant in read_rules(rules)] == [
             ((), None), (("stats/#",), (user,)), (("fl/#",), (user,)),
         ]  # fmt: skip
-    assert roost(*blocks["trees"].split()[1:], "--dir", device).code == 0
+    page.check("trees", run(blocks["trees"]))
     _, statistics, _, trees = read_rules(rules)
     assert (trees.settings, trees.requesters) == ({"analyses": ["trees"]}, ("ben",))
     assert (trees.images <= statistics.images, statistics.requesters) == (True, ("ben",))

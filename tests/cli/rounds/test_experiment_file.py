@@ -19,10 +19,11 @@ from roost.protocol.round.messages import ExperimentState
 
 from tests.client.test_request_parity import front_ends, site
 from tests.dashboard import messages
+from tests.support.tutorial import Page
 
 __all__ = ["front_ends", "site"]
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/training/experiments.md"
+GUIDE = Page("../guides/training/experiments.md")
 HEADER = "[tool.roost.experiment]\n"
 SCRIPT = "import roost.train as fl\n"
 OWN_OPTIONS = (
@@ -360,8 +361,8 @@ def test_shown_file_names_the_program(start, site, roost):
 
 
 def test_guide(start, site, roost):
-    section = GUIDE.read_text("utf-8").partition("## Experiment files")[2]
-    settings, commands, output = re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[:3]
+    (output,) = (block for block in GUIDE.blocks if "read settings from" in block.text)
+    settings, commands = GUIDE.code("toml")[0], output.above.text
     write("pyproject.toml", settings)
     content = encode_model(create_model("mlp", [2, 2], seed=0))  # The plan reads its metadata.
     site[0].publish(ReceivedMessage("fl/models/m_v0", content))
@@ -375,7 +376,7 @@ def test_guide(start, site, roost):
     }
     for here, in_guide in own.items():
         printed = printed.replace(here, in_guide)
-    assert set(output.splitlines()) - set(printed.splitlines()) == {"…"}
+    GUIDE.check("experiment file", printed)
 
 
 def test_shown_file_of_a_private_project_keeps_epsilon_but_not_the_noise(start, site, roost):

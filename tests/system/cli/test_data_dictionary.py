@@ -17,15 +17,13 @@ from roost.client.state.queries import model_index
 from tests.support.enrolled_devices import up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
-PAGE = (Path(__file__).parents[3] / "docs/guides/statistics/data-dictionary.md").read_text("utf-8")
-BLOCKS = re.findall(
-    r"<!-- run: (\w+) -->\n```sh\n(.*?)```(?:\n\n```text\n(.*?)```)?", PAGE, re.DOTALL
-)
-SHELL = {name: code for name, code, _ in BLOCKS}
+PAGE = Page("../guides/statistics/data-dictionary.md")
+SHELL = PAGE.commands
 SITES = ("north", "south", "west")
 IMPORT = 'roost data import export.csv --dictionary trial --partner "$(cat partners.txt)" --yes'
 # Root has one device folder per machine. Devices run `roost-board`, which lacks NumPy.
@@ -131,8 +129,10 @@ def test_three_codings_give_the_pooled_model_after_a_server_restart(tmp_path):
         assert "trial@1" in run(tmp_path, SHELL["publish"].replace("250", "300"))
     assert "an unidentified user may not ask" in refused
     assert len(printed["sent"].splitlines()) == 1
-    for name, _, output in BLOCKS:
-        for excerpt in output.split("…"):
-            assert " ".join(excerpt.split()) in " ".join(printed.get(name, "").split())
+    PAGE.check("publish", printed["publish"])
+    PAGE.check("check", printed["check"])
+    PAGE.check("accept", printed["accept"])
+    PAGE.check("analyze", printed["analyze"])
+    PAGE.check("sent", printed["sent"])
     fit = smf.logit("died ~ weight + sex", pooled[pooled.weight > 55]).fit(disp=False)
     assert re.search(rf"weight +{fit.params['weight']:.4g} ", printed["analyze"])

@@ -4,7 +4,6 @@ import asyncio
 import re
 import shlex
 from datetime import datetime, timedelta
-from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 from zoneinfo import ZoneInfo
@@ -22,9 +21,10 @@ from roost.client.state import watch
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentState, RoundComplete
 
 from tests.support.cli import Roost, RunningRoost, kill_and_wait
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S
 
-PAGE = Path(__file__).parents[3] / "docs/guides/training/stragglers.md"
+PAGE = Page("../guides/training/stragglers.md")
 GUEST = "blob:operator/guest"
 
 
@@ -99,7 +99,7 @@ def test_coordinator_without_selection_rule_support_is_detected(
 
 def printed() -> list[list[str]]:
     """Return the page's commands."""
-    blocks = re.findall(r"<!-- run: ready \w+ -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    blocks = [code for step, code in PAGE.commands.items() if step.startswith("ready ")]
     return [shlex.split(line)[1:] for block in blocks for line in block.splitlines()]
 
 
@@ -118,7 +118,7 @@ def test_documented_commands_work_and_match_the_rest_api(
     told = (
         "reserve proplet-2 took part, invited after 0 s: 1 of 2 participants were able to respond"
     )
-    assert f"  {told}\n" in PAGE.read_text()
+    PAGE.check("ready reserve", backed.out)
     assert len(re.findall(told.replace("0 s", r"\d+ s"), backed.out)) == 2, backed.out
     assert "    proplet-2: " in roost("round", "show", "backed:0001", *running.at).out
     slip = roost("round", "start", "--reserve", "cluod", *running.at)

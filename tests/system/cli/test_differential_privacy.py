@@ -15,6 +15,7 @@ from roost.site.state_dir import StateDir
 from roost.tables import import_table
 
 from tests.support.cli import Roost, RunningRoost, partition_digits, up
+from tests.support.tutorial import Page
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -62,14 +63,13 @@ def test_small_dataset_warns_and_spends_the_requested_epsilon(
     roost: Roost, site: RunningRoost
 ) -> None:
     """DP-010."""
-    page = (ROOT / "docs/guides/privacy/differential-privacy.md").read_text()
-    (command,) = re.findall(r"<!-- run: epsilon -->\n```sh\nroost (.*)\n", page)
+    page = Page("../guides/privacy/differential-privacy.md")
     new_model(roost, site, "global_model", "64,16,10")
-    done = roost(*shlex.split(command), *site.at)
-    assert done.code == 0, done.err
-    assert "at most 95.3% of the time" in done.err
-    assert "covers single rows" in done.err
-    assert re.search(r"warning: about \d+ rows per device are too few", done.err)
+    done = roost(*shlex.split(page.commands["epsilon"])[1:], *site.at, merge=True)
+    assert done.code == 0, done.out
+    page.check("epsilon", done.out)
+    assert "at most 95.3% of the time" in done.out
+    assert "covers single rows" in done.out
     spent = [
         float(each) for each in re.findall(r"^round .*epsilon ([\d.]+)$", done.out, re.MULTILINE)
     ]

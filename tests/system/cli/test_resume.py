@@ -90,13 +90,12 @@ def test_experiment_continues_without_a_removed_device_as_the_guide_shows(
     instance = running.state.read_instance()
     assert instance is not None
 
-    def follow(step: str) -> None:
-        def localize(text: str) -> str:
-            return text.replace("north,south", "proplet-1,proplet-2").strip()
-
-        result = roost(*localize(page.commands[step]).split()[1:], *at)
-        assert localize(page.outputs[step]) in result.out + result.err, result
-        assert result.code == 0
+    def follow(step: str) -> str:
+        """Run a step, and return its output with the guide's names for the other devices."""
+        command = page.commands[step].replace("north,south", "proplet-1,proplet-2")
+        result = roost(*command.split()[1:], *at, merge=True)
+        assert result.code == 0, result
+        return result.out.replace("proplet-1,proplet-2", "north,south")
 
     env = {
         **os.environ,
@@ -123,13 +122,13 @@ def test_experiment_continues_without_a_removed_device_as_the_guide_shows(
     assert roost("experiment", "resume", "gone", "--rounds", 4, "--detach", *at).code == 0
     wait_until(lambda: roost("task", "show", "gone:0002:west", *at).out, "west has a task")
 
-    follow("remove device")
+    page.check("remove device", follow("remove device"))
     failed = roost("experiment", "watch", "gone", *at)
     assert failed.code == 1
     assert failed.out.count("roost experiment resume gone") == 1, failed
     assert "proplet_removed" in roost("task", "show", "gone:0002:west", *at).out
     assert "--on proplet-1,proplet-2" in roost("experiment", "resume", "gone", *at).err
-    follow("resume without device")
+    page.check("resume without device", follow("resume without device"))
     outcomes = [row["outcome"] for row in site.experiments("gone").rows()]
     assert outcomes == ["completed", "failed", "completed", "completed", "completed"]
     assert site.rounds.outcome("gone:0003").strategy_resumed

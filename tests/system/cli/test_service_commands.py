@@ -1,15 +1,14 @@
 """`roost service` and `roost device show` against a running site."""
 
-from pathlib import Path
-
 import pytest
 from roost.client.mqtt.connection import BrokerConnection
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
-GUIDE = Path(__file__).parents[3] / "docs/guides/tasks/services.md"
+GUIDE = Page("../guides/tasks/services.md")
 
 
 @pytest.mark.parametrize("devices", ["proplet-1", "proplet-1 --on proplet-2"])
@@ -18,7 +17,7 @@ def test_a_service_is_started_listed_shown_and_stopped(
 ) -> None:
     name, at = f"display-{len(devices.split())}", running.at
     assert roost("program", "allow", "display", *at, "--", "sleep", "600").code == 0
-    start = next(line for line in GUIDE.read_text().splitlines() if "service start" in line)
+    start = next(line for line in GUIDE.text.splitlines() if "service start" in line)
     start = start.replace("attic-1 --on attic-2", devices).replace("--id display", f"--id {name}")
 
     def listed(*options: str) -> list[str]:
@@ -28,14 +27,20 @@ def test_a_service_is_started_listed_shown_and_stopped(
     assert instance is not None
     with BrokerConnection.connect(instance.broker) as connection:
         connection.subscribe(f"tasks/{name}{':proplet-1' if ' ' in devices else ''}/state")
-        assert roost(*start.split()[1:], *at).code == 0
+        started = roost(*start.split()[1:], *at, merge=True)
+        assert started.code == 0
         connection.await_message(
             lambda state: b'"service"' in state.payload, DEADLINE_S, "not started"
         )
     once = ("task", "run", "program:display", "--id", f"once-{name}", "--detach", *at)
     assert roost(*once).code == 0
     assert listed() == [name]
-    assert name in roost("service", "list", *at).out
+    table = roost("service", "list", *at).out
+    assert name in table
+    if " " in devices:
+        GUIDE.check(
+            "start", (started.out + table).replace(name, "display").replace(f" --state {at[1]}", "")
+        )
     assert roost("service", "show", name, "--json", *at).json[0]["task_id"] == name
     assert roost("service", "logs", name, *at).code == 0
     assert roost("service", "stop", name, *at).code == 0

@@ -16,7 +16,8 @@ from tests.support.tutorial import Page
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
-GUIDE = Page("../guides/training/trees.md").commands
+PAGE = Page("../guides/training/trees.md")
+GUIDE = PAGE.commands
 FEW_TREES = """--hyperparams '{"trees": 3, "depth": 2}'"""
 
 
@@ -34,11 +35,11 @@ def clinics(roost, tmp_path, monkeypatch):
     state = StateDir.at(tmp_path / "state")
 
     def run(line, code=0):
-        result = roost(*shlex.split(line)[1:], "--state", state.root)
+        result = roost(*shlex.split(line)[1:], "--state", state.root, merge=True)
         assert result.code == code, result
         with (tmp_path / "transcript.txt").open("a") as transcript:
-            transcript.write(f"$ {line}\n{result.err}{result.out}")
-        return result.err + result.out
+            transcript.write(f"$ {line}\n{result.out}")
+        return result.out
 
     with up(state, "--proplets", 3, "--port", free_port()):
         for number in (1, 2, 3):
@@ -71,7 +72,7 @@ def test_a_poisson_fit_predicts_claims_in_proportion_to_the_exposure(clinics):
         clinics(f"{GUIDE['claims']} --on proplet-{number}")
     output = clinics(f"{GUIDE['poisson']} --set trees=3 --set depth=1 --set lr=0.8")
     assert "policies predicts claims from age\n" in output
-    assert "below that of a constant rate" in output
+    PAGE.check("poisson", output)
     assert output.count("whose exposure is blank, zero or negative") == 1
     deviances = re.search(r"Poisson deviance (\S+), \d.*loss ([\d.]+)", output, re.DOTALL).groups()
     assert float(deviances[0]) == pytest.approx(float(deviances[1]), rel=2e-3)
@@ -85,7 +86,9 @@ def test_a_poisson_fit_predicts_claims_in_proportion_to_the_exposure(clinics):
 
 @pytest.mark.thorough
 def test_trees_and_an_mlp_share_a_dataset(clinics):
-    assert "stopped early" in clinics(GUIDE["train"])
+    # The guide's dataset has other columns, and already has a model with the dataset's name.
+    output = re.sub(r"patients(?= predicts|_v)", "patients-trees", clinics(GUIDE["train"]))
+    PAGE.check("train", output.replace("died from age, ward", "outcome from age, lactate"))
     assert "patients_v2" in clinics(GUIDE["settings"])
     start = "roost experiment start --dataset patients"
     assert "--arch trees" in clinics("roost round start --dataset patients", 2)

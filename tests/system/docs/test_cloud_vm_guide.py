@@ -12,21 +12,21 @@ import pytest
 
 from tests.support.network_namespaces import Network, virtual_network
 from tests.support.programs import require_program
+from tests.support.tutorial import Page
 from tests.support.uv import ROOT
 from tests.support.waiting import DEADLINE_S, describe, wait_until
 from tests.system.failover.machines import Machine
 
 from .cloud_vm import UNIT, CloudVm, run_with_downloads
 
-PAGE = (ROOT / "docs/guides/operations/cloud-vm.md").read_text("utf-8")
-BLOCKS = dict(re.findall(r"<!-- run: (.+?) -->\n```\w+\n(.*?)```", PAGE, re.DOTALL))
+GUIDE = Page("../guides/operations/cloud-vm.md")
+PAGE, BLOCKS = GUIDE.text, GUIDE.commands
 NAME = "roost.example"
 AS_ROOST = "sudo --login --user roost"
 
 
 def test_every_block_is_run_or_explains_why_not() -> None:
-    for comment in re.findall(r"([^\n]*)\n```\w+\n", PAGE):
-        assert re.fullmatch(r"<!-- (not )?run: .+ -->", comment)
+    assert all(block.markers for block in GUIDE.blocks)
     assert list(BLOCKS) == ["install", "unit", "start", "invite", "backup", "restore"]
 
 
@@ -60,10 +60,9 @@ class Cloud:
         return device
 
     def boot(self, vm: CloudVm) -> None:
-        """Start a VM's unit, and wait for the log line that the guide names."""
-        (ready,) = re.findall(r"`journalctl --unit roost` shows `(.+?)`", PAGE)
+        """Start a VM's unit, and wait for the log lines that the guide shows."""
         vm.start_unit()
-        self.until(lambda: ready in vm.log.read_text())
+        self.until(lambda: GUIDE.shows("ready", vm.log.read_text()))
 
     def until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition. A timeout, or a command that exits, shows every machine's log."""

@@ -114,7 +114,6 @@ def test_both_loops_match_scikit_learn_on_the_following_days(learner):
                 status = f"roost data collect --dataset {name} --dir {device}"
                 learner.run_until(status, f"readings: {count} stored")
         output = guide.run("train forecast")
-        assert "forecasts temperature 5 steps ahead" in output
         assert " (last value 0." in output
         assert "anomaly_rate" in guide.run("train anomalies")
         secure = "roost experiment start --dataset health --model secure --rounds 1 --sum-of 3"

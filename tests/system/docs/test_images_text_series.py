@@ -3,7 +3,6 @@
 import math
 import re
 import sys
-from pathlib import Path
 
 import pytest
 from roost.site.state_dir import StateDir
@@ -11,15 +10,15 @@ from roost.site.state_dir import StateDir
 from tests.datasets.test_images import write_images
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 
 from .test_privacy_budgets import Owner
-from .test_readme import BLOCK
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra]
 
-PAGE = (Path(__file__).parents[3] / "docs/guides/training/images-text-series.md").read_text("utf-8")
-NET, SCRIPT = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-SHELL = {block["name"]: block["code"] for block in BLOCK.finditer(PAGE)}
+PAGE = Page("../guides/training/images-text-series.md")
+NET, SCRIPT = PAGE.code("python")
+SHELL = PAGE.commands
 
 
 def write_inputs(folder):
@@ -44,15 +43,15 @@ def write_inputs(folder):
 @pytest.mark.thorough
 def test_every_example_runs(tmp_path):
     pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
-    assert len(SHELL) == PAGE.count("```sh")
+    assert len(SHELL) == len(PAGE.code("sh"))
     write_inputs(tmp_path)
     user = Owner(tmp_path)
     with up(StateDir.at(tmp_path / ".roost"), "--proplets", 1, "--port", free_port()):
-        printed = user.run(SHELL["images"])
+        printed = PAGE.check("images", user.run(SHELL["images"]))
         assert re.search(r"new/IMG_0042.JPG,(cat|dog),", printed), printed
         printed = user.run(SHELL["text"])
         assert "certainty\nto be or not to," in printed, printed
-        printed = user.run(SHELL["series"])
+        printed = PAGE.check("series", user.run(SHELL["series"]))
         forecast = re.search(r"2026-03-17 14:00:00\+00:00,6,(.+)", printed)
         assert forecast, printed
         assert 45 < float(forecast[1]) < 55

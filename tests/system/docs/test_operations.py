@@ -34,12 +34,12 @@ from tests.manager.world import make_world
 from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[3]
 GUIDES = ROOT / "docs" / "guides" / "operations"
 MONITORING = ROOT / "deploy" / "monitoring"
-BLOCK = re.compile(r"<!-- run: (?P<name>[a-z]+) -->\n```sh\n(?P<code>.*?)```", re.DOTALL)
 FENCE = re.compile(r"(?P<before>[^\n]*)\n```(?:sh|ini)\n")
 #: Blocks that are about a broker which boards reach.
 OF_BOARDS = ("invite", "replace", "renew")
@@ -51,7 +51,7 @@ def guide(name: str) -> str:
 
 
 def all_guides() -> str:
-    """Return the guides that this module covers, in the order in which their commands run."""
+    """Return the guides that this module covers."""
     names = ("running", "monitoring", "broker", "backup", "upgrading", "sizing")
     return "\n".join(guide(name) for name in names)
 
@@ -188,26 +188,31 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 @pytest.mark.slow
 @pytest.mark.system
 def test_guide_commands_run_in_sequence(site: Path) -> None:
+    running, monitoring, broker, backup = pages = (
+        Page("../guides/operations/running.md"),
+        Page("../guides/operations/monitoring.md"),
+        Page("../guides/operations/broker.md"),
+        Page("../guides/operations/backup.md"),
+    )
+    # A restore reports the site's stored options only if the backup has some.
+    StateDir.at(site / ".roost").site_file.write_text('backups = "backups"\n')
     said = {
-        name: _run(site, site / "boards" if name in OF_BOARDS else site, found["code"])
-        for found in BLOCK.finditer(all_guides())
-        for name in [found["name"]]
-        # test_sizing_guide.py and test_site_file.py run these on separate sites.
-        if name not in {"prepare", "background"}
+        name: _run(site, site / "boards" if name in OF_BOARDS else site, code)
+        for page in pages
+        for name, code in page.commands.items()
+        if name != "background"  # test_site_file.py runs this block on a separate site.
     }
     assert "proplet-1" in said["look"]
-    assert "roost_broker_connected 1.0" in said["watch"]
-    assert said["watch"].startswith("ok\n")
-    assert said["log"].splitlines() == [
-        "manager logs at level debug for 5m, then at its usual level",
-        "manager logs at level info",
-    ]
-    assert "roost-join://" in said["invite"]
-    assert said["label"].split()[-4:] == ["group", "canary", "operator", "-"]
-    assert "proplet-2" in said["drain"]
+    assert "roost_broker_connected 1.0" in monitoring.check("watch", said["watch"])
+    monitoring.check("log", said["log"])
+    assert "roost-join://" in running.check("invite", said["invite"])
+    running.check("label", said["label"])
+    running.check("drain", said["drain"])
+    broker.check("renew", said["renew"])
     assert "attic" in said["replace"]
     assert "roost-join://" in said["replace"]
-    assert "roost-monday" in said["backup"]
+    backup.check("backup", said["backup"])
+    backup.check("restore", said["restore"])
     assert (site / ".roost-restored" / "manager" / "state.sqlite").exists()
 
 
@@ -221,10 +226,11 @@ def _run(site: Path, folder: Path, code: str) -> str:
         ["bash", "-euo", "pipefail", "-c", code],
         cwd=folder,
         env={**os.environ, "PATH": programs},
-        capture_output=True,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         timeout=4 * DEADLINE_S,
         check=False,
         text=True,
     )
-    assert run.returncode == 0, f"{code}\n{run.stdout}\n{run.stderr}"
+    assert run.returncode == 0, f"{code}\n{run.stdout}"
     return run.stdout

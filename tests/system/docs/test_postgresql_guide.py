@@ -1,7 +1,6 @@
 """The commands of the PostgreSQL guide, run as printed by an unprivileged database user."""
 
 import os
-import re
 import shlex
 from collections.abc import Callable
 from pathlib import Path
@@ -14,15 +13,14 @@ from tests.support.cli import CommandResult, Roost, up
 from tests.support.ports import free_port
 from tests.support.postgresql import PASSWORD, Server, postgresql
 from tests.support.stores import Location
+from tests.support.tutorial import Page
 
 __all__ = ["postgresql"]
-PAGE = (Path(__file__).parents[3] / "docs/guides/operations/external-storage.md").read_text("utf-8")
-BLOCKS = dict(re.findall(r"<!-- run: (.+?) -->\n```\w+\n(.*?)```", PAGE, re.DOTALL))
+GUIDE = Page("../guides/operations/external-storage.md")
 
 
 def test_every_block_is_run_or_explains_why_not() -> None:
-    for comment in re.findall(r"([^\n]*)\n```\w+\n", PAGE):
-        assert re.fullmatch(r"<!-- (not )?run: .+ -->", comment)
+    assert all(block.markers or block.output_name for block in GUIDE.blocks)
 
 
 class Shell:
@@ -30,7 +28,8 @@ class Shell:
 
     def __init__(self, server: Server, roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
         self._server, self._roost, self._monkeypatch = server, roost, monkeypatch
-        self.remaining = dict(BLOCKS)
+        self.remaining = dict(GUIDE.commands)
+        self.printed: dict[str, str] = {}
 
     def run(self, name: str, while_up: Callable[[], CommandResult] | None = None) -> str:
         """Run a block. Return the output of `while_up`, which is called during `roost up`."""
@@ -52,7 +51,7 @@ class Shell:
                     with up(StateDir.at(Path(".roost")), *options):
                         output = _output(while_up())
                 case ["roost", *arguments]:
-                    _output(self._roost(*arguments))
+                    self.printed[name] = _output(self._roost(*arguments, merge=True))
                 case _:
                     pytest.fail(f"cannot run {line!r}")
         return output
@@ -88,6 +87,7 @@ def test_model_survives_migration_and_restore_to_sqlite_and_postgresql(
     shell.run("move back")
     assert _stored_versions(site) == ["guide/0"]
     assert "guide" in shell.run("move", lambda: roost("model", "list"))
+    GUIDE.check("move", shell.printed["move"])
     assert _stored_versions(site, os.environ["ROOST_STORE_URL"]) == ["guide/0"]
 
     shell.run("backup")

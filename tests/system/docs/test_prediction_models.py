@@ -16,7 +16,8 @@ from tests.support.tutorial import Page, Tutorial
 from tests.system.docs import test_statistics
 
 pytestmark = test_statistics.pytestmark
-GUIDE = Page("../guides/statistics/prediction-models.md").commands
+PAGE = Page("../guides/statistics/prediction-models.md")
+GUIDE = PAGE.commands
 R_EFFECT = (0.7735106266, 0.3897933130)
 """R 4.6.1: estimate and error in glm(status == "good" ~ treatment + age, binomial) at month 4."""
 ARMS = [{"value": 0, "label": "placebo"}, {"value": 1, "label": "active"}]
@@ -74,7 +75,7 @@ def test_sites_append_reproduce_r_and_predict_from_their_own_format(learner):
             first = f"roost data import january.csv --dictionary trial --label good {ANSWERS[site]}"
             is_early = (rows.month < 3) & (rows.subject < 90)
             script = f"{first} --yes\n{GUIDE['append']}"
-            at(site, script, january=rows[is_early], february=rows[~is_early])
+            PAGE.check("append", at(site, script, january=rows[is_early], february=rows[~is_early]))
         wait_for_presences(b"trial@0", 3)
         glm = "roost stats glm 'good ~ arm + age' --family binomial --where 'month == 4'"
         result = json.loads(learner.run(f"{glm} --dataset trial --json").splitlines()[-1])
@@ -82,6 +83,8 @@ def test_sites_append_reproduce_r_and_predict_from_their_own_format(learner):
         assert (effect["coef"], effect["std_err"]) == pytest.approx(R_EFFECT, abs=1e-7)
 
         output = learner.run(GUIDE["train"].replace("--rounds 10", "--rounds 2"))
+        as_in_guide = output.replace(", ".join(ANSWERS), "proplet-1, proplet-2, proplet-3")
+        PAGE.check("train", as_in_guide.replace("from age, arm", "from age, smoker"))
         assert ("trial_v2" in output, "middle of the allowed range" in output) == (True, False)
         new = trial.drop(columns="good").head(50)
         new.to_csv(home / "new.csv", index=False)

@@ -15,15 +15,15 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import up
 from tests.support.ports import free_port
 from tests.support.pretrained import require, save_text_model
+from tests.support.tutorial import Page
 
 from .test_privacy_budgets import Owner
-from .test_readme import BLOCK
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra]
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs/guides/training/pretrained-models.md").read_text("utf-8")
-SHELL = {block["name"]: block["code"] for block in BLOCK.finditer(PAGE)}
+PAGE = Page("../guides/training/pretrained-models.md")
+SHELL = PAGE.commands
 MESSAGES = {
     "card": ["my card was lost", "my card was stolen", "my card is declined", "my card was late"],
     "transfer": ["send money to Ann", "wire 50 to Tom", "move money to Bo", "send 12 to them"],
@@ -75,7 +75,7 @@ def test_a_tiny_text_model_learns_with_its_default_settings(user):
 @pytest.mark.thorough
 def test_minilm_learns(user):
     require("transformers")
-    assert_predicts(user.run(SHELL["text"]), "card", 0.9)
+    assert_predicts(PAGE.check("text", user.run(SHELL["text"])), "card", 0.9)
     assert_serves(user)
 
 

@@ -18,16 +18,15 @@ from roost.train.weights.model_files import write_model
 
 from tests.support.cli import kill_and_wait, up
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, wait_until
 from tests.train.test_dp_sgd import printed_script
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/privacy/differential-privacy.md"
-PAGE = GUIDE.read_text("utf-8").partition("\n## Privacy budgets\n")[2]
-COUNT, LEFT = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-REFUSAL, SPENT = re.findall(r"\n\n```text\n(.*?)\n```", PAGE, re.DOTALL)
-SHELL = dict(re.findall(r"<!-- run: (.+?) -->\n```sh\n(.*?)```", PAGE, re.DOTALL))
+GUIDE = Page("../guides/privacy/differential-privacy.md")
+*_, COUNT, LEFT = GUIDE.code("python")
+SHELL = GUIDE.commands
 
 
 @dataclass
@@ -88,12 +87,9 @@ def test_spent_budget_survives_a_kill_and_blocks_the_third_task(owner: Owner) ->
     owner.kill()
     owner.run(SHELL["spend"])
     code, printed = owner.try_run(SHELL["spend"])
-    assert (code, REFUSAL in printed) == (1, True), printed
-    task = re.compile(r"t-[\w-]+")
-    assert (
-        task.sub("", owner.run(SHELL["spent"].strip() + " --mount patients"))
-        == task.sub("", SPENT) + "\n"
-    )
+    assert code == 1, printed
+    GUIDE.check("spend", printed)
+    GUIDE.check("spent", owner.run(SHELL["spent"].strip() + " --mount patients"))
     assert re.fullmatch(r"2\.48\d+ False\n", owner.try_run(LEFT, (sys.executable,))[1])
     assert "patients: epsilon 2.49 of 3 is spent" in owner.run("roost device list")
 
@@ -153,4 +149,5 @@ def test_killed_runs_are_charged_until_the_budget_stops_retries(owner: Owner) ->
         owner.kill()
         assert len(PrivacyLedgerStore(owner.state).read_without_lock("patients").entries) == runs
     order.join()
-    assert (read(), REFUSAL in ended[0][1]) == (2, True), ended
+    assert read() == 2, ended
+    GUIDE.check("spend", ended[0][1])

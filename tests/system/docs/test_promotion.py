@@ -1,7 +1,6 @@
 """The promotion guide: a miswired device cannot replace the version in production."""
 
 import random
-import re
 import shlex
 from pathlib import Path
 
@@ -11,11 +10,12 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.system
-GUIDE = (Path(__file__).parents[3] / "docs/guides/training/promotion.md").read_text()
-AUTOMATIC, MANUAL, PROTECT = re.findall(r"```sh\n(.*?)\n```", GUIDE, re.DOTALL)
+GUIDE = Page("../guides/training/promotion.md")
+AUTOMATIC, MANUAL, PROTECT = map(str.strip, GUIDE.code("sh"))
 HYPERPARAMS = """--hyperparams '{"epochs": 5, "seed": 1}'"""
 
 
@@ -32,8 +32,8 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
     state, alerts = StateDir.at(tmp_path / "state"), tmp_path / "alerts"
 
     def run(command):
-        result = roost(*shlex.split(command)[1:], "--state", state.root)
-        assert result.code == 0, result.err
+        result = roost(*shlex.split(command)[1:], "--state", state.root, merge=True)
+        assert result.code == 0, result.out
         return result.out
 
     def give(number, option="", **readings):
@@ -47,23 +47,19 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
     with up(state, *options, "--alert-command", f"cat >> {alerts}") as ready:
         give(1)
         give(2)
-        assert "pumps_v3 was promoted: accuracy" in run(f"{AUTOMATIC} --id good {HYPERPARAMS}")
+        good = run(f"{AUTOMATIC} --id e-good {HYPERPARAMS}")
+        assert "pumps_v3 was promoted: accuracy" in GUIDE.check("promote automatically", good)
         give(2, "--replace", is_miswired=True)
-        assert "pumps_v6 was not promoted: accuracy 0.0" in run(
-            f"{AUTOMATIC} --id bad {HYPERPARAMS}"
-        )
+        bad = GUIDE.check("rejection", run(f"{AUTOMATIC} --id bad {HYPERPARAMS}"))
+        assert "pumps_v6 was not promoted: accuracy 0.0" in bad
         assert "pumps_v3" in run("roost model pull production --name pumps")
         wait_until(lambda: alerts.exists() and "pumps_v6 was not promoted" in alerts.read_text())
 
-        _, history, pulled = map(run, MANUAL.splitlines())
-        assert re.search(
-            r"experiment good: accuracy .* on 300 test samples\n.*false alarms", history
-        )
-        assert "pumps_v2" in pulled
+        GUIDE.check("promote manually", "".join(map(run, MANUAL.splitlines())))
         wait_until(lambda: "promoted manually" in alerts.read_text())
         plan = run("roost experiment start --dataset pumps --model pumps@1 --dry-run")
         assert "pumps_v1" in plan
-        assert "version 3; experiment good: accuracy" in run("roost audit --json")
+        assert "version 3; experiment e-good: accuracy" in run("roost audit --json")
 
         give(2, "--replace")
         assert "pumps is protected" in run(PROTECT)

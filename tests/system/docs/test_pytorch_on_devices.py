@@ -2,7 +2,6 @@
 
 import json
 import re
-from pathlib import Path
 
 import numpy as np
 import pytest
@@ -11,15 +10,15 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 
 from .test_privacy_budgets import Owner
-from .test_readme import BLOCK
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra]
 
-PAGE = (Path(__file__).parents[3] / "docs/guides/training/pytorch-on-devices.md").read_text("utf-8")
-NET, SCRIPT, _ = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
-SHELL = {block["name"]: block["code"] for block in BLOCK.finditer(PAGE)}
+PAGE = Page("../guides/training/pytorch-on-devices.md")
+NET, SCRIPT, _ = PAGE.code("python")
+SHELL = PAGE.commands
 
 
 @pytest.mark.thorough
@@ -31,8 +30,8 @@ def test_a_cnn_trains_on_guests_and_a_script_and_loads_back(tmp_path):
     user = Owner(tmp_path)
     user.run("roost data digits --proplets 2")
     with up(StateDir.at(tmp_path / ".roost"), "--proplets", 2, "--port", free_port()):
-        assert "published fl/models/cnn_v0" in user.run(SHELL["convert"])
-        printed = user.run(SHELL["train"])
+        PAGE.check("convert", user.run(SHELL["convert"]))
+        printed = PAGE.check("train", user.run(SHELL["train"]))
         assert float(re.findall(r"best version: .*? accuracy ([\d.]+)", printed)[0]) > 0.8, printed
         printed = user.run(SHELL["mixed"] + "roost task list")
         assert re.search(r"program:cnn +succeeded +proplet-1", printed), printed

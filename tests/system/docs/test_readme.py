@@ -25,7 +25,7 @@ from roost.protocol.round.formats.model import encode_safetensors
 
 from tests.support.bytecode import reuse_bytecode
 from tests.support.processes import Process, forks_of
-from tests.support.tutorial import Page, matches
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, wait_until
 
 ROOT = Path(__file__).parents[3]
@@ -43,9 +43,6 @@ PAGES = tuple(ROOT / name for name in (
     "examples/README.md", "examples/mixed/README.md", "examples/jobs/README.md",
 ))  # fmt: skip
 INFERENCE = ROOT / "docs/guides/training/inference.md"
-BLOCK = re.compile(
-    r"<!-- run: (?P<name>[^,>]+?)(?P<kind>, background)? -->\n```sh\n(?P<code>.*?)```", re.DOTALL
-)
 HIGHEST_PORT = 65_000
 
 
@@ -58,8 +55,7 @@ def free_port() -> int:
 
 def blocks() -> dict[str, str]:
     """Return the marked blocks of all pages, by their names."""
-    text = "\n".join(page.read_text() for page in PAGES)
-    return {found["name"]: found["code"] for found in BLOCK.finditer(text)}
+    return {step: code for page in PAGES for step, code in Page(page).commands.items()}
 
 
 def accuracies(printed: str) -> list[float]:
@@ -103,19 +99,25 @@ class Reader:
             self.forks = self.cleanup.enter_context(forks_of(python, kept))
         return {**kept, **self.forks, **self.settings, "PATH": path, "ROOST_MDNS": "127.0.0.1"}
 
-    def run(self, name: str) -> str:
+    def run(self, name: str, stderr: int = subprocess.PIPE) -> str:
         """Run a block and return what it printed; it must end with exit code 0."""
         run = subprocess.run(
             ["bash", "-euo", "pipefail", "-c", self.code(name)],
             cwd=self.home,
             env=self.environment,
-            capture_output=True,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
             timeout=4 * DEADLINE_S,
             check=False,
         )
         printed = run.stdout.decode(errors="replace")
-        assert run.returncode == 0, f"{name}:\n{printed}\n{run.stderr.decode(errors='replace')}"
+        assert run.returncode == 0, f"{name}:\n{printed}\n{run.stderr!r}"
         return printed
+
+    def check(self, name: str) -> str:
+        """Run a block, compare its output with the page, and return the output."""
+        (page,) = (page for page in map(Page, PAGES) if name in page.commands)
+        return page.check(name, self.run(name, subprocess.STDOUT))
 
     def start(self, name: str) -> Path:
         """Start a background block and return the file that gets what it prints."""
@@ -195,7 +197,7 @@ def test_readme_blocks_run_in_sequence(reader: Reader) -> None:
     assert demo[-1] >= 95
     reader.instead["roost up\n"] = "make up\n"
     started = reader.await_text(reader.start("up"), "mosquitto_pub")
-    assert matches(Page("quickstart.md").outputs["up"], started), started
+    Page("quickstart.md").check("up", started)
     # tests/system/install follows the tutorials; later blocks need this model.
     reader.run("import fruit")
     reader.run("train fruit")
@@ -207,17 +209,17 @@ def test_readme_blocks_run_in_sequence(reader: Reader) -> None:
         assert "completed, 5 of 5 rounds" in mixed
         assert re.search(r":0005:proplet-1 .*succeeded", mixed)
     assert "fl/rounds/+/updates/proplet-1" in reader.run("guarded data")
-    assert "completed, 3 of 3 rounds" in reader.run("own layers")
-    assert "global_model_v0, the first version" in reader.run("dry run")
-    assert "experiment longer: completed, 4 of 4 rounds" in reader.run("resume")
+    reader.check("own layers")
+    reader.check("dry run")
+    reader.check("resume")
     assert "'layers.0.weight': (32, 64)" in reader.run("own model")
     assert '"num_samples":359' in reader.run("own test data")
     assert '"accuracy":' in reader.run("test on a device")
-    assert "samples of proplet-1" in reader.run("evaluation")
+    reader.check("evaluation")
     for name in ("late updates", "short updates"):
         assert re.search(r"completed, (\d) of \1 rounds", reader.run(name))
     assert '"w":[0.12,-0.05,1.01]' in reader.run("own guest").replace(" ", "")
-    assert re.search(r"completed, 2 of 2 rounds(?s:.*)bit for bit", reader.run("own average"))
+    assert re.search(r"completed, 2 of 2 rounds(?s:.*)bit for bit", reader.check("own average"))
     assert '"words":6' in reader.run("word count")
     assert '"distinct":4' in reader.run("new workload")
     shelf, *_ = re.findall(
@@ -226,13 +228,13 @@ def test_readme_blocks_run_in_sequence(reader: Reader) -> None:
         re.DOTALL,
     )
     (reader.home / "workloads/shelf.toml").write_text(shelf)
-    assert '"distinct":4' in reader.run("shelf")
-    assert re.search(r"^sum of 5 devices: [\d.]+ \(mean 2?", reader.run("sum"), re.MULTILINE)
+    reader.check("shelf")
+    assert re.search(r"^sum of 5 devices: [\d.]+ \(mean 2?", reader.check("sum"), re.MULTILINE)
     reader.run("wards")
     assert reader.run("ward by hand") == "11\n"
     reader.run_until("proplets", r"(?s)(patients.*){3}")
-    assert "sum of 3 devices: 36 (mean 12)" in reader.run("sum of wards")
-    assert "is signed by team.pub" in reader.run("images")
+    reader.check("sum of wards")
+    reader.check("images")
     reader.run("allow jobs")
     assert reader.run("on all devices").count("Filesystem") == 5
     assert re.search(r"backup .* 0 3 \* \* \*", reader.run("by the clock"))
@@ -316,7 +318,7 @@ def test_docs_reference_the_digest_of_the_shipped_guest() -> None:
 
 def test_block_names_are_unique() -> None:
     """A block with a duplicate name would never run."""
-    names = [found["name"] for page in PAGES for found in BLOCK.finditer(page.read_text())]
+    names = [block.step for page in PAGES for block in Page(page).blocks if block.step]
     assert sorted(names) == sorted(blocks())
 
 

@@ -9,11 +9,13 @@ import statsmodels.formula.api as smf
 from roost.client.errors import UsageError
 from sklearn.metrics import roc_auc_score
 
+from tests.support.tutorial import Page
 from tests.system.docs import test_statistics
-from tests.system.docs.test_statistics import CLINICS, DATA, SHELL, read_page, running_study
+from tests.system.docs.test_statistics import CLINICS, DATA, SHELL, running_study
 
 pytestmark = [*test_statistics.pytestmark, pytest.mark.thorough]
-GUIDE, _ = read_page("docs/guides/statistics/regression.md")
+PAGE = Page("../guides/statistics/regression.md")
+GUIDE = PAGE.commands
 
 
 def test_the_commands_match_statsmodels_under_named_partners(tmp_path):
@@ -21,13 +23,14 @@ def test_the_commands_match_statsmodels_under_named_partners(tmp_path):
         study.wait_for_presences(b'"sums"')
         study.run(SHELL["allow"].replace("glm,km", "glm,cox,roc"))
         study.wait_for_presences(b'"partners"')
+        PAGE.check("adjust", study.run(f"exec 2>&1\n{GUIDE['adjust']}"))
         adjusted = json.loads(study.run(f"{GUIDE['adjust'].strip()} --json"))["tables"]
         penalized = json.loads(study.run(f"{GUIDE['ridge'].strip()} --json"))
         validated = json.loads(study.run(f"{GUIDE['validate'].strip()} --json"))["tables"]
-        printed = study.run(f"{GUIDE['publish'].strip()} --json")
+        PAGE.check("publish", study.run(f"exec 2>&1\n{GUIDE['publish']}"))
+        printed = study.run(f"{GUIDE['publish'].splitlines()[-1]} --json")
         with pytest.raises(UsageError, match="'mortality' already exists"):
             study.roost.stats.glm(DATA, "days ~ age", publish="mortality")
-    print(printed)
     assert penalized["details"]["ridge"] == "auto"
     assert 0.6 < validated["validation"][0]["concordance"] < 0.8
     tables = (pd.read_csv(tmp_path / f"{name}.csv").assign(site=name) for name in CLINICS)

@@ -14,7 +14,8 @@ from tests.support.ports import free_port
 from tests.support.tutorial import Page
 
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
-GUIDE = Page("../guides/training/risk.md").commands
+PAGE = Page("../guides/training/risk.md")
+GUIDE = PAGE.commands
 RISK = "probability of outcome = died"
 
 
@@ -47,6 +48,14 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
             assert result.code == 0, result
         return result
 
+    def transcript(step):
+        lines = GUIDE[step].splitlines()
+        results = [
+            roost(*shlex.split(line)[1:], "--state", state.root, merge=True) for line in lines
+        ]
+        assert not any(result.code for result in results), results
+        return "".join(result.out for result in results)
+
     def result_of(name, options):
         run(f"roost experiment start --id {name} --dataset patients {options}")
         return connect(state=state.root).experiments(name).state().result
@@ -60,9 +69,9 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
             device = f"--proplet proplet-{number}"
             done = run(f"roost data import own.csv --dataset patients --label outcome {device}")
             assert ("--dataset patients --arch trees`" in done.err) is (number == 3)
-        trained = run(GUIDE["train"])
-        assert "predicting only the majority class" in trained.out + trained.err
+        PAGE.check("train", transcript("train"))
         assert "all 4,000 rows are predicted as 'survived'" in run(GUIDE["predict"]).err
+        PAGE.check("predict", (tmp_path / "risks.csv").read_text())
         risks = pd.read_csv("risks.csv")
         assert risks.columns[-1] == RISK
         assert roc_auc_score(died, risks[RISK]) > 0.7
@@ -70,7 +79,7 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
         run(f"{GUIDE['predict'].strip()} --probabilities")
         assert pd.read_csv("risks.csv").iloc[:, -2:].sum(axis=1).round(3).eq(1).all()
 
-        run(GUIDE["threshold"])
+        PAGE.check("threshold", transcript("threshold"))
         flagged = pd.read_csv("flagged.csv")
         assert flagged[RISK].equals(risks[RISK])
         assert_flagged_from(0.05, flagged)

@@ -2,7 +2,6 @@
 
 import io
 import os
-import re
 import shutil
 import struct
 import subprocess
@@ -14,12 +13,13 @@ import psutil
 import pytest
 
 from tests.support.processes import Process
+from tests.support.tutorial import Page
 
 pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
 pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs/guides/training/simulation.md").read_text(encoding="utf-8")
+PAGE = Page("../guides/training/simulation.md")
 
 
 def read_accuracies(folder: Path) -> dict[int, float]:
@@ -53,7 +53,7 @@ def test_thousand_pytorch_devices_with_live_curves(tmp_path: Path) -> None:
     """PROG-070, PROG-072: memory stays below 2 GB, and the curve grows during the run."""
     (tmp_path / "examples/pytorch").mkdir(parents=True)
     shutil.copy(ROOT / "examples/pytorch/non_iid.py", tmp_path / "examples/pytorch")
-    (command,) = re.findall(r"<!-- run: thousand -->\n```sh\n(.*?)```", PAGE, re.DOTALL)
+    command = PAGE.commands["thousand"]
     cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
     lines, peak, live = [], 0, {}
@@ -62,6 +62,7 @@ def test_thousand_pytorch_devices_with_live_curves(tmp_path: Path) -> None:
         cwd=tmp_path,
         env=env,
         stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         text=True,
     ) as process:
         assert process.stdout is not None
@@ -71,6 +72,7 @@ def test_thousand_pytorch_devices_with_live_curves(tmp_path: Path) -> None:
                 peak = max(peak, memory_bytes(psutil.Process(process.pid)))
                 live = live or read_accuracies(tmp_path / "runs")
     assert process.returncode == 0, lines
+    PAGE.check("thousand", "".join(lines))
     assert sum("10 of 10 updates" in line for line in lines) == 15
     assert 0 < peak < 2 * 10**9
     accuracies = read_accuracies(tmp_path / "runs")

@@ -1,7 +1,6 @@
 """The guide to stored runs and its example notebook, run as printed."""
 
 import os
-import re
 import shlex
 import subprocess
 import sys
@@ -21,11 +20,12 @@ from roost.train.weights.model_files import read_model
 from benchmarks.simulation.dataset import fashion_mnist_folder
 from tests.support.cli import CommandResult, up
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 
 pytestmark = pytest.mark.system
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs/guides/training/simulation.md").read_text(encoding="utf-8")
+PAGE = Page("../guides/training/simulation.md")
 KILL = """
 def simulate(*args, real=simulate, **options):
     def kill(outcome):
@@ -36,13 +36,12 @@ def simulate(*args, real=simulate, **options):
 
 
 def test_guide(tmp_path: Path) -> None:
-    blocks = dict(re.findall(r"<!-- run: (\w+) -->\n```\w+\n(.*?)```", PAGE, re.DOTALL))
-    sweep, commands = blocks["sweep"], blocks["compare"]
+    sweep, commands = PAGE.commands["sweep"], PAGE.commands["compare"]
     (tmp_path / "sweep.py").write_text(sweep)
     env = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
-    command = ["sh", "-ec", f"python sweep.py\n{commands}"]
+    command = ["sh", "-ec", f"python sweep.py >&2\nexec 2>&1\n{commands}"]
     output = subprocess.check_output(command, cwd=tmp_path, env=env, text=True)
-    assert re.search(r"strategy=fedavgm +2 +3 +loss", output)
+    PAGE.check("compare", output)
     assert (tmp_path / ".roost/runs/fedavgm-1/sources/client-function.py").exists()
 
 

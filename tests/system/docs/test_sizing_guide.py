@@ -14,11 +14,12 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 from tests.support.ports import free_port
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
-GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "operations" / "sizing.md"
+GUIDE = Page("../guides/operations/sizing.md")
 
 
 def test_a_prepared_site_has_no_rules_per_device(
@@ -27,9 +28,6 @@ def test_a_prepared_site_has_no_rules_per_device(
     """BROKER-120, BROKER-121."""
     if find_mosquitto() is None:
         pytest.skip("SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)")
-    [block] = re.findall(
-        r"<!-- run: prepare -->\n```sh\n(.*?)```", GUIDE.read_text("utf-8"), re.DOTALL
-    )
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     state = StateDir.at(tmp_path / ".roost")
@@ -41,5 +39,9 @@ def test_a_prepared_site_has_no_rules_per_device(
         with folder.edit_users() as store:
             store(BrokerUsers({**folder.users().by_name, **devices}))
         assert "/d137/" in folder.paths.acl.read_text()
-        subprocess.run(["bash", "-euc", block], check=True, timeout=DEADLINE_S)
+        command = ["bash", "-euc", GUIDE.commands["prepare"]]
+        output = subprocess.check_output(
+            command, stderr=subprocess.STDOUT, text=True, timeout=DEADLINE_S
+        )
+        GUIDE.check("prepare", output)
         assert not re.search(r"\bd137\b", folder.paths.acl.read_text())

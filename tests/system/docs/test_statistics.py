@@ -30,6 +30,7 @@ from tests.support.cli import kill_and_wait
 from tests.support.enrolled_devices import up
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [
@@ -41,14 +42,8 @@ pytestmark = [
 ]
 
 
-def read_page(path):
-    """Return a page's shell blocks and their printed outputs, by name."""
-    pattern = r"<!-- run: (\w+).*? -->\n```sh\n(.*?)```(?:\n\n```text\n(.*?)```)?"
-    blocks = re.findall(pattern, (Path(__file__).parents[3] / path).read_text("utf-8"), re.DOTALL)
-    return {name: code for name, code, _ in blocks}, {name: out for name, _, out in blocks if out}
-
-
-SHELL, OUTPUT = read_page("examples/statistics/README.md")
+EXAMPLE = Page(Path(__file__).parents[3] / "examples/statistics/README.md")
+SHELL, OUTPUT = EXAMPLE.commands, EXAMPLE.outputs
 CLINICS = ["east", "harbor", "north", "south", "west"]
 DATA = "patients"
 

@@ -49,7 +49,7 @@ def test_guide_launches_a_program_for_each_reading(roost, tmp_path):  # noqa: F8
         run("tasmota setup")
         script = GUIDE.commands["tasmota reading"].replace("1883", str(port))
         printed = subprocess.check_output(["bash", "-ec", script], text=True, timeout=DEADLINE_S)
-        assert printed == GUIDE.outputs["tasmota reading"]
+        GUIDE.check("tasmota reading", printed)
         run("tasmota user")
         with Client(port) as client:
             client.subscribe("power/#")

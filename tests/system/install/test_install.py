@@ -21,7 +21,7 @@ from tests.proplet.guests import prints
 from tests.support.ports import free_port
 from tests.support.tutorial import Page, Tutorial, matches
 from tests.support.uv import ROOT, uv
-from tests.system.docs.test_readme import BLOCK, HIGHEST_PORT, blocks
+from tests.system.docs.test_readme import HIGHEST_PORT, blocks
 
 from .user import User
 
@@ -195,8 +195,8 @@ def test_manual_blocks_do_not_depend_on_the_source_checkout():
     folders = [path.parent.name for path in ROOT.glob("*/pyproject.toml")] + [r"libs/[\w-]+"]
     of_clone = re.compile(rf"(?<![\w/.-])({'|'.join([*folders, 'tests'])})/(src|\w+\.py)")
     pages = [ROOT / "README.md", *ROOT.glob("specs/*.md"), *ROOT.glob("docs/**/*.md")]
-    found = [block for path in pages for block in BLOCK.finditer(path.read_text())]
-    assert [block["name"] for block in found if of_clone.search(block["code"])] == []
+    steps = [step for path in pages for step in Page(path).commands.items()]
+    assert [name for name, code in steps if of_clone.search(code)] == []
 
 
 def test_backup_includes_user_bindings(site):
