@@ -230,6 +230,7 @@ def test_device_owner_commands_load_with_only_the_device_package(owner):
 def test_a_device_runs_guests_without_the_servers_packages(owner):
     """A command that needs a server package names the missing package."""
     assert "numpy" not in owner.run("ls $(dirname $(which roost))/../lib/*/site-packages")
+    assert int(owner.run(f"du -sm {owner.venv} | cut -f1")) < 200  # See the enrollment guide.
     shutil.copy(ROOT / "examples/word-count/word-count.wasm", owner.home)
     owner.run("echo to be or not to be > text")
     owner.run("roost guest run word-count.wasm --in text=text --env TOP=2 --out out")
