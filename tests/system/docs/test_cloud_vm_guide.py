@@ -60,9 +60,9 @@ class Cloud:
         return device
 
     def boot(self, vm: CloudVm) -> None:
-        """Start a VM's unit, and wait for the log lines that the guide shows."""
+        """Start a VM's unit, and wait for the log line that the guide names."""
         vm.start_unit()
-        self.until(lambda: GUIDE.shows("ready", vm.log.read_text()))
+        self.until(lambda: "Roost is up" in vm.log.read_text())
 
     def until(self, condition: Callable[[], bool]) -> None:
         """Wait for a condition. A timeout, or a command that exits, shows every machine's log."""
@@ -127,6 +127,7 @@ def test_a_site_is_set_up_and_then_recovered_on_a_new_vm(cloud: Cloud) -> None:
         assert first.run(f"systemd-analyze verify --man=no {UNIT} 2>&1") == ""
     first.run(BLOCKS["start"])
     cloud.boot(first)
+    cloud.until(lambda: GUIDE.shows("ready", first.log.read_text()))
     in_firewall = set(map(int, re.findall(r"^\| (\d+) \|", PAGE, re.MULTILINE)))
     assert public_ports(first) == in_firewall - {22} | {8883, 8884, 8885}
     assert dashboard_status(first) == HTTPStatus.OK
