@@ -21,6 +21,7 @@ from tests.support.uv import ROOT
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.extra, pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
+FEEDS_GUIDE = Page("../guides/training/sensor-feeds.md")
 SCHEDULE = "--at 02:00 --rounds 365 --detach"
 EVENING, WEEK = {"north": 110, "south": 109, "bench": 110}, 1920
 """Each device's rows on Wednesday, and from Thursday to Sunday."""
@@ -165,7 +166,7 @@ def test_only_versions_that_pass_the_test_are_served(learner, is_scheduled):
         for device, rows in EVENING.items():
             plant.add(device)
             plant.replay(device, rows)
-        plant.on("north").run("declaration")
+        FEEDS_GUIDE.check("status", plant.on("north").run("declaration"))
         assert plant.night().outcome == "single_class"
 
         for device, rows in EVENING.items():
