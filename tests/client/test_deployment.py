@@ -63,9 +63,9 @@ def test_documented_python_examples_run(
     assert model["layers.0.weight"].dtype == np.float32
     assert model.metadata["architecture"] == "mlp"
     PAGE.check("devices", outputs["devices"])
-    PAGE.check("round", outputs["round"])
+    assert "2 updates" in PAGE.check("round", outputs["round"])
     PAGE.check("experiment", outputs["experiment"])
-    PAGE.check("model", outputs["model"])
+    assert "layers.1.bias (10,) float32\n" in PAGE.check("model", outputs["model"])
 
 
 def test_unknown_ids_and_options_raise_descriptive_errors(running: RunningRoost) -> None:

@@ -173,7 +173,8 @@ def test_documented_tune_command_finds_the_best_rate_and_prunes_the_worst(
 @pytest.mark.system
 def test_failing_trial_does_not_stop_other_trials(roost: Roost, running: RunningRoost) -> None:
     varied = ("--vary", "lr=0.1,5000", "--seeds", 2, "--rounds", 1)
-    good, bad, _ = roost("tune", *varied, "--json", *running.at).json
+    good, bad, summary = roost("tune", *varied, "--json", *running.at).json
+    assert summary["options"] == """--hyperparams '{"lr": 0.1}'"""
     assert good["least"] < good["best accuracy"] < good["most"]
     assert bad["message"].startswith("failed: invalid hyperparameters")
     assert "1000" in bad["message"]

@@ -5,7 +5,7 @@ from roost.client.mqtt.connection import BrokerConnection
 
 from tests.support.cli import Roost, RunningRoost
 from tests.support.tutorial import Page
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [pytest.mark.system, pytest.mark.thorough]
 GUIDE = Page("../guides/tasks/services.md")
@@ -35,11 +35,17 @@ def test_a_service_is_started_listed_shown_and_stopped(
     once = ("task", "run", "program:display", "--id", f"once-{name}", "--detach", *at)
     assert roost(*once).code == 0
     assert listed() == [name]
-    table = roost("service", "list", *at).out
-    assert name in table
-    if " " in devices:
-        GUIDE.check(
-            "start", (started.out + table).replace(name, "display").replace(f" --state {at[1]}", "")
+    assert name in roost("service", "list", *at).out
+
+    def transcript() -> str:
+        output = started.out + roost("service", "list", *at).out
+        return output.replace(name, "display").replace(f" --state {at[1]}", "")
+
+    if " " in devices:  # The second device may still be starting the service.
+        wait_until(
+            transcript,
+            "the service is listed as in the guide",
+            accept=lambda output: GUIDE.shows("start", output),
         )
     assert roost("service", "show", name, "--json", *at).json[0]["task_id"] == name
     assert roost("service", "logs", name, *at).code == 0

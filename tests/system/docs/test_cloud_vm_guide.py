@@ -26,7 +26,8 @@ AS_ROOST = "sudo --login --user roost"
 
 
 def test_every_block_is_run_or_explains_why_not() -> None:
-    assert all(block.markers for block in GUIDE.blocks)
+    for block in GUIDE.blocks:
+        assert block.output_name or block.markers.keys() & {"run", "not run", "not compared"}
     assert list(BLOCKS) == ["install", "unit", "start", "invite", "backup", "restore"]
 
 

@@ -20,7 +20,8 @@ GUIDE = Page("../guides/operations/external-storage.md")
 
 
 def test_every_block_is_run_or_explains_why_not() -> None:
-    assert all(block.markers or block.output_name for block in GUIDE.blocks)
+    for block in GUIDE.blocks:
+        assert block.output_name or block.markers.keys() & {"run", "not run", "not compared"}
 
 
 class Shell:

@@ -55,7 +55,10 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
         assert "pumps_v3" in run("roost model pull production --name pumps")
         wait_until(lambda: alerts.exists() and "pumps_v6 was not promoted" in alerts.read_text())
 
-        GUIDE.check("promote manually", "".join(map(run, MANUAL.splitlines())))
+        _, history, pulled = outputs = [run(line) for line in MANUAL.splitlines()]
+        GUIDE.check("promote manually", "".join(outputs))
+        assert " on 300 test samples\n" in history
+        assert "pumps_v2" in pulled
         wait_until(lambda: "promoted manually" in alerts.read_text())
         plan = run("roost experiment start --dataset pumps --model pumps@1 --dry-run")
         assert "pumps_v1" in plan

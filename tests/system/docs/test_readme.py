@@ -209,13 +209,13 @@ def test_readme_blocks_run_in_sequence(reader: Reader) -> None:
         assert "completed, 5 of 5 rounds" in mixed
         assert re.search(r":0005:proplet-1 .*succeeded", mixed)
     assert "fl/rounds/+/updates/proplet-1" in reader.run("guarded data")
-    reader.check("own layers")
+    assert "completed, 3 of 3 rounds" in reader.check("own layers")
     reader.check("dry run")
     reader.check("resume")
     assert "'layers.0.weight': (32, 64)" in reader.run("own model")
     assert '"num_samples":359' in reader.run("own test data")
     assert '"accuracy":' in reader.run("test on a device")
-    reader.check("evaluation")
+    assert "samples of proplet-1" in reader.check("evaluation")
     for name in ("late updates", "short updates"):
         assert re.search(r"completed, (\d) of \1 rounds", reader.run(name))
     assert '"w":[0.12,-0.05,1.01]' in reader.run("own guest").replace(" ", "")
