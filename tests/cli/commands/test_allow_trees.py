@@ -186,3 +186,18 @@ def test_an_entry_without_settings_still_allows_statistics(owner, file, digest):
     assert not Policies.select(devices, Options(data="t"), STATISTICS).refusing(["glm"])
     written = file.read_bytes()
     assert (owner("data allow --dataset t --trees").code, file.read_bytes()) == (0, written)
+
+
+def test_renewing_statistics_keeps_the_consent_to_trees_and_its_terms(owner, file):
+    """The device chooses the current guest once any entry allows it (STAT-097)."""
+    released = next(iter(released_stats_guests()))
+    entry = f'[[allow]]\nmount = "t"\nimages = ["sha256:{released}"]\n'
+    file.write_text(
+        f'{entry}topics = ["stats/#"]\nsum_of = 3\nsettings = {{ min_subset = 9 }}\n'
+        f'{entry}topics = ["fl/#"]\nsum_of = 4\npartners = ["{PARTNER}"]\n'
+        'settings = { analyses = ["trees"] }\n'
+    )
+    assert owner("stats allow --dataset t").code == 0
+    guard = guard_of(file, stats_guest_digest())
+    assert (guard.sum_of, guard.partners) == (4, (PARTNER,))
+    assert {"analyses": ["trees"]} in [grant.settings for grant in guard.mounts["t"]]

@@ -29,6 +29,7 @@ from roost.cli.device.policy_descriptions import (
     describe_settings,
     describe_sum_rule,
     is_statistics_grant,
+    is_trees_grant,
 )
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, with_local_options
@@ -267,7 +268,19 @@ def plan_grant(
 
 
 def write_grant(rules_file: Path, grant: DataAccessGrant) -> bool:
-    """Replace a mount's statistics entries durably, and return whether the entry is new."""
+    """Replace a mount's statistics entries durably, and return whether the entry is new.
+
+    An earlier guest's entry for trees is renewed first. Otherwise the device would choose the
+    current guest, which could then fit no trees, and which that entry's terms would not bind.
+    """
+    trees = [
+        other
+        for other in mount_rules.read_rules(rules_file)
+        if other.mount == grant.mount and is_trees_grant(other)
+    ]
+    if not any(other.admits(stats_guest_digest()) for other in trees):
+        earlier = [other for other in trees if other.images & released_stats_guests().keys()]
+        mount_rules.copy_grants(rules_file, earlier, [f"sha256:{stats_guest_digest()}"])
     added = mount_rules.add_grant(
         rules_file, grant.mount, _guest_images(), list(grant.topics), reports=False,
         sum_of=grant.sum_of, budget=grant.budget, partners=grant.partners, settings=grant.settings,
