@@ -23,13 +23,29 @@ def test_an_enrolled_device_with_old_rules_is_reported_once(is_renewed, local):
     assert findings == ([] if is_renewed or local else [("data of north", True)])
 
 
-def test_a_device_names_the_statistics_that_need_new_consent_until_its_owner_gives_it(tmp_path):
+@pytest.mark.parametrize(
+    ("analysis", "command"),
+    [
+        ("cox", "stats allow {} --dataset patients`"),
+        ("trees", "data allow {} --dataset patients --trees`"),
+    ],
+)
+def test_a_device_names_the_statistics_that_need_new_consent_until_its_owner_gives_it(
+    tmp_path, analysis, command
+):
     device = EnrolledDevice(DeviceFolder(tmp_path))
     device.data.mkdir()
     rules, earlier = device.data / "mounts.toml", next(iter(released_stats_guests()))
-    add_grant(rules, "patients", [f"sha256:{earlier}"], ["stats/#"], reports=False)
+    add_grant(
+        rules,
+        "patients",
+        [f"sha256:{earlier}"],
+        ["stats/#"],
+        reports=False,
+        settings={"analyses": [analysis]},
+    )
     [finding] = check_guests(device)
     assert "`cox --holdout`, Poisson and Tweedie trees" in finding.found
-    assert "repeat the `roost stats allow`" in finding.found
+    assert finding.found.endswith(command.format(f"--dir {tmp_path}"))
     add_grant(rules, "patients", [f"sha256:{stats_guest_digest()}"], ["stats/#"], reports=False)
     assert list(check_guests(device)) == []

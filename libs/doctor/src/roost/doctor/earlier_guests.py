@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -17,29 +17,29 @@ from roost.client_wasm import (
 )
 from roost.doctor.finding import WARNING, Finding
 from roost.proplet.core.data_grants import DataAccessGrant
+from roost.protocol.round.model_types.tree_terms import only_allows_trees
 from roost.protocol.task.presence import Presence
 from roost.site.device.mount_rules import read_rules
 
 _MAX_FINDINGS: Final = 20
-_NEW_IN_TRAINING: Final = "reconciled columns and anomaly detectors that ignore constant inputs"
-_NEW_IN_STATISTICS: Final = "`cox --holdout`, Poisson and Tweedie trees, and reconciled columns"
+_TRAINING: Final = "training"
+_STATISTICS: Final = "statistics"
+_NEW_FEATURES: Final = {
+    _TRAINING: "reconciled columns and anomaly detectors that ignore constant inputs",
+    _STATISTICS: "`cox --holdout`, Poisson and Tweedie trees, and reconciled columns",
+}
 
 
 def check_allowed_guests(site: ReadModel, local: Collection[str]) -> Iterator[Finding]:
     """Warn about devices, other than the `local` ones, that allow only an earlier guest."""
     names = (name for name in site.names(EntityKind.PROPLET) if name not in local)
-    findings = (
-        finding
-        for presence in filter(None, map(site.presence, names))
-        for dataset in presence.guarded
-        for finding in _check_dataset(
-            presence.proplet_id, dataset, partial(_is_announced, presence, dataset), ""
-        )
-    )
-    return islice(findings, _MAX_FINDINGS)
+    presences = filter(None, map(site.presence, names))
+    return islice(chain.from_iterable(map(_check_presence, presences)), _MAX_FINDINGS)
 
 
-def check_own_rules(proplet: str, rules: Path, selector: str) -> Iterator[Finding]:
+def check_own_rules(
+    proplet: str, rules: Path, selector: str, *, needs_sudo: bool = False
+) -> Iterator[Finding]:
     """Warn about the datasets in a rules file that allow only an earlier guest.
 
     `selector` holds the options that make `roost data allow` edit that file.
@@ -47,10 +47,32 @@ def check_own_rules(proplet: str, rules: Path, selector: str) -> Iterator[Findin
     Raises:
         UsageError: If the file is invalid or unreadable.
     """
-    grants = read_rules(rules)
+    grants, roost = read_rules(rules), "sudo roost" if needs_sudo else "roost"
     for dataset in dict.fromkeys(grant.mount for grant in grants):
         own = [grant for grant in grants if grant.mount == dataset]
-        yield from _check_dataset(proplet, dataset, partial(_is_granted, own), selector)
+        has_trees = any(only_allows_trees(grant.settings) for grant in own)
+        options = f"{selector} --dataset {dataset}"
+        if _needs_training_consent(partial(_is_granted, own)):
+            yield _warn(proplet, dataset, _TRAINING, f"`{roost} data allow {options} --renew`")
+        if _needs_statistics_consent(partial(_is_granted, own)):
+            command = _renew_statistics(options, has_trees=has_trees)
+            yield _warn(proplet, dataset, _STATISTICS, f"`{roost} {command}`")
+
+
+def _check_presence(presence: Presence) -> Iterator[Finding]:
+    where = "on the device (with `sudo` or `--dir`, if it enrolled that way)"
+    for dataset in presence.guarded:
+        may_read, options = partial(_is_announced, presence, dataset), f"--dataset {dataset}"
+        if _needs_training_consent(may_read):
+            # An upgrade over the air leaves the device's `roost` command at its release.
+            command = f"data allow {options} --renew --image sha256:{guest_digest()}"
+            yield _warn(presence.proplet_id, dataset, _TRAINING, f"`roost {command}` {where}")
+        if _needs_statistics_consent(may_read):
+            policies = (presence.policies or {}).get(dataset, ())
+            has_trees = any(only_allows_trees(policy.settings) for policy in policies)
+            command = _renew_statistics(options, has_trees=has_trees)
+            fix = f"`roost {command}` {where}, after upgrading the `roost` command there"
+            yield _warn(presence.proplet_id, dataset, _STATISTICS, fix)
 
 
 def _is_announced(presence: Presence, dataset: str, digest: str) -> bool:
@@ -61,25 +83,23 @@ def _is_granted(grants: Collection[DataAccessGrant], digest: str) -> bool:
     return any(grant.admits(digest) for grant in grants)
 
 
-def _check_dataset(
-    proplet: str, dataset: str, may_read: Callable[[str], bool], selector: str
-) -> Iterator[Finding]:
-    """Name what a dataset lacks. `may_read` takes the SHA-256 digest of a guest."""
+def _needs_training_consent(may_read: Callable[[str], bool]) -> bool:
+    return not may_read(guest_digest()) and any(map(may_read, map(file_sha256, released_guests())))
 
-    def warn(kind: str, features: str, fix: str) -> Finding:
-        text = (
-            f"only an earlier {kind} guest may read {dataset!r}. It keeps working, but lacks new "
-            f"features, such as {features}. To allow them, the owner can {fix}"
-        )
-        return Finding(f"data of {proplet}", WARNING, text)
 
-    if not may_read(guest_digest()) and any(map(may_read, map(file_sha256, released_guests()))):
-        command = " ".join(filter(None, ["roost data allow", selector, f"--dataset {dataset}"]))
-        fix = f"run `{command} --renew` on an upgraded device"
-        yield warn("training", _NEW_IN_TRAINING, fix)
-    if not may_read(stats_guest_digest()) and any(map(may_read, released_stats_guests())):
-        fix = (
-            "repeat the `roost stats allow` or `roost data allow --trees` that allowed it, with "
-            "the same options, on an upgraded device"
-        )
-        yield warn("statistics", _NEW_IN_STATISTICS, fix)
+def _needs_statistics_consent(may_read: Callable[[str], bool]) -> bool:
+    return not may_read(stats_guest_digest()) and any(map(may_read, released_stats_guests()))
+
+
+def _renew_statistics(options: str, *, has_trees: bool) -> str:
+    """Return the command that keeps the owner's terms, and opens no further analysis."""
+    return f"data allow {options} --trees" if has_trees else f"stats allow {options}"
+
+
+def _warn(proplet: str, dataset: str, kind: str, fix: str) -> Finding:
+    text = (
+        f"only an earlier {kind} guest may read {dataset!r}. It keeps working, but lacks new "
+        f"features, such as {_NEW_FEATURES[kind]}. To allow them on the same terms, the owner can "
+        f"run {fix}"
+    )
+    return Finding(f"data of {proplet}", WARNING, text)

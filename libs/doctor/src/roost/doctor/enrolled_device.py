@@ -185,9 +185,13 @@ def check_data_folder(device: EnrolledDevice) -> Iterator[Finding]:
 
 def check_guests(device: EnrolledDevice) -> Iterator[Finding]:
     """Warn about the datasets that allow only an earlier guest."""
-    selector = f"--dir {shlex.quote(str(device.board.root))}"
+    root = device.board.root
+    selector = f"--dir {shlex.quote(str(root))}"
+    rules = root / (device.settings.get("ROOST_MOUNT_RULES") or device.data / RULES_FILE_NAME)
     with suppress(UsageError):  # The proplet reports an invalid file, and others may not read it.
-        yield from check_own_rules(device.name, device.data / RULES_FILE_NAME, selector)
+        yield from check_own_rules(
+            device.name, rules, selector, needs_sudo=root == SYSTEM_DEVICE_DIR
+        )
 
 
 def _lost_mounts(device: EnrolledDevice, now: datetime) -> Iterator[Finding]:
