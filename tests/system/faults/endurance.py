@@ -110,7 +110,7 @@ def run_cycles(folder: Path, cycles: int) -> Iterator[Sample]:
 def format_report(samples: list[Sample]) -> str:
     """Return the page with the verdict."""
     verdict = "; ".join(find_problems(samples)) or (
-        "no growth beyond the [documented costs](../docs/guides/operations/sizing.md)"
+        "no growth beyond the [documented costs](../docs/reference/servers.md)"
     )
     command = f'make soak ARGS="endurance --tasks {samples[-1].tasks}"'
     paragraphs = [
