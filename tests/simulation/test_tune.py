@@ -24,6 +24,7 @@ from roost.simulation.tuning.search_grid import apply_trial_setting, expand_grid
 
 from tests.support.cli import Roost, RunningRoost
 from tests.support.tutorial import Page
+from tests.support.uv import ROOT
 
 PAGE = Page("../guides/training/tuning.md")
 ACCURACY = TuningMetric("accuracy", 400)
@@ -103,7 +104,7 @@ def test_false_positive_rate_for_equal_settings_is_about_5_percent(name: str, sa
 
 
 def test_dashboard_script_uses_the_same_significance_threshold() -> None:
-    script = (PAGE.parents[3] / "web/dashboard/src/learning/axes.js").read_text()
+    script = (ROOT / "web/dashboard/src/learning/axes.js").read_text()
     factor = re.search(r"const SIGNIFICANT_ERRORS = (\S+) \* Math.SQRT2;", script)
     assert factor is not None
     assert float(factor[1]) * 2**0.5 == pytest.approx(SIGNIFICANT_GAIN)
