@@ -257,7 +257,9 @@ def test_stop_takes_effect_after_the_running_evaluation() -> None:
     world = connected_world()
     effects = start_experiment(world, rounds=9, evaluate_every=1)
     (start,) = [
-        each for each in effects if isinstance(each, Publish) and each.topic in START_TYPE_BY_TOPIC
+        effect
+        for effect in effects
+        if isinstance(effect, Publish) and effect.topic in START_TYPE_BY_TOPIC
     ]
     world.submit_start(RoundStart.decode(start.payload))
     (start,) = [
@@ -281,7 +283,9 @@ def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
     )
     assert played == ["e:0001 a,b,c", "e:0002 a,b,c", "e:0002.last a,b,c"]
     assert world.versions[2].evaluation == {"accuracy": pytest.approx(0.9), "num_samples": 30}
-    told = [ExperimentState.decode(each) for each in world.published_on("fl/experiments/e/state")]
+    told = [
+        ExperimentState.decode(payload) for payload in world.published_on("fl/experiments/e/state")
+    ]
     assert [(each.state.value, each.measuring) for each in told][-2:] == [
         ("completed", True),
         ("completed", False),
@@ -326,7 +330,9 @@ def test_final_evaluation_uses_a_short_timeout() -> None:
 def start_of(effects: list[Any]) -> RoundStart:
     """Return the round that was ordered."""
     (start,) = [
-        each for each in effects if isinstance(each, Publish) and each.topic in START_TYPE_BY_TOPIC
+        effect
+        for effect in effects
+        if isinstance(effect, Publish) and effect.topic in START_TYPE_BY_TOPIC
     ]
     return START_TYPE_BY_TOPIC[start.topic].decode(start.payload)
 

@@ -67,7 +67,9 @@ def connected_world(keep: RetentionLimits | None = None) -> World:
 
 def deliver_starts(world: World, effects: list[Any]) -> list[RoundStart]:
     """Deliver the published start requests back to the coordinator."""
-    starts = [each for each in effects if isinstance(each, Publish) and each.topic == START_TOPIC]
+    starts = [
+        effect for effect in effects if isinstance(effect, Publish) and effect.topic == START_TOPIC
+    ]
     ordered = [RoundStart.decode(each.payload) for each in starts]
     for start in ordered:
         world.submit_start(start)
@@ -132,10 +134,12 @@ def test_resent_start_has_the_same_sampled_participants() -> None:
     world.announce("c")
     start_experiment(world, participants=("a", "b", "c"), participants_per_round=2)
     again = [each for each in world.advance_time(5.0) if isinstance(each, Publish)]
-    starts = {each.payload for each in world.effects_of(Publish) if each.topic == START_TOPIC}
+    starts = {effect.payload for effect in world.effects_of(Publish) if effect.topic == START_TOPIC}
     assert len(starts) == 1
     (invited,) = [
-        RoundStart.decode(each.payload).participants for each in again if each.topic == START_TOPIC
+        RoundStart.decode(effect.payload).participants
+        for effect in again
+        if effect.topic == START_TOPIC
     ]
     assert len(invited) == 2
 
@@ -201,7 +205,7 @@ def test_experiment_completes_when_the_stopping_criterion_is_met(
 
 def deliver_is_next(effects: list[Any]) -> bool:
     """Tell whether another round was ordered."""
-    return any(isinstance(each, Publish) and each.topic == START_TOPIC for each in effects)
+    return any(isinstance(effect, Publish) and effect.topic == START_TOPIC for effect in effects)
 
 
 def test_failed_round_fails_the_experiment() -> None:
@@ -296,7 +300,9 @@ def test_lost_start_is_resent_unchanged_until_the_round_is_known() -> None:
         if isinstance(each, Publish) and each.topic == START_TOPIC
     ]
     again = [each for each in world.advance_time(11.0) if isinstance(each, Publish)]
-    assert [each.payload for each in again if each.topic == START_TOPIC] == [first.payload] * 2
+    assert [effect.payload for effect in again if effect.topic == START_TOPIC] == [
+        first.payload
+    ] * 2
     world.submit_start(RoundStart.decode(first.payload))
     assert not deliver_starts(world, world.advance_time(2.9))
     world.send_update("a", "e:0001")
@@ -311,7 +317,7 @@ def test_start_is_not_resent_while_disconnected() -> None:
     assert not [each for each in world.advance_time(3600.0) if isinstance(each, Publish)]
     world.connect()
     again = [each for each in world.advance_time(5.0) if isinstance(each, Publish)]
-    assert [each.topic for each in again] == [START_TOPIC]
+    assert [effect.topic for effect in again] == [START_TOPIC]
 
 
 def test_round_id_used_by_another_request_fails_the_experiment() -> None:
@@ -527,7 +533,9 @@ def test_participants_can_fetch_a_quantized_model_in_every_round() -> None:
     )
     for number in (1, 2):
         (start,) = [
-            each for each in effects if isinstance(each, Publish) and each.topic == START_TOPIC
+            effect
+            for effect in effects
+            if isinstance(effect, Publish) and effect.topic == START_TOPIC
         ]
         ordered = RoundStart.decode(start.payload)
         assert ordered.model_uri == f"{QUANTIZED_TOPIC_PREFIX}{number - 1}"

@@ -31,7 +31,7 @@ from .test_experiments import connected_world, deliver_starts, start_experiment
 
 DP_SGD = DpSgd(noise=2, rate=0.1, steps=10, clip=1, count_noise=40, input="private_model")
 DP_HYPERPARAMS = {"dp_sgd": DP_SGD.model_dump()}
-GOOD_METRICS, BAD_METRICS = ({"accuracy": each, "num_samples": 1000} for each in (0.9, 0.1))
+GOOD_METRICS, BAD_METRICS = ({"accuracy": score, "num_samples": 1000} for score in (0.9, 0.1))
 
 
 def rounds(count: int) -> Spent:
@@ -41,16 +41,16 @@ def rounds(count: int) -> Spent:
 
 def send_noisy_update(world: World, round_id: str, who: str = "a", **more: Any) -> list[Any]:
     """Deliver an update with noise."""
-    said = {"base_model_uri": world.round(round_id).model_uri, "is_private": True, **more}
-    arrival = world.make_update(who, round_id, **said)
+    fields = {"base_model_uri": world.round(round_id).model_uri, "is_private": True, **more}
+    arrival = world.make_update(who, round_id, **fields)
     world.bad.discard(arrival.spool)
     return world.deliver_update(arrival)
 
 
 def order(world: World, round_id: str, **more: Any) -> None:
     """Order a round with noise on the newest version."""
-    said = {"model_uri": world.versions[-1].topic, "hyperparams": DP_HYPERPARAMS, **more}
-    world.start_round(round_id, ("a",), 1, **said)
+    fields = {"model_uri": world.versions[-1].topic, "hyperparams": DP_HYPERPARAMS, **more}
+    world.start_round(round_id, ("a",), 1, **fields)
 
 
 def train(world: World, round_id: str, **more: Any) -> Spent | None:
@@ -64,10 +64,10 @@ def train(world: World, round_id: str, **more: Any) -> Spent | None:
 
 def measure(world: World, round_id: str, hyperparams: Any = DP_HYPERPARAMS, **more: Any) -> None:
     """Order a round that measures the newest version."""
-    said = {"participants": ("a",), "k_of_n": 1, "task_wasm_image": IMAGE, **more}
+    fields = {"participants": ("a",), "k_of_n": 1, "task_wasm_image": IMAGE, **more}
     topic = world.versions[-1].topic
     world.submit_start(
-        EvaluationStart(round_id=round_id, model_uri=topic, hyperparams=hyperparams, **said)
+        EvaluationStart(round_id=round_id, model_uri=topic, hyperparams=hyperparams, **fields)
     )
 
 

@@ -57,7 +57,7 @@ def watched(world: World, event: Any) -> tuple[Watched, Any]:
 
 
 def opened(who: tuple[str, ...], **more: Any) -> World:
-    """Return a world with an open round of which the state was just told."""
+    """Return a world with an open round of which the state was just published."""
     world = World()
     world.open("r", who, len(who), **more)
     world.advance_time(1.0)
@@ -101,10 +101,10 @@ def test_presence_processing_is_linear_in_the_participant_count() -> None:
     world.index()
     world.start_round("r", MANY_DEVICES, 1)
     reads = 0
-    for each in MANY_DEVICES:
-        view, _ = watched(world, PropletPresenceReceived(world.now, each))
+    for device in MANY_DEVICES:
+        view, _ = watched(world, PropletPresenceReceived(world.now, device))
         reads += sum(kind == "proplet" for kind, _ in view.reads)
-        world.announce(each)
+        world.announce(device)
     assert world.round().status is RoundStatus.OPEN
     assert reads <= 4 * len(MANY_DEVICES)
 
@@ -113,18 +113,20 @@ def test_state_publishing_is_throttled_and_includes_the_last_change() -> None:
     """A large round batches its state changes, and publishes none when idle (ROUND-030)."""
     world = opened(MANY_DEVICES)
     before = len(world.published_on(STATE_TOPIC))
-    for each in MANY_DEVICES[1:50]:
-        world.send_update(each)
+    for device in MANY_DEVICES[1:50]:
+        world.send_update(device)
         world.advance_time(0.01)
     assert 2 <= len(world.published_on(STATE_TOPIC)) - before <= 3
     world.advance_time(PUBLISH_EVERY_S)
     assert world.state().updates == 50
     assert world.state().missing == MANY_DEVICES[50:]
-    told = len(world.published_on(STATE_TOPIC))
+    state_count = len(world.published_on(STATE_TOPIC))
     world.advance_time(1.0)
-    assert len(world.published_on(STATE_TOPIC)) == told, "nothing changed, nothing is told"
+    assert len(world.published_on(STATE_TOPIC)) == state_count, (
+        "nothing changed, nothing is published"
+    )
     world.send_update(MANY_DEVICES[50])
-    assert (len(world.published_on(STATE_TOPIC)), world.state().updates) == (told + 1, 51)
+    assert (len(world.published_on(STATE_TOPIC)), world.state().updates) == (state_count + 1, 51)
 
 
 def test_very_large_rounds_publish_their_state_less_often() -> None:
@@ -145,9 +147,9 @@ def test_very_large_rounds_publish_their_state_less_often() -> None:
 def test_status_change_is_published_immediately() -> None:
     """Even a large round publishes each new status without throttling (ROUND-030)."""
     world = opened(MANY_DEVICES[:30])
-    for each in MANY_DEVICES[1:30]:
-        world.send_update(each)
-    states = [RoundState.decode(each) for each in world.published_on(STATE_TOPIC)]
+    for device in MANY_DEVICES[1:30]:
+        world.send_update(device)
+    states = [RoundState.decode(payload) for payload in world.published_on(STATE_TOPIC)]
     assert [each.state for each in states[-3:]] == ["aggregating", "publishing", "completed"]
     assert "state/r" not in world.timers
 
@@ -157,8 +159,8 @@ def test_small_round_publishes_every_state_change() -> None:
     assert MAX_UNTHROTTLED_PARTICIPANTS == 20
     world = opened(MANY_DEVICES[:MAX_UNTHROTTLED_PARTICIPANTS])
     before = len(world.published_on(STATE_TOPIC))
-    for each in MANY_DEVICES[1:10]:
-        world.send_update(each)
+    for device in MANY_DEVICES[1:10]:
+        world.send_update(device)
     assert len(world.published_on(STATE_TOPIC)) - before == 9
 
 
@@ -181,7 +183,7 @@ def test_participant_records_are_evicted_with_the_update_files() -> None:
     world = World(keep=RetentionLimits(rounds=3, spools=1))
     world.open("r", ("a", "b"), 1)
     world.send_update("a")
-    told = world.published_on("fl/rounds/r/complete")
+    outcomes = world.published_on("fl/rounds/r/complete")
     world.send_update("a")
     assert world.state().refusals == {"duplicate": 1}
     world.start_round("s", ("a", "b"), 1)
@@ -192,7 +194,7 @@ def test_participant_records_are_evicted_with_the_update_files() -> None:
     assert world.state().refusals == {"duplicate": 1, "late": 3}
     assert world.state().missing == ()
     world.start_round("r", ("a", "b"), 1)
-    assert world.published_on("fl/rounds/r/complete") == told * 2
+    assert world.published_on("fl/rounds/r/complete") == outcomes * 2
 
 
 def test_arriving_presences_extend_the_wait_for_participants() -> None:
@@ -202,9 +204,9 @@ def test_arriving_presences_extend_the_wait_for_participants() -> None:
     world.start_round("r", MANY_DEVICES, 1)
     world.connect()
     world.index()
-    for each in MANY_DEVICES[:-1]:
+    for device in MANY_DEVICES[:-1]:
         world.advance_time(0.1)
-        world.announce(each)
+        world.announce(device)
     assert world.round().status is RoundStatus.PREPARING
     world.advance_time(1.9)
     assert world.round().status is RoundStatus.PREPARING

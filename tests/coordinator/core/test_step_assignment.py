@@ -93,7 +93,10 @@ def test_resent_start_is_unchanged_by_newer_speed_measurements() -> None:
     for who in "ab":
         submit_update(world, other, who, 0.1)
     world.advance_time(5)
-    assert [RoundStart.decode(each) for each in world.published_on(START_TOPIC)] == [first, first]
+    assert [RoundStart.decode(payload) for payload in world.published_on(START_TOPIC)] == [
+        first,
+        first,
+    ]
 
 
 @pytest.mark.parametrize(("ran_s", "steps"), [(39.0, 100), (5.0, 10)])

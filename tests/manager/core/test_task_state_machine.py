@@ -315,8 +315,8 @@ def test_task_round_trips_through_json(status: TaskStatus) -> None:
         at_state(status), AttemptReported(LAUNCHED_AT, "p", report("progress", progress={"a": [1]}))
     ).task
     launch = Launch(topic="a/b", sha256="0" * 64, key="k")
-    for each in (task, compact_ended_task(task), new_task(REQUEST, launch, LAUNCHED_AT)):
-        assert adapter.validate_json(adapter.dump_json(each)) == each
+    for variant in (task, compact_ended_task(task), new_task(REQUEST, launch, LAUNCHED_AT)):
+        assert adapter.validate_json(adapter.dump_json(variant)) == variant
 
 
 def test_compacted_task_request_keeps_only_id_and_image() -> None:
