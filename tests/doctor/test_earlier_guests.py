@@ -49,3 +49,16 @@ def test_a_device_names_the_statistics_that_need_new_consent_until_its_owner_giv
     assert finding.found.endswith(command.format(f"--dir {tmp_path}"))
     add_grant(rules, "patients", [f"sha256:{stats_guest_digest()}"], ["stats/#"], reports=False)
     assert list(check_guests(device)) == []
+
+
+def test_an_owner_who_allows_statistics_and_trees_renews_both_with_stats_allow(tmp_path):
+    """`data allow --trees` would add the training terms, and fails under a privacy budget."""
+    device = EnrolledDevice(DeviceFolder(tmp_path))
+    device.data.mkdir()
+    images = [f"sha256:{next(iter(released_stats_guests()))}"]
+    for topic, settings in (("stats/#", {}), ("fl/#", {"analyses": ["trees"]})):
+        add_grant(
+            device.data / "mounts.toml", "t", images, [topic], reports=False, settings=settings
+        )
+    [finding] = check_guests(device)
+    assert "`roost stats allow" in finding.found

@@ -1,10 +1,10 @@
 """Checks that name the features for which an owner has not allowed this release's guests."""
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from roost.chassis.transfer.blobs import file_sha256
 from roost.client.mqtt.connection import image_reference
@@ -50,12 +50,11 @@ def check_own_rules(
     grants, roost = read_rules(rules), "sudo roost" if needs_sudo else "roost"
     for dataset in dict.fromkeys(grant.mount for grant in grants):
         own = [grant for grant in grants if grant.mount == dataset]
-        has_trees = any(only_allows_trees(grant.settings) for grant in own)
         options = f"{selector} --dataset {dataset}"
         if _needs_training_consent(partial(_is_granted, own)):
             yield _warn(proplet, dataset, _TRAINING, f"`{roost} data allow {options} --renew`")
         if _needs_statistics_consent(partial(_is_granted, own)):
-            command = _renew_statistics(options, has_trees=has_trees)
+            command = _renew_statistics(options, (grant.settings for grant in own))
             yield _warn(proplet, dataset, _STATISTICS, f"`{roost} {command}`")
 
 
@@ -69,8 +68,7 @@ def _check_presence(presence: Presence) -> Iterator[Finding]:
             yield _warn(presence.proplet_id, dataset, _TRAINING, f"`roost {command}` {where}")
         if _needs_statistics_consent(may_read):
             policies = (presence.policies or {}).get(dataset, ())
-            has_trees = any(only_allows_trees(policy.settings) for policy in policies)
-            command = _renew_statistics(options, has_trees=has_trees)
+            command = _renew_statistics(options, (policy.settings for policy in policies))
             fix = f"`roost {command}` {where}, after upgrading the `roost` command there"
             yield _warn(presence.proplet_id, dataset, _STATISTICS, fix)
 
@@ -91,9 +89,10 @@ def _needs_statistics_consent(may_read: Callable[[str], bool]) -> bool:
     return not may_read(stats_guest_digest()) and any(map(may_read, released_stats_guests()))
 
 
-def _renew_statistics(options: str, *, has_trees: bool) -> str:
+def _renew_statistics(options: str, settings: Iterable[Mapping[str, Any] | None]) -> str:
     """Return the command that keeps the owner's terms, and opens no further analysis."""
-    return f"data allow {options} --trees" if has_trees else f"stats allow {options}"
+    is_for_trees = {only_allows_trees(entry) for entry in settings if entry is not None}
+    return f"data allow {options} --trees" if is_for_trees == {True} else f"stats allow {options}"
 
 
 def _warn(proplet: str, dataset: str, kind: str, fix: str) -> Finding:
