@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from unittest.mock import patch
 
 import pytest
 from roost.chassis.transfer.blobs import file_sha256
@@ -14,6 +15,7 @@ from roost.client_wasm import (
 from roost.proplet.core.data_guard import MountRules, announce_policies
 from roost.protocol.round.model_types.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.site.device import mount_rules
 from roost.site.device.mount_rules import read_rules
 from roost.stats.options import Options
 from roost.stats.policies import Policies
@@ -197,7 +199,10 @@ def test_renewing_statistics_keeps_the_consent_to_trees_and_its_terms(owner, fil
         f'{entry}topics = ["fl/#"]\nsum_of = 4\npartners = ["{PARTNER}"]\n'
         'settings = { analyses = ["trees"] }\n'
     )
-    assert owner("stats allow --dataset t").code == 0
+    with patch.object(mount_rules, "write_atomic", wraps=mount_rules.write_atomic) as write:
+        renewed = owner("stats allow --dataset t")
+    assert (renewed.code, write.call_count) == (0, 1)
+    assert "the terms for trees now also cover" in renewed.out + renewed.err
     guard = guard_of(file, stats_guest_digest())
     assert (guard.sum_of, guard.partners) == (4, (PARTNER,))
     assert {"analyses": ["trees"]} in [grant.settings for grant in guard.mounts["t"]]

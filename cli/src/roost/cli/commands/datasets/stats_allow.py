@@ -178,6 +178,8 @@ def allow(  # noqa: PLR0913 - one for each option
     grant = replace(grant, budget=limit)
     is_new = write_grant(rules_file, grant)
     notes = [] if limit or grant.partners else [NO_PARTNERS_WARNING]
+    if _find_outdated_trees(before, mount):
+        notes.append("the terms for trees now also cover this release's statistics guest")
     if not any(grant.mount == mount for grant in before):
         notes.append(
             f"no other program may read {mount!r} now; `roost data allow` adds training with "
@@ -270,24 +272,25 @@ def plan_grant(
 def write_grant(rules_file: Path, grant: DataAccessGrant) -> bool:
     """Replace a mount's statistics entries durably, and return whether the entry is new.
 
-    An earlier guest's entry for trees is renewed first. Otherwise the device would choose the
+    An earlier guest's entry for trees is renewed too. Otherwise the device would choose the
     current guest, which could then fit no trees, and which that entry's terms would not bind.
     """
-    trees = [
-        other
-        for other in mount_rules.read_rules(rules_file)
-        if other.mount == grant.mount and is_trees_grant(other)
-    ]
-    if not any(other.admits(stats_guest_digest()) for other in trees):
-        earlier = [other for other in trees if other.images & released_stats_guests().keys()]
-        mount_rules.copy_grants(rules_file, earlier, [f"sha256:{stats_guest_digest()}"])
+    outdated = _find_outdated_trees(mount_rules.read_rules(rules_file), grant.mount)
     added = mount_rules.add_grant(
         rules_file, grant.mount, _guest_images(), list(grant.topics), reports=False,
         sum_of=grant.sum_of, budget=grant.budget, partners=grant.partners, settings=grant.settings,
-        requesters=grant.requesters,
+        requesters=grant.requesters, renews=outdated.__contains__,
         replaces=lambda other: other.mount == grant.mount and is_statistics_grant(other),
     )  # fmt: skip
     return added is not None
+
+
+def _find_outdated_trees(grants: Sequence[DataAccessGrant], mount: str) -> list[DataAccessGrant]:
+    """Return a mount's entries for trees if they allow only earlier statistics guests."""
+    trees = [grant for grant in grants if grant.mount == mount and is_trees_grant(grant)]
+    if any(grant.admits(stats_guest_digest()) for grant in trees):
+        return []
+    return [grant for grant in trees if grant.images & released_stats_guests().keys()]
 
 
 def describe_terms(grant: DataAccessGrant) -> list[str]:

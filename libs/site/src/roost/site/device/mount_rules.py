@@ -141,12 +141,15 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
     requesters: Sequence[str] | None = None,
     replaces: Callable[[DataAccessGrant], bool] = lambda _grant: False,
     replaces_requesters: bool = False,
+    renews: Callable[[DataAccessGrant], bool] = lambda _grant: False,
 ) -> DataAccessGrant | None:
     """Add an access grant to a `mounts.toml` file, and set the mount's privacy budget if given.
 
     Entries for which `replaces` is true are removed. A device has one key, so the fingerprints in
     `partners` also replace any others for the same devices throughout the file. With
     `replaces_requesters`, `requesters` also applies to the other entries for just these images.
+    Entries for which `renews` is true are copied for the first image in the same write, because
+    a running proplet would apply either entry without the other's limits.
 
     Returns:
         The new entry, or None if the file already had it.
@@ -172,6 +175,11 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
                 _update_fingerprints(table, partners)
                 if replaces_requesters and grant.mount == mount and grant.images <= entry.images:
                     set_table(table, {**table, "requesters": values["requesters"]})
+            copies = [
+                {**table, "images": images[:1]}
+                for table, grant in zip(tables, grants, strict=False)
+                if renews(grant)
+            ]
             outdated = [
                 n for n in range(len(tables)) if replaces(grants[n]) and grants[n] != stored
             ]
@@ -180,6 +188,7 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
             for index in reversed(outdated):
                 if tables[index] != values:
                     del tables[index]
+            _append_entries(document, copies)
             if budget is not None:
                 _set_budget(document, mount, budget)
 
@@ -224,6 +233,11 @@ def _parse(name: str, content: bytes) -> tuple[DataAccessGrant, ...]:
         return read_grants(name, content)
     except InvalidRulesError as error:
         raise UsageError(str(error)) from error
+
+
+def _append_entries(document: Table, entries: Sequence[Mapping[str, object]]) -> None:
+    for entry in entries:
+        append_table(document, "allow", entry)
 
 
 def _add(document: Table, values: Mapping[str, object], replaced: int | None) -> None:
