@@ -13,7 +13,13 @@ UNQUOTED = ['{"a": 1}', "http://a/ http://b/", "a&b", "$HOME `id`", "a #b", "it'
 @pytest.mark.parametrize("value", UNQUOTED)
 def test_a_value_is_literal_with_or_without_quotes(value: str) -> None:
     text = f"# A=comment\r\nA={value}\r\n\nB={shlex.quote(value)}\n"
-    assert parse_settings(text) == {"A": value, "B": value}
+    assert parse_settings(text, has_comments=False) == {"A": value, "B": value}
+    assert parse_settings(text)["B"] == value
+
+
+def test_a_file_for_the_shell_may_export_and_comment_its_values() -> None:
+    text = "export A=1 # the owner's choice\nB='x #y' # note\nC=a#b\nD=two words\n"
+    assert parse_settings(text) == {"A": "1", "B": "x #y", "C": "a#b", "D": "two words"}
 
 
 def test_the_launcher_reads_the_file_only_if_systemd_has_not(tmp_path: Path) -> None:

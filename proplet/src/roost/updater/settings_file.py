@@ -1,7 +1,7 @@
-"""Loading of a device's settings when systemd could not read them.
+"""The parser of a device's settings file, `proplet.env`.
 
 SELinux forbids systemd to read an ``EnvironmentFile`` in a home directory. The device's unit
-therefore marks that file as optional, and names it in ``ROOST_SETTINGS_FILE`` too.
+therefore marks that file as optional, and names it in ``ROOST_SETTINGS_FILE`` for the launcher.
 """
 
 import re
@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Final
 
 SETTINGS_FILE_VARIABLE: Final = "ROOST_SETTINGS_FILE"
-_ASSIGNMENT: Final = re.compile(r"([A-Za-z_]\w*)\s*=\s*(.*)")
+_ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_]\w*)\s*=\s*(.*)")
+_COMMENTED: Final = re.compile(r"""((?:'[^']*'|"(?:[^"\\]|\\.)*"|\\.|[^'"\\])*?)\s+#.*""")
 
 
 def load_unread_settings(environ: MutableMapping[str, str]) -> None:
@@ -24,22 +25,28 @@ def load_unread_settings(environ: MutableMapping[str, str]) -> None:
     if file is None or "ROOST_STATE_DIR" in environ:
         return
     try:
-        environ.update(parse_settings(Path(file).read_text("utf-8")))
+        environ.update(parse_settings(Path(file).read_text("utf-8"), has_comments=False))
     except (OSError, ValueError) as error:
         raise SystemExit(f"roost: cannot read {Path(file).absolute()}: {error}") from error
 
 
-def parse_settings(text: str) -> dict[str, str]:
-    """Parse one-line assignments as systemd does: nothing is expanded, and quotes are optional.
+def parse_settings(text: str, *, has_comments: bool = True) -> dict[str, str]:
+    """Parse one-line assignments, in which nothing is expanded and quotes are optional.
+
+    Args:
+        text: The file's content.
+        has_comments: Whether a comment may follow a value, as in a shell. For systemd, it may not.
 
     Raises:
         ValueError: If a quote is not closed.
     """
     assignments = filter(None, (_ASSIGNMENT.fullmatch(line.strip()) for line in text.split("\n")))
-    return {match[1]: _unquote(match[2]) for match in assignments}
+    return {match[1]: _parse_value(match[2], has_comments) for match in assignments}
 
 
-def _unquote(value: str) -> str:
+def _parse_value(value: str, has_comments: bool) -> str:
+    if has_comments and (commented := _COMMENTED.fullmatch(value)):
+        value = commented[1]
     if value.startswith(("'", '"')):
         return "".join(shlex.split(value))
     return re.sub(r"\\(.)", r"\1", value)

@@ -46,7 +46,7 @@ from roost.site.systemd_unit import UNIT, escape_unit_path
 from roost.site.tls import certificates
 from roost.sums.key_certificates import TrustAnchors, find_certificate_error, parse_ca_keys
 from roost.updater import SETTINGS_FILE_NAME
-from roost.updater.settings_file import SETTINGS_FILE_VARIABLE
+from roost.updater.settings_file import SETTINGS_FILE_VARIABLE, parse_settings
 
 _TIMEOUT_S = 15.0
 _MAX_RESPONSE_BYTES = 65_536
@@ -170,8 +170,7 @@ class DeviceFolder:
 
     def read_settings(self) -> dict[str, str]:
         """Read the environment file that `write_settings` wrote."""
-        lines = (line.partition("=") for line in self.settings.read_text("utf-8").splitlines())
-        return {name: "".join(shlex.split(value)[:1]) for name, _, value in lines if name}
+        return parse_settings(self.settings.read_text("utf-8"))
 
     def finish_enrollment(self) -> None:
         """Delete the pending enrollment once the broker has accepted the device."""

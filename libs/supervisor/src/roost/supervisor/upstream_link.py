@@ -10,7 +10,6 @@ are stored in the state folder, so the next `roost up` reconnects; `--upstream o
 """
 
 import os
-import shlex
 import sys
 from pathlib import Path
 
@@ -98,10 +97,7 @@ class UpstreamLink:
         return TunnelRoute(url, {**os.environ, **settings}) if url else None
 
     def _settings(self) -> dict[str, str]:
-        if not self._device_dir.settings.exists():
-            return {}
-        words = shlex.split(self._device_dir.settings.read_text())
-        return dict(word.split("=", 1) for word in words)
+        return self._device_dir.read_settings() if self._device_dir.settings.exists() else {}
 
     def program(self, broker: str) -> tuple[ProcessSpec, str] | None:
         """Return the upstream proplet's process spec and a description; None if not linked.

@@ -1,7 +1,6 @@
 """The proplets on this machine, and the files that they read."""
 
 import os
-import shlex
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -11,6 +10,7 @@ from roost.client.ids import require_id
 from roost.proplet.file_names import PROGRAMS_FILE_NAME, RULES_FILE_NAME
 from roost.site.state_dir import StateDir
 from roost.updater import SETTINGS_FILE_NAME
+from roost.updater.settings_file import parse_settings
 
 
 @dataclass(frozen=True)
@@ -69,16 +69,11 @@ def get_local_proplet(state: StateDir, name: str) -> LocalProplet:
 def read_enrolled_device(root: Path) -> LocalProplet | None:
     """Return the device that enrolled with this folder; None if none did, or it is unreadable."""
     try:
-        lines = (root / SETTINGS_FILE_NAME).read_text("utf-8", "replace").splitlines()
+        text = (root / SETTINGS_FILE_NAME).read_text("utf-8", "replace")
     except OSError:
         return None
-    pairs = (line.removeprefix("export ").partition("=") for line in lines)
     try:
-        settings = {
-            key: "".join(shlex.split(value)[:1])
-            for key, _, value in pairs
-            if key.startswith("ROOST_")
-        }
+        settings = {k: v for k, v in parse_settings(text).items() if k.startswith("ROOST_")}
     except ValueError as error:
         raise UsageError(
             f"cannot read {root / SETTINGS_FILE_NAME}: {error}; fix its quotes"
