@@ -83,13 +83,11 @@ class PropletInfo:
         offline: Whether its last presence message reported it as offline.
         capabilities: The other fields of that message.
         unavailable_since: When it was first seen offline or asleep, or None if it is neither.
-        operator_labels: The labels that an operator gave it.
     """
 
     offline: bool = False
     capabilities: PropletCapabilities = field(default_factory=PropletCapabilities)
     unavailable_since: float | None = None
-    operator_labels: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -136,7 +136,6 @@ from roost.protocol.round.fit_sums import CONTINUES
 from roost.protocol.round.messages import CLIENT_HYPERPARAMS, RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
 from roost.protocol.round.topics import FIT_START, ROUND_START
-from roost.protocol.task.labels import NO_LABELS
 from roost.wire.refusal import SET_ASIDE
 
 ORPHAN_TIMEOUT_S: Final = 10.0
@@ -277,10 +276,7 @@ def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None
         removed_devices.record_return(changes, event.proplet_id)
     before = changes.get(kinds.PROPLET, event.proplet_id)
     is_away, since = event.offline or event.capabilities.asleep, before and before.unavailable_since
-    labels = changes.get(kinds.OPERATOR_LABELS, event.proplet_id) or NO_LABELS
-    info = PropletInfo(
-        event.offline, event.capabilities, (since or event.at) if is_away else None, labels
-    )
+    info = PropletInfo(event.offline, event.capabilities, (since or event.at) if is_away else None)
     if before == info:
         return
     count: int = changes.get(kinds.PROPLET_COUNT, "") or 0
@@ -303,8 +299,6 @@ def _proplet_seen(changes: StateChanges, event: PropletPresenceReceived) -> None
 def _proplet_relabeled(changes: StateChanges, event: OperatorLabelsReceived) -> None:
     """Record an operator's labels, which may arrive before the proplet's presence."""
     changes.put(kinds.OPERATOR_LABELS, event.proplet_id, event.labels or None)
-    if (info := changes.get(kinds.PROPLET, event.proplet_id)) is not None:
-        changes.put(kinds.PROPLET, event.proplet_id, replace(info, operator_labels=event.labels))
 
 
 def _fleet_page_read(changes: StateChanges, page: FleetPageRead) -> None:

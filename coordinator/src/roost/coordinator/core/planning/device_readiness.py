@@ -1,7 +1,7 @@
 """Readiness checks for experiments with `at_least`: which devices can take part, and why not."""
 
 from collections import ChainMap
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from math import isinf
 from typing import Any, Final, cast
@@ -56,6 +56,7 @@ class FleetSnapshot:
         unwritable_until: The end of each device's or service's last storage fault.
         connected_at: When the coordinator last connected to the broker, or 0 if it has not.
         removed: The devices that an operator removed.
+        operator_labels: The labels that an operator gave each device.
     """
 
     proplets: Mapping[str, PropletInfo]
@@ -67,6 +68,7 @@ class FleetSnapshot:
     unwritable_until: Mapping[str, float] = field(default_factory=dict)
     connected_at: float = 0.0
     removed: frozenset[str] = frozenset()
+    operator_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     @classmethod
     def of(cls, changes: StateChanges) -> "FleetSnapshot":
@@ -82,6 +84,7 @@ class FleetSnapshot:
             changes.all(UNWRITABLE_UNTIL),
             connection.connected_at if connection else 0.0,
             frozenset(list_removed(changes)),
+            changes.all(kinds.OPERATOR_LABELS),
         )
 
     def is_unwritable(self, name: str, at: float) -> bool:
@@ -150,18 +153,17 @@ def selected_devices(request: ExperimentStart, fleet: FleetSnapshot) -> list[str
     """Return the remaining devices that a request names, or the sorted ones with its labels."""
     if request.among is None:
         return [name for name in request.participants if name not in fleet.removed]
-    return _select_by_labels(request, request.among.labels, fleet.proplets)
+    return _select_by_labels(request, request.among.labels, fleet, fleet.proplets)
 
 
 def _select_by_labels(
-    request: ExperimentStart, labels: Mapping[str, str], proplets: Mapping[str, PropletInfo]
+    request: ExperimentStart, labels: Mapping[str, str], fleet: FleetSnapshot, names: Iterable[str]
 ) -> list[str]:
-    matching = (
-        name
-        for name, info in proplets.items()
-        if not labels
-        or matches_labels(labels, merge_labels(info.capabilities.labels, info.operator_labels))
-    )
+    def labels_of(name: str) -> Mapping[str, str]:
+        own = fleet.proplets[name].capabilities.labels
+        return merge_labels(own, fleet.operator_labels.get(name, {}))
+
+    matching = (name for name in names if not labels or matches_labels(labels, labels_of(name)))
     return sorted(exclude_spare_devices(matching, request.test_on, set(request.reserve or ())))
 
 
@@ -184,8 +186,8 @@ def _absent_partner_reason(request: ExperimentStart, fleet: FleetSnapshot, name:
     partners = _required_partners(request, fleet, name)
     selected: Collection[str] = request.participants
     if partners and request.among is not None:
-        known = {name: fleet.proplets[name] for name in partners if name in fleet.proplets}
-        selected = _select_by_labels(request, request.among.labels, known)
+        known = {name for name in partners if name in fleet.proplets}
+        selected = _select_by_labels(request, request.among.labels, fleet, known)
     elif partners:
         selected = [name for name in partners if name in selected and name not in fleet.removed]
     absent = [p for p in partners if p not in selected or _individual_reason(request, fleet, p)]
