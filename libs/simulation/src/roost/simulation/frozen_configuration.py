@@ -14,7 +14,7 @@ from typing import Final
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.program.overlay_filesystem import (
     OverlayMounts,
-    can_mount_over,
+    overlay_problem,
     overlay_upper_directory,
 )
 
@@ -91,8 +91,8 @@ class FrozenConfiguration:
             stored = overlay_upper_directory(self._copy, folder)
             for place in (tempfile.gettempdir(), "/var/tmp") if stored.exists() else ():  # noqa: S108 - for mkdtemp
                 outside = Path(place).resolve()
-                if not outside.is_relative_to(folder) and can_mount_over(
-                    outside, self._copy.parent
+                if not outside.is_relative_to(folder) and not overlay_problem(
+                    self._copy.parent, outside
                 ):
                     with suppress(OSError):
                         private = Path(tempfile.mkdtemp(prefix="roost-configuration-", dir=outside))

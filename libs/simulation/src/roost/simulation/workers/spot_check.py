@@ -5,12 +5,10 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from roost.chassis.files import map_readonly
-from roost.protocol.round.formats.tensorfile import Buffer
+from roost.protocol.round.formats.tensorfile import Buffer, header_end
 from roost.protocol.round.formats.update import parse_update
 from roost.simulation.workers.interface import ClientResult
 from roost.wire.refusal import RejectedError
-
-_HEADER_LENGTH_BYTES = 8
 
 
 def have_same_tensors(first: ClientResult, second: ClientResult) -> bool:
@@ -34,5 +32,4 @@ def _digest(content: Buffer) -> tuple[int, bytes] | None:
         update = parse_update(memoryview(content))
     except RejectedError:
         return None
-    start = _HEADER_LENGTH_BYTES + int.from_bytes(update.file[:_HEADER_LENGTH_BYTES], "little")
-    return update.num_samples, hashlib.sha256(update.file[start:]).digest()
+    return update.num_samples, hashlib.sha256(update.file[header_end(update.file) :]).digest()

@@ -111,11 +111,6 @@ def unsupported_overlays(folders: Iterable[Path], disk: Path) -> dict[Path, str]
     return {folder: reason for folder, reason in reasons.items() if reason}
 
 
-def can_mount_over(folder: Path, disk: Path) -> bool:
-    """Return whether an overlay can show all of a folder. See ``unsupported_overlays``."""
-    return overlay_problem(disk, folder) is None
-
-
 def overlay_problem(disk: Path, folder: Path | None = None) -> str | None:
     """Return why an overlay cannot show all of a folder, and the owner's fix; None if it can.
 
