@@ -2,28 +2,28 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Final
+from typing import Final, cast
 
 from roost.agent.events import TaskEvent
-from roost.agent.task import AgentIdentity, HeldTask, task_key
-from roost.chassis import pending_changes
+from roost.agent.task import AgentIdentity, task_key
 from roost.chassis.core import StateView
 from roost.chassis.effects import Effect, Publish
+from roost.chassis.pending_changes import Kind, TypedChanges
 from roost.ios_bridge.core.lifecycle import LIFE
 from roost.ios_bridge.core.states import BridgeState, HeldForPhone, Invite, Phone, PhoneConnection
 from roost.wire.refusal import Refusal
 
-TASK: Final = "task"
-PHONE: Final = "phone"
-INVITE: Final = "invite"
-LINK: Final = "link"
-TASKS_BY_PHONE: Final = "of_phone"
+TASK: Final[Kind[HeldForPhone]] = Kind("task")
+PHONE: Final[Kind[Phone]] = Kind("phone")
+INVITE: Final[Kind[Invite]] = Kind("invite")
+LINK: Final[Kind[PhoneConnection]] = Kind("link")
+TASKS_BY_PHONE: Final[Kind[tuple[str, ...]]] = Kind("of_phone")
 """Index of task ids by phone, which avoids scanning all tasks to find those of one phone."""
-BRIDGE: Final = "bridge"
+BRIDGE: Final[Kind[BridgeState]] = Kind("bridge")
 _ONE: Final = "bridge"
 
 
-class Changes(pending_changes.PendingChanges):
+class Changes(TypedChanges):
     """The state changes and effects of one event.
 
     Attributes:
@@ -46,8 +46,7 @@ class Changes(pending_changes.PendingChanges):
 
     def phone(self, device: str) -> Phone | None:
         """Return a paired phone, or None if the device is not paired."""
-        phone: Phone | None = self.get(PHONE, device)
-        return phone
+        return self.get(PHONE, device)
 
     def phones(self) -> Mapping[str, Phone]:
         """Return all paired phones, oldest first."""
@@ -59,13 +58,11 @@ class Changes(pending_changes.PendingChanges):
 
     def link(self, device: str) -> PhoneConnection:
         """Return a phone's in-memory connection state, or a blank one if none is known."""
-        link: PhoneConnection | None = self.get(LINK, device)
-        return link or PhoneConnection()
+        return self.get(LINK, device) or PhoneConnection()
 
     def held(self, device: str, task_id: str) -> HeldForPhone | None:
         """Return the bridge's record of a task for a phone, or None if there is no such task."""
-        held: HeldForPhone | None = self.get(TASK, task_key(device, task_id))
-        return held
+        return self.get(TASK, task_key(device, task_id))
 
     def tasks(self, device: str) -> list[HeldForPhone]:
         """Return all tasks of a phone, oldest first."""
@@ -73,7 +70,7 @@ class Changes(pending_changes.PendingChanges):
         tasks = (self.held(device, task_id) for task_id in ids)
         return [held for held in tasks if held is not None]
 
-    def put_task(self, device: str, task_id: str, held: HeldTask | None) -> None:
+    def put_task(self, device: str, task_id: str, held: HeldForPhone | None) -> None:
         """Store the bridge's record of a phone's task, or delete it if ``held`` is None."""
         self.put(TASK, task_key(device, task_id), held)
         ids: tuple[str, ...] = self.get(TASKS_BY_PHONE, device) or ()
@@ -98,8 +95,7 @@ class Changes(pending_changes.PendingChanges):
     @property
     def bridge(self) -> BridgeState:
         """The bridge's own state: its broker connection and its list of phones."""
-        state: BridgeState | None = self.get(BRIDGE, _ONE)
-        return state or BridgeState()
+        return self.get(BRIDGE, _ONE) or BridgeState()
 
     @bridge.setter
     def bridge(self, bridge: BridgeState) -> None:
@@ -128,7 +124,7 @@ class Changes(pending_changes.PendingChanges):
         before = self.held(event.device, event.task_id)
         transition = LIFE.step(before, event, AgentIdentity(event.device, self.boot_id))
         if transition.held != before:
-            self.put_task(event.device, event.task_id, transition.held)
+            self.put_task(event.device, event.task_id, cast("HeldForPhone | None", transition.held))
         self.send(*transition.effects)
         self.mark_dirty(event.device)
 

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from roost.chassis.core import Decision, StateView
 from roost.chassis.effects import Effect
@@ -77,18 +77,3 @@ class TypedChanges:
             for id_, state in states.items()
         }
         return Decision(puts, tuple(self._effects))
-
-
-class PendingChanges(TypedChanges):
-    """Pending changes for a core that names its kinds with plain strings."""
-
-    if TYPE_CHECKING:
-
-        def get(self, kind: str, id_: str) -> Any:
-            """Return an entity, including pending changes, or None if it does not exist."""
-
-        def all(self, kind: str) -> Mapping[str, Any]:
-            """Return all entities of a kind, including pending changes, oldest first."""
-
-        def put(self, kind: str, id_: str, state: Any | None) -> None:
-            """Set an entity or, with None, delete it."""

@@ -16,7 +16,7 @@ from roost.chassis.audit import (
 )
 from roost.chassis.core import Decision, StateView
 from roost.chassis.received_message import ReceivedMessage
-from roost.model_server.core import production
+from roost.model_server.core import kinds
 from roost.model_server.core.events import (
     InvalidModelSubmitted,
     ModelManifestArrived,
@@ -47,7 +47,7 @@ def audit(
         entry = credit_coordinator(entry, received)
         if (reason := find_rejection(decision, "request.refused", "model.refused")) is not None:
             yield entry.rejected(reason)
-        elif alias := decision.puts.get((production.KIND, event.request.name)):
+        elif alias := decision.puts.get((kinds.PRODUCTION, event.request.name)):
             move = alias.promotions[-1]
             replaced = "" if move.previous is None else f" replaces version {move.previous}"
             detail = sanitize_text(f"version {move.version}{replaced}; {move.describe()}")

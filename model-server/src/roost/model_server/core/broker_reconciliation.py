@@ -8,10 +8,10 @@ restored from an older state, list versions that have since been evicted or dele
 from collections.abc import Iterable
 from typing import Any, Final
 
-from roost.chassis.core import Connected, Disconnected, Started, StateView, TimerFired
+from roost.chassis.core import Connected, Disconnected, Started, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
-from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import chunk_retention, production, protection
+from roost.chassis.pending_changes import TypedChanges
+from roost.model_server.core import chunk_retention, kinds, production, protection
 from roost.model_server.core.effects import (
     Clear,
     PublishAlias,
@@ -54,37 +54,37 @@ READ_BACK_S: Final = 1.0
 RETRY_S: Final = 30.0
 _READ_BACK: Final = "read-back"
 _RETRY_TIMER: Final = "again"
-_LINK: Final = ("link", "")
-_OWED: Final = ("owed", "blobs")
+_LINK: Final = (kinds.LINK, "")
+_OWED: Final = (kinds.OWED, "blobs")
 
 
-def publish_index(changes: PendingChanges) -> None:
+def publish_index(changes: TypedChanges) -> None:
     """Publish the model index, unless a pending republish of all models will send it anyway."""
     if is_in_sync(changes):
         changes.emit(PublishIndex(current_index_json(changes)))
 
 
-def publish_alias(changes: PendingChanges, version: Version) -> None:
+def publish_alias(changes: TypedChanges, version: Version) -> None:
     """Publish a version on its model's production topic, unless a pending republish will do so."""
     if is_in_sync(changes):
         retained = version.sha256 in chunk_retention.wanted_digests(changes)
         changes.emit(PublishAlias(version, retained))
 
 
-def refuse(changes: PendingChanges, problem: Problem, **identity: Any) -> None:
+def refuse(changes: TypedChanges, problem: Problem, **identity: Any) -> None:
     """Report a rejection in the model index. `identity` holds fields of `RefusedPublish`."""
     refusal, detail = problem
     refused = RefusedPublish(
         code=refusal.code, reason=f"{refusal.name}: {detail}. {refusal.cure}", **identity
     )
     changes.put(
-        "refusals", "", RejectedPublishRequests((*refusals(changes), refused)[-MAX_REFUSALS:])
+        kinds.REFUSALS, "", RejectedPublishRequests((*refusals(changes), refused)[-MAX_REFUSALS:])
     )
     publish_index(changes)
     changes.emit(note("model.refused", "warning", refusal.name, why=refused.reason))
 
 
-def release(changes: PendingChanges, versions: Iterable[Version]) -> None:
+def release(changes: TypedChanges, versions: Iterable[Version]) -> None:
     """Publish accepted versions, unless that could overwrite something.
 
     They wait until the broker's retained state is known, and until the topics and files of a
@@ -93,50 +93,52 @@ def release(changes: PendingChanges, versions: Iterable[Version]) -> None:
     if not is_in_sync(changes):
         return
     blocked = {
-        old.name for id_, old in changes.all("clearing").items() if changes.get("version", id_)
+        old.name
+        for id_, old in changes.all(kinds.CLEARING).items()
+        if changes.get(kinds.VERSION, id_)
     }
     for version in versions:
         if version.name not in blocked:
             changes.emit(Release(version, chunk_retention.is_cacheable(version.size, changes)))
 
 
-def clear(changes: PendingChanges, versions: list[Version]) -> None:
+def clear(changes: TypedChanges, versions: list[Version]) -> None:
     """Delete versions that the index no longer lists, unless a pending republish will do so."""
     if versions and is_in_sync(changes):
         changes.emit(Clear(tuple(versions)))
 
 
-def update_chunks(changes: PendingChanges) -> None:
+def update_chunks(changes: TypedChanges) -> None:
     """Publish and clear retained chunks as needed, unless a pending republish will do so."""
     if is_in_sync(changes):
         chunk_retention.reconcile(changes)
 
 
-def is_in_sync(view: StateView) -> bool:
+def is_in_sync(view: TypedChanges) -> bool:
     """Return whether the broker counts as in sync, so model changes can be published singly."""
     return view.get(*_LINK) is BrokerSyncState.IN_SYNC
 
 
-def on_started(changes: PendingChanges, event: Started) -> None:
+def on_started(changes: TypedChanges, event: Started) -> None:
     """Delete the incoming files that an earlier process left behind, unless they are needed."""
     unreleased = (version.file for version in unreleased_versions(changes))
-    downloads = map(recovered_file_name, changes.all("fetching"))
+    downloads = map(recovered_file_name, changes.all(kinds.FETCHING))
     changes.emit(Tidy((*unreleased, *downloads), event.at))
 
 
-def on_connected(changes: PendingChanges, event: Connected) -> None:
+def on_connected(changes: TypedChanges, event: Connected) -> None:
     """Wait for the broker's retained index, with a short timeout in case it has none."""
     changes.put(*_LINK, BrokerSyncState.READING)
     chunk_retention.distrust_broker(changes)
     changes.emit(SetTimer(_READ_BACK, event.at + READ_BACK_S))
 
 
-def on_disconnected(changes: PendingChanges, _event: Disconnected) -> None:
+def on_disconnected(changes: TypedChanges, _event: Disconnected) -> None:
     """Stop publishing until the broker's retained state is known again."""
     changes.put(*_LINK, None)
 
 
-def on_timer(changes: PendingChanges, event: TimerFired) -> None:
+def on_timer(changes: TypedChanges, event: TimerFired) -> None:
     """Republish all models, because the broker had no model index or an earlier publish failed."""
     if event.key == _READ_BACK and changes.get(*_LINK) is BrokerSyncState.READING:
         _refresh(changes, event.at, broker_lost_data=True)
@@ -144,9 +146,9 @@ def on_timer(changes: PendingChanges, event: TimerFired) -> None:
         _refresh(changes, event.at, broker_lost_data=False)
 
 
-def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> None:
+def on_retained_index(changes: TypedChanges, event: RetainedIndexReceived) -> None:
     """Reconcile the broker's retained index with the local versions."""
-    versions = changes.all("version").values()
+    versions = changes.all(kinds.VERSION).values()
     latest = {entry.name: entry.version for entry in sorted(versions, key=_number)}
     evicted: list[Version] = []
     stale: tuple[str, ...] = ()
@@ -155,10 +157,10 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
     deleted = {
         entry.name: model.latest
         for entry in entries
-        if (model := changes.get("deleted", DeletedModel.key(entry))) is not None
+        if (model := changes.get(kinds.DELETED, DeletedModel.key(entry))) is not None
     }
     for entry in entries:
-        local: Version | None = changes.get("version", entry.id)
+        local = changes.get(kinds.VERSION, entry.id)
         was_deleted = entry.version <= deleted.get(entry.name, -1)
         if local is None and (was_deleted or entry.version < latest.get(entry.name, 0)):
             evicted.append(entry)
@@ -169,11 +171,11 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
         elif local.digest != entry.digest:  # A new model has reused the deleted model's name.
             stale += (quantized_topic(entry.topic),)
     for entry in evicted:
-        changes.put("clearing", entry.id, entry)
+        changes.put(kinds.CLEARING, entry.id, entry)
     protection.reconcile(changes, index, deleted)
-    aliases = dict(changes.all(production.KIND))
+    aliases = dict(changes.all(kinds.PRODUCTION))
     stale += tuple(production.reconcile(changes, index, deleted))
-    has_moved = aliases != changes.all(production.KIND)
+    has_moved = aliases != changes.all(kinds.PRODUCTION)
     if changes.get(*_LINK) is BrokerSyncState.READING or stale or has_moved:
         differs = event.text != current_index_json(changes)
         _refresh(changes, event.at, broker_lost_data=differs, stale=stale)
@@ -181,15 +183,15 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
         changes.emit(Clear(tuple(evicted)))
 
 
-def on_retained_blob(changes: PendingChanges, event: RetainedBlobFound) -> None:
+def on_retained_blob(changes: TypedChanges, event: RetainedBlobFound) -> None:
     """Record which chunks the broker holds, and clear those that it should not."""
     manifest = event.manifest
-    if not is_in_sync(changes) or changes.get(chunk_retention.KIND, manifest.digest) is None:
+    if not is_in_sync(changes) or changes.get(kinds.CHUNKS, manifest.digest) is None:
         chunk_retention.record(changes, manifest, complete=manifest.retained)
         update_chunks(changes)
 
 
-def on_chunks_failed(changes: PendingChanges, event: ChunksFailed) -> None:
+def on_chunks_failed(changes: TypedChanges, event: ChunksFailed) -> None:
     """Schedule another attempt to publish or clear a blob's chunks."""
     chunk_retention.record(changes, event.manifest, complete=False)
     on_publish_failed(changes, PublishFailed(event.at, event.why))
@@ -209,7 +211,7 @@ def _foreign_index_message(entry: Version) -> str:
 
 
 def _refresh(
-    changes: PendingChanges, at: float, *, broker_lost_data: bool, stale: tuple[str, ...] = ()
+    changes: TypedChanges, at: float, *, broker_lost_data: bool, stale: tuple[str, ...] = ()
 ) -> None:
     """Republish all models and the model index, then retry pending deletions and releases."""
     blobs = broker_lost_data or changes.get(*_OWED) is not None
@@ -220,26 +222,26 @@ def _refresh(
     versions, retained = tuple(released_versions(changes)), chunk_retention.wanted_digests(changes)
     promoted = tuple(v.id for v in versions if production.is_current(v, changes))
     changes.emit(Refresh(versions, current_index_json(changes), blobs, retained, stale, promoted))
-    clear(changes, list(changes.all("clearing").values()))
+    clear(changes, list(changes.all(kinds.CLEARING).values()))
     release(changes, unreleased_versions(changes))
     update_chunks(changes)
 
 
-def on_refreshed(changes: PendingChanges, _event: BrokerRepublished) -> None:
+def on_refreshed(changes: TypedChanges, _event: BrokerRepublished) -> None:
     """Record that all models have been republished to the broker."""
     if changes.get(*_OWED) is not None:
         changes.put(*_OWED, None)
 
 
-def on_versions_cleared(changes: PendingChanges, event: VersionsCleared) -> None:
+def on_versions_cleared(changes: TypedChanges, event: VersionsCleared) -> None:
     """Forget the versions that were removed from the broker and from disk."""
     for id_ in event.ids:
-        changes.put("clearing", id_, None)
-    reused = {version.name for id_ in event.ids if (version := changes.get("version", id_))}
+        changes.put(kinds.CLEARING, id_, None)
+    reused = {version.name for id_ in event.ids if (version := changes.get(kinds.VERSION, id_))}
     release(changes, (v for v in unreleased_versions(changes) if v.name in reused))
 
 
-def on_publish_failed(changes: PendingChanges, event: PublishFailed) -> None:
+def on_publish_failed(changes: TypedChanges, event: PublishFailed) -> None:
     """Schedule a full republish after a delay. A reconnect triggers one sooner."""
     changes.emit(
         SetTimer(_RETRY_TIMER, event.at + RETRY_S),

@@ -11,9 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from roost.chassis.core import StateView
-from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import production
+from roost.chassis.pending_changes import TypedChanges
+from roost.model_server.core import kinds, production
 from roost.model_server.core.effects import OfferBlob, PublishManifest, WithdrawBlob
 from roost.model_server.core.limits import RETAIN_ALL_MAX_BYTES
 from roost.model_server.core.model_index import released_versions, retains_all
@@ -24,9 +23,6 @@ from roost.wire.blob import INLINE_LIMIT, Manifest
 
 MAX_RETAINED_BYTES: Final = 4 * 1024**3
 """The largest blob that readers without on-demand transfers accept."""
-BUDGET: Final = ("budget", "")
-"""The key of the bytes that the newest blobs may occupy in the broker."""
-KIND: Final = "chunks"
 _OVERLAP_DIVISOR: Final = 10
 
 
@@ -40,7 +36,7 @@ class _Blob:
     quantized: bool
 
 
-def _blobs(view: StateView) -> Iterator[_Blob]:
+def _blobs(view: TypedChanges) -> Iterator[_Blob]:
     """Yield the blobs of all released versions, newest first."""
     for version in reversed(released_versions(view)):
         copy = version.quantized
@@ -50,16 +46,18 @@ def _blobs(view: StateView) -> Iterator[_Blob]:
             yield _Blob(version.topic, version.manifest, version, quantized=False)
 
 
-def is_cacheable(size: int, view: StateView) -> bool:
+def is_cacheable(size: int, view: TypedChanges) -> bool:
     """Return whether the chunks of a new blob of this size are retained without being requested."""
-    return size <= view.get(*BUDGET) or (size <= RETAIN_ALL_MAX_BYTES and retains_all(view))
+    return size <= view.require(kinds.BUDGET, "") or (
+        size <= RETAIN_ALL_MAX_BYTES and retains_all(view)
+    )
 
 
-def _wanted(view: StateView) -> dict[str, _Blob]:
+def _wanted(view: TypedChanges) -> dict[str, _Blob]:
     """Return the blobs whose chunks the broker should retain, by digest."""
-    held = held_topics(view.all("round")) | view.all("hold").keys()
+    held = held_topics(view.all(kinds.PINNED)) | view.all(kinds.HOLD).keys()
     largest_kept = RETAIN_ALL_MAX_BYTES if retains_all(view) else 0
-    wanted, free = {}, view.get(*BUDGET)
+    wanted, free = {}, view.require(kinds.BUDGET, "")
     for blob in _blobs(view):
         size = blob.manifest.size
         fits = size <= free
@@ -69,21 +67,21 @@ def _wanted(view: StateView) -> dict[str, _Blob]:
     return wanted
 
 
-def wanted_digests(view: StateView) -> tuple[str, ...]:
+def wanted_digests(view: TypedChanges) -> tuple[str, ...]:
     """Return the digests of the blobs whose chunks the broker should retain."""
     return tuple(_wanted(view))
 
 
-def reconcile(changes: PendingChanges) -> None:
+def reconcile(changes: TypedChanges) -> None:
     """Publish the chunks that the broker lacks, and clear those that it should no longer retain."""
-    wanted, stored = _wanted(changes), dict(changes.all(KIND))
+    wanted, stored = _wanted(changes), dict(changes.all(kinds.CHUNKS))
     missing = [
         blob
         for digest, blob in wanted.items()
         if digest not in stored or not stored[digest].complete
     ]
     # Make room first, except for blobs so small in total that their readers' latency matters more.
-    overlap, postponed = changes.get(*BUDGET) // _OVERLAP_DIVISOR, []
+    overlap, postponed = changes.require(kinds.BUDGET, "") // _OVERLAP_DIVISOR, []
     for blob in missing:
         if blob.manifest.size <= overlap:
             overlap -= blob.manifest.size
@@ -96,15 +94,15 @@ def reconcile(changes: PendingChanges) -> None:
         _offer(changes, blob)
 
 
-def _offer(changes: PendingChanges, blob: _Blob) -> None:
-    changes.put(KIND, blob.manifest.digest, RetainedChunks(blob.manifest, complete=True))
+def _offer(changes: TypedChanges, blob: _Blob) -> None:
+    changes.put(kinds.CHUNKS, blob.manifest.digest, RetainedChunks(blob.manifest, complete=True))
     changes.emit(OfferBlob(blob.version, blob.quantized))
 
 
-def _withdraw(changes: PendingChanges, manifests: list[Manifest]) -> None:
+def _withdraw(changes: TypedChanges, manifests: list[Manifest]) -> None:
     listed = {blob.manifest.digest: blob for blob in _blobs(changes)}
     for manifest in manifests:
-        changes.put(KIND, manifest.digest, None)
+        changes.put(kinds.CHUNKS, manifest.digest, None)
         if (blob := listed.get(manifest.digest)) is not None:
             changes.emit(PublishManifest(blob.topic, blob.manifest))
             if not blob.quantized and production.is_current(blob.version, changes):
@@ -113,12 +111,12 @@ def _withdraw(changes: PendingChanges, manifests: list[Manifest]) -> None:
         changes.emit(WithdrawBlob(manifest))
 
 
-def distrust_broker(changes: PendingChanges) -> None:
+def distrust_broker(changes: TypedChanges) -> None:
     """Count all chunks as missing until the broker's retained manifests show otherwise."""
-    for digest, chunks in dict(changes.all(KIND)).items():
-        changes.put(KIND, digest, replace(chunks, complete=False))
+    for digest, chunks in dict(changes.all(kinds.CHUNKS)).items():
+        changes.put(kinds.CHUNKS, digest, replace(chunks, complete=False))
 
 
-def record(changes: PendingChanges, manifest: Manifest, *, complete: bool) -> None:
+def record(changes: TypedChanges, manifest: Manifest, *, complete: bool) -> None:
     """Record that the broker holds all of a blob's chunks, or possibly some."""
-    changes.put(KIND, manifest.digest, RetainedChunks(manifest, complete))
+    changes.put(kinds.CHUNKS, manifest.digest, RetainedChunks(manifest, complete))

@@ -19,12 +19,12 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import Effect, note
-from roost.chassis.pending_changes import PendingChanges
+from roost.chassis.pending_changes import TypedChanges
 from roost.model_server.core import (
     broker_reconciliation,
     chunk_retention,
+    kinds,
     operator_requests,
-    production,
     protection,
     retention,
 )
@@ -83,7 +83,7 @@ from roost.wire.blob import INLINE_LIMIT
 from roost.wire.refusal import SET_ASIDE
 
 MAX_EVALUATION_ROUNDS: Final = 8
-_Handlers: TypeAlias = Mapping[type[Any], Callable[[PendingChanges, Any], None]]
+_Handlers: TypeAlias = Mapping[type[Any], Callable[[TypedChanges, Any], None]]
 
 
 class ModelServerCore:
@@ -96,21 +96,21 @@ class ModelServerCore:
         effects: The effect types that the adapters perform.
     """
 
+    volatile = frozenset[str]({kinds.LINK, kinds.FETCHING, kinds.BUDGET})
     kinds: Mapping[str, type[Any]] = {
-        "version": Version,
-        "refusals": RejectedPublishRequests,
-        "clearing": Version,
-        "round": PinnedVersions,
-        "owed": PendingBlobRepublish,
-        chunk_retention.KIND: RetainedChunks,
-        "hold": RetentionHold,
-        "mode": RetentionMode,
-        "requests": AnsweredRequests,
-        "deleted": DeletedModel,
-        production.KIND: ProductionAlias,
-        protection.KIND: Protection,
+        kinds.VERSION: Version,
+        kinds.REFUSALS: RejectedPublishRequests,
+        kinds.CLEARING: Version,
+        kinds.PINNED: PinnedVersions,
+        kinds.OWED: PendingBlobRepublish,
+        kinds.CHUNKS: RetainedChunks,
+        kinds.HOLD: RetentionHold,
+        kinds.MODE: RetentionMode,
+        kinds.ANSWERED: AnsweredRequests,
+        kinds.DELETED: DeletedModel,
+        kinds.PRODUCTION: ProductionAlias,
+        kinds.PROTECTION: Protection,
     }
-    volatile = frozenset({"link", "fetching", "budget"})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def __init__(self, limits: RetentionLimits) -> None:
@@ -123,58 +123,58 @@ class ModelServerCore:
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that result from one event."""
-        changes = PendingChanges(view)
+        changes = TypedChanges(view)
         self._handlers[type(event)](changes, event)
         return changes.decision()
 
 
-def _started(changes: PendingChanges, event: Started, limits: RetentionLimits) -> None:
+def _started(changes: TypedChanges, event: Started, limits: RetentionLimits) -> None:
     """Apply the settings. Versions without a stored mode come from an earlier release."""
-    changes.put(*chunk_retention.BUDGET, limits.broker_bytes)
+    changes.put(kinds.BUDGET, "", limits.broker_bytes)
     if limits.retain_all is not None:
-        changes.put("mode", "", RetentionMode(limits.retain_all))
-    elif changes.get("mode", "") is None:
-        changes.put("mode", "", RetentionMode(bool(changes.all("version"))))
+        changes.put(kinds.MODE, "", RetentionMode(limits.retain_all))
+    elif changes.get(kinds.MODE, "") is None:
+        changes.put(kinds.MODE, "", RetentionMode(bool(changes.all(kinds.VERSION))))
     for effect in event.unfinished:
         if isinstance(effect, FetchSubmission):  # Its sender may repeat the request meanwhile.
-            changes.put("fetching", effect.manifest.digest, event.at)
+            changes.put(kinds.FETCHING, effect.manifest.digest, event.at)
     broker_reconciliation.on_started(changes, event)
 
 
-def _timer_fired(changes: PendingChanges, event: TimerFired) -> None:
+def _timer_fired(changes: TypedChanges, event: TimerFired) -> None:
     if event.key.startswith(operator_requests.HOLD_TIMER):
         operator_requests.on_hold_expired(changes, event)
     else:
         broker_reconciliation.on_timer(changes, event)
 
 
-def _set_aside(changes: PendingChanges, event: DeadLettered) -> None:
+def _set_aside(changes: TypedChanges, event: DeadLettered) -> None:
     broker_reconciliation.refuse(changes, (SET_ASIDE, event.text))
 
 
-def _offered(changes: PendingChanges, event: ModelManifestArrived) -> None:
+def _offered(changes: TypedChanges, event: ModelManifestArrived) -> None:
     """Start downloading a submitted model's blob, unless it is already stored or downloading.
 
     A blob is fetched only once, since its publisher may clear it once the model is listed.
     """
     sha256 = event.manifest.digest
-    versions = changes.all("version").values()
+    versions = changes.all(kinds.VERSION).values()
     existing = next((version for version in versions if version.sha256 == sha256), None)
     if existing is not None:
         _handle_duplicate(changes, existing)
-    elif changes.get("fetching", sha256) is not None:
+    elif changes.get(kinds.FETCHING, sha256) is not None:
         changes.emit(note("model.repeated", sha256=sha256))
     else:
-        changes.put("fetching", sha256, event.at)
+        changes.put(kinds.FETCHING, sha256, event.at)
         changes.emit(FetchSubmission(event.manifest, event.scores, event.analyst))
 
 
-def _unreadable(changes: PendingChanges, event: InvalidModelSubmitted) -> None:
+def _unreadable(changes: TypedChanges, event: InvalidModelSubmitted) -> None:
     _refuse(changes, event, (event.refusal, event.detail))
     _fetched(changes, event.sha256)
 
 
-def _submitted(changes: PendingChanges, event: ModelSubmitted) -> None:
+def _submitted(changes: TypedChanges, event: ModelSubmitted) -> None:
     _fetched(changes, event.sha256)
     _fetched(changes, event.blake3)
     versions = versions_of(event.label.name, changes)
@@ -188,39 +188,39 @@ def _submitted(changes: PendingChanges, event: ModelSubmitted) -> None:
     else:
         proposer = protection.find_proposer(event, changes)
         version = replace(build_version(event), proposed_by=proposer)
-        changes.put("version", version.id, version)
+        changes.put(kinds.VERSION, version.id, version)
         broker_reconciliation.release(changes, [version])
 
 
-def _fetched(changes: PendingChanges, sha256: str | None) -> None:
+def _fetched(changes: TypedChanges, sha256: str | None) -> None:
     if sha256:
-        changes.put("fetching", sha256, None)
+        changes.put(kinds.FETCHING, sha256, None)
 
 
-def _released(changes: PendingChanges, event: VersionReleased, limits: RetentionLimits) -> None:
+def _released(changes: TypedChanges, event: VersionReleased, limits: RetentionLimits) -> None:
     """Add a published version to the model index, and evict versions past the retention limit."""
-    version: Version | None = changes.get("version", f"{event.name}/{event.version}")
+    version = changes.get(kinds.VERSION, f"{event.name}/{event.version}")
     if version is None or version.released:
         return
     version = _merge_parent_evaluation(changes, replace(version, released=True))
-    changes.put("version", version.id, version)
+    changes.put(kinds.VERSION, version.id, version)
     listed = [other for other in versions_of(version.name, changes) if other.released]
     old = retention.versions_to_evict(listed, limits, changes)
     for evicted in old:
-        changes.put("version", evicted.id, None)
-        changes.put("clearing", evicted.id, evicted)
+        changes.put(kinds.VERSION, evicted.id, None)
+        changes.put(kinds.CLEARING, evicted.id, evicted)
     broker_reconciliation.publish_index(changes)
     broker_reconciliation.update_chunks(changes)
     broker_reconciliation.clear(changes, old)
     changes.emit(_log_event(version, len(old)))
 
 
-def _merge_parent_evaluation(changes: PendingChanges, version: Version) -> Version:
+def _merge_parent_evaluation(changes: TypedChanges, version: Version) -> Version:
     """Store the evaluation that a new model version reports for its parent; return the version.
 
     A version with the same content as its parent, such as a rollback, inherits its evaluation.
     """
-    parent: Version | None = changes.get("version", f"{version.name}/{version.parent}")
+    parent = changes.get(kinds.VERSION, f"{version.name}/{version.parent}")
     if parent is None or not parent.released:
         return version
     evaluation = parent.evaluation
@@ -228,23 +228,23 @@ def _merge_parent_evaluation(changes: PendingChanges, version: Version) -> Versi
         # These usually cover the same samples, which a mean would count twice.
         candidates = evaluation, version.parent_evaluation
         evaluation = max(candidates, key=lambda result: result.get(NUM_SAMPLES, 0))
-    changes.put("version", parent.id, replace(parent, evaluation=evaluation))
+    changes.put(kinds.VERSION, parent.id, replace(parent, evaluation=evaluation))
     if version.digest != parent.digest:
         return version
     return replace(version, evaluation=evaluation, test=parent.test, is_measured=parent.is_measured)
 
 
-def _version_damaged(changes: PendingChanges, event: VersionDamaged) -> None:
+def _version_damaged(changes: TypedChanges, event: VersionDamaged) -> None:
     """Log a damaged version, and forget it only if it was never released."""
-    version: Version | None = changes.get("version", f"{event.name}/{event.version}")
+    version = changes.get(kinds.VERSION, f"{event.name}/{event.version}")
     if version is None or version.file != event.file:
         return
     if not version.released:
-        changes.put("version", version.id, None)
+        changes.put(kinds.VERSION, version.id, None)
     changes.emit(note("model.damaged", "error", "lost", topic=version.topic, why=event.why))
 
 
-def _quantized_copy_requested(changes: PendingChanges, event: QuantizedCopyRequested) -> None:
+def _quantized_copy_requested(changes: TypedChanges, event: QuantizedCopyRequested) -> None:
     """Publish a version's quantized copy. If there is no such version, the round fails anyway."""
     version = _released_on(event.model_uri, changes)
     if version is None:
@@ -256,7 +256,7 @@ def _quantized_copy_requested(changes: PendingChanges, event: QuantizedCopyReque
         changes.emit(PublishCopy(version, retained=retained))
 
 
-def _copy_created(changes: PendingChanges, event: CopyCreated) -> None:
+def _copy_created(changes: TypedChanges, event: CopyCreated) -> None:
     """Publish a new quantized copy, unless its version was removed in the meantime."""
     if (version := _still_stored(event.version, changes)) is not None:
         retained = chunk_retention.is_cacheable(event.manifest.size, changes)
@@ -265,50 +265,46 @@ def _copy_created(changes: PendingChanges, event: CopyCreated) -> None:
         changes.emit(DropIncoming(event.file))
 
 
-def _copy_published(changes: PendingChanges, event: CopyPublished) -> None:
+def _copy_published(changes: TypedChanges, event: CopyPublished) -> None:
     if (version := _still_stored(event.version, changes)) is not None:
-        changes.put("version", version.id, replace(version, quantized=event.manifest))
+        changes.put(kinds.VERSION, version.id, replace(version, quantized=event.manifest))
         broker_reconciliation.update_chunks(changes)
 
 
-def _still_stored(version: Version, view: StateView) -> Version | None:
+def _still_stored(version: Version, view: TypedChanges) -> Version | None:
     """Return a version's current state, or None if it was removed or its name was reused."""
-    stored: Version | None = view.get("version", version.id)
+    stored = view.get(kinds.VERSION, version.id)
     return stored if stored is not None and stored.sha256 == version.sha256 else None
 
 
-def _released_on(topic: str | None, view: StateView) -> Version | None:
+def _released_on(topic: str | None, view: TypedChanges) -> Version | None:
     return next((version for version in released_versions(view) if version.topic == topic), None)
 
 
-def _experiment_state_received(changes: PendingChanges, event: ExperimentStateReceived) -> None:
-    before = dict(changes.all("round"))
+def _experiment_state_received(changes: TypedChanges, event: ExperimentStateReceived) -> None:
+    before = dict(changes.all(kinds.PINNED))
     retention.pin_experiment_base_model(changes, event)
     if record_verdict(changes, event):
         broker_reconciliation.publish_index(changes)
     _update_held_chunks(changes, before)
 
 
-def _update_held_chunks(changes: PendingChanges, before: Mapping[str, PinnedVersions]) -> None:
+def _update_held_chunks(changes: TypedChanges, before: Mapping[str, PinnedVersions]) -> None:
     """Publish or clear chunks if the topics that rounds need retained have changed."""
-    if retention.held_topics(before) != retention.held_topics(changes.all("round")):
+    if retention.held_topics(before) != retention.held_topics(changes.all(kinds.PINNED)):
         broker_reconciliation.update_chunks(changes)
 
 
-def _round_state_received(changes: PendingChanges, event: RoundStateReceived) -> None:
+def _round_state_received(changes: TypedChanges, event: RoundStateReceived) -> None:
     """Record a round's base model, and add any evaluation results to the index."""
-    before = dict(changes.all("round"))
+    before = dict(changes.all(kinds.PINNED))
     retention.pin_round_base_model(changes, event)
     _update_held_chunks(changes, before)
     is_new = event.round_id not in before
     version = _released_on(event.model_uri, changes) if is_new or event.evaluation else None
     if version is None:
         return
-    if (
-        is_new
-        and version.size > INLINE_LIMIT
-        and not changes.get(chunk_retention.KIND, version.sha256)
-    ):
+    if is_new and version.size > INLINE_LIMIT and not changes.get(kinds.CHUNKS, version.sha256):
         changes.emit(Verify(version))
     if not event.evaluation or event.round_id in version.measured_by:
         return
@@ -319,11 +315,11 @@ def _round_state_received(changes: PendingChanges, event: RoundStateReceived) ->
         version = replace(
             version, evaluation=event.evaluation, measured_by=rounds, is_measured=True
         )
-    changes.put("version", version.id, version)
+    changes.put(kinds.VERSION, version.id, version)
     broker_reconciliation.publish_index(changes)
 
 
-def _handle_duplicate(changes: PendingChanges, version: Version) -> None:
+def _handle_duplicate(changes: TypedChanges, version: Version) -> None:
     """Answer a duplicate publish request by republishing the model index.
 
     If the version is not released yet, the index is published with its release.
@@ -334,7 +330,7 @@ def _handle_duplicate(changes: PendingChanges, version: Version) -> None:
 
 
 def _refuse(
-    changes: PendingChanges, event: ModelSubmitted | InvalidModelSubmitted, problem: Problem
+    changes: TypedChanges, event: ModelSubmitted | InvalidModelSubmitted, problem: Problem
 ) -> None:
     label = event.label
     identity = label.model_dump(include={"publish_id", "name", "version"}) if label else {}

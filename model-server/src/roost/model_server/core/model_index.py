@@ -2,15 +2,9 @@
 
 from typing import Final
 
-from roost.chassis.core import StateView
-from roost.model_server.core import production, protection
-from roost.model_server.core.states import (
-    AnsweredRequest,
-    AnsweredRequests,
-    RejectedPublishRequests,
-    RetentionMode,
-    Version,
-)
+from roost.chassis.pending_changes import TypedChanges
+from roost.model_server.core import kinds, production, protection
+from roost.model_server.core.states import AnsweredRequest, Version
 from roost.protocol.round.messages import (
     ModelAction,
     ModelIndex,
@@ -24,37 +18,37 @@ PROTECTION_ACTIONS: Final = frozenset({ModelAction.PROTECT, ModelAction.UNPROTEC
 _OUTCOMES_SHOWN: Final = 20
 
 
-def versions_of(name: str, view: StateView) -> list[Version]:
+def versions_of(name: str, view: TypedChanges) -> list[Version]:
     """Return all versions of a model in ascending order, including unreleased ones."""
-    versions = [v for v in view.all("version").values() if v.name == name]
+    versions = [v for v in view.all(kinds.VERSION).values() if v.name == name]
     return sorted(versions, key=lambda v: v.version)
 
 
-def released_versions(view: StateView) -> list[Version]:
+def released_versions(view: TypedChanges) -> list[Version]:
     """Return the versions that are on disk and published on their topics."""
-    return [version for version in view.all("version").values() if version.released]
+    return [version for version in view.all(kinds.VERSION).values() if version.released]
 
 
-def unreleased_versions(view: StateView) -> list[Version]:
+def unreleased_versions(view: TypedChanges) -> list[Version]:
     """Return the model versions that were accepted but are not yet published on their topics."""
-    return [version for version in view.all("version").values() if not version.released]
+    return [version for version in view.all(kinds.VERSION).values() if not version.released]
 
 
-def refusals(view: StateView) -> tuple[RefusedPublish, ...]:
+def refusals(view: TypedChanges) -> tuple[RefusedPublish, ...]:
     """Return the most recently rejected publish requests."""
-    stored: RejectedPublishRequests | None = view.get("refusals", "")
+    stored = view.get(kinds.REFUSALS, "")
     return stored.last if stored else ()
 
 
-def answered_requests(view: StateView) -> tuple[AnsweredRequest, ...]:
+def answered_requests(view: TypedChanges) -> tuple[AnsweredRequest, ...]:
     """Return the most recent requests from operators and their outcomes, oldest first."""
-    stored: AnsweredRequests | None = view.get("requests", "")
+    stored = view.get(kinds.ANSWERED, "")
     return stored.last if stored else ()
 
 
-def retains_all(view: StateView) -> bool:
+def retains_all(view: TypedChanges) -> bool:
     """Return whether the broker retains the chunks of every version up to 64 MiB."""
-    mode: RetentionMode | None = view.get("mode", "")
+    mode = view.get(kinds.MODE, "")
     return mode is not None and mode.retain_all
 
 
@@ -65,7 +59,7 @@ def best_version(versions: list[Version]) -> Version | None:
     return next((v for v in versions if winner and v.version == winner.version), None)
 
 
-def current_index_json(view: StateView) -> str:
+def current_index_json(view: TypedChanges) -> str:
     """Build the JSON index of the currently released versions."""
     lines: dict[str, list[Version]] = {}
     for version in sorted(released_versions(view), key=lambda v: (v.name, v.version)):

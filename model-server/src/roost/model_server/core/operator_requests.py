@@ -2,12 +2,13 @@
 
 from typing import Final
 
-from roost.chassis.core import StateView, TimerFired
+from roost.chassis.core import TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
-from roost.chassis.pending_changes import PendingChanges
+from roost.chassis.pending_changes import TypedChanges
 from roost.model_server.core import (
     broker_reconciliation,
     chunk_retention,
+    kinds,
     production,
     protection,
     retention,
@@ -33,7 +34,7 @@ MAX_REMEMBERED: Final = 200
 HOLD_TIMER: Final = "hold/"
 
 
-def on_request(changes: PendingChanges, event: OperatorRequestReceived) -> None:
+def on_request(changes: TypedChanges, event: OperatorRequestReceived) -> None:
     """Carry out a request once, and report its outcome in the model index."""
     request, answered = event.request, answered_requests(changes)
     others = [entry for entry in answered if entry.outcome.request_id != request.request_id]
@@ -47,16 +48,16 @@ def on_request(changes: PendingChanges, event: OperatorRequestReceived) -> None:
             changes, (BAD_MODEL_REQUEST, detail), publish_id=request.request_id
         )
         return
-    before = dict(changes.all("clearing"))
+    before = dict(changes.all(kinds.CLEARING))
     answer = earlier or AnsweredRequest(request, _perform(changes, event))
-    changes.put("requests", "", AnsweredRequests((*others, answer)[-MAX_REMEMBERED:]))
+    changes.put(kinds.ANSWERED, "", AnsweredRequests((*others, answer)[-MAX_REMEMBERED:]))
     broker_reconciliation.publish_index(changes)
-    removed = [version for id_, version in changes.all("clearing").items() if id_ not in before]
+    removed = [version for id_, version in changes.all(kinds.CLEARING).items() if id_ not in before]
     broker_reconciliation.clear(changes, removed)
     broker_reconciliation.update_chunks(changes)
 
 
-def _perform(changes: PendingChanges, event: OperatorRequestReceived) -> ModelRequestOutcome:
+def _perform(changes: TypedChanges, event: OperatorRequestReceived) -> ModelRequestOutcome:
     request, at = event.request, event.at
     stored = versions_of(request.name, changes)
     if request.versions is not None:
@@ -106,7 +107,7 @@ def _missing(request: ModelRequest, chosen: list[Version]) -> Problem | None:
 
 
 def _delete(
-    changes: PendingChanges, request: ModelRequest, chosen: list[Version], latest: Version
+    changes: TypedChanges, request: ModelRequest, chosen: list[Version], latest: Version
 ) -> Problem | None:
     """Remove versions from the index, all or none."""
     if request.versions is not None:
@@ -125,17 +126,17 @@ def _delete(
     if problem := _in_use(chosen, changes):
         return problem
     for version in chosen:
-        changes.put("version", version.id, None)
-        changes.put("clearing", version.id, version)
+        changes.put(kinds.VERSION, version.id, None)
+        changes.put(kinds.CLEARING, version.id, version)
         _set_hold(changes, version, None)
     if request.versions is None:
-        changes.put(production.KIND, request.name, None)
-        changes.put(protection.KIND, request.name, None)
+        changes.put(kinds.PRODUCTION, request.name, None)
+        changes.put(kinds.PROTECTION, request.name, None)
         _remember_deleted(changes, chosen[0], latest.version)
     return None
 
 
-def _in_use(versions: list[Version], view: StateView) -> Problem | None:
+def _in_use(versions: list[Version], view: TypedChanges) -> Problem | None:
     for version in versions:
         user = retention.user_of(version, view)
         if user is not None:
@@ -145,17 +146,19 @@ def _in_use(versions: list[Version], view: StateView) -> Problem | None:
     return None
 
 
-def _remember_deleted(changes: PendingChanges, first: Version, latest: int) -> None:
+def _remember_deleted(changes: TypedChanges, first: Version, latest: int) -> None:
     """Record a deleted model, so that a broker that still lists it is not taken for another's."""
     key = DeletedModel.key(first)
-    earlier: DeletedModel = changes.get("deleted", key) or DeletedModel(0)
-    changes.put("deleted", key, DeletedModel(max(latest, earlier.latest)))
-    for old in [other for other in changes.all("deleted") if other != key][: 1 - MAX_REMEMBERED]:
-        changes.put("deleted", old, None)
+    earlier: DeletedModel = changes.get(kinds.DELETED, key) or DeletedModel(0)
+    changes.put(kinds.DELETED, key, DeletedModel(max(latest, earlier.latest)))
+    for old in [other for other in changes.all(kinds.DELETED) if other != key][
+        : 1 - MAX_REMEMBERED
+    ]:
+        changes.put(kinds.DELETED, old, None)
 
 
 def _retain(
-    changes: PendingChanges, versions: list[Version], at: float, seconds: float
+    changes: TypedChanges, versions: list[Version], at: float, seconds: float
 ) -> Problem | None:
     for version in versions:
         if version.size > chunk_retention.MAX_RETAINED_BYTES:
@@ -168,18 +171,18 @@ def _retain(
     return None
 
 
-def _set_hold(changes: PendingChanges, version: Version, until: float | None) -> None:
+def _set_hold(changes: TypedChanges, version: Version, until: float | None) -> None:
     """Retain a version and its quantized copy until the given time. None ends their retention."""
     for topic in (version.topic, quantized_topic(version.topic)):
         if until is not None:
-            changes.put("hold", topic, RetentionHold(until))
+            changes.put(kinds.HOLD, topic, RetentionHold(until))
             changes.emit(SetTimer(HOLD_TIMER + topic, until))
-        elif changes.get("hold", topic) is not None:
-            changes.put("hold", topic, None)
+        elif changes.get(kinds.HOLD, topic) is not None:
+            changes.put(kinds.HOLD, topic, None)
             changes.emit(ClearTimer(HOLD_TIMER + topic))
 
 
-def on_hold_expired(changes: PendingChanges, event: TimerFired) -> None:
+def on_hold_expired(changes: TypedChanges, event: TimerFired) -> None:
     """End the temporary retention of a version's chunks."""
-    changes.put("hold", event.key.removeprefix(HOLD_TIMER), None)
+    changes.put(kinds.HOLD, event.key.removeprefix(HOLD_TIMER), None)
     broker_reconciliation.update_chunks(changes)

@@ -1,12 +1,10 @@
 """The production alias of each model (MODEL-100 ff.)."""
 
 from collections.abc import Container
-from typing import Final
 
-from roost.chassis.core import StateView
 from roost.chassis.effects import note
-from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import protection
+from roost.chassis.pending_changes import TypedChanges
+from roost.model_server.core import kinds, protection
 from roost.model_server.core.effects import SendInformation
 from roost.model_server.core.events import OperatorRequestReceived
 from roost.model_server.core.publish_validation import Problem
@@ -19,31 +17,29 @@ from roost.protocol.round.topics import PRODUCTION_MODEL
 from roost.protocol.task.cron import format_time
 from roost.wire.requester import analyst_name, name_of
 
-KIND: Final = "production"
 
-
-def history(name: str, view: StateView) -> tuple[Promotion, ...]:
+def history(name: str, view: TypedChanges) -> tuple[Promotion, ...]:
     """Return a model's most recent promotions, oldest first."""
-    alias: ProductionAlias | None = view.get(KIND, name)
+    alias = view.get(kinds.PRODUCTION, name)
     return alias.promotions if alias else ()
 
 
-def _sequence(name: str, view: StateView) -> int:
+def _sequence(name: str, view: TypedChanges) -> int:
     return max((promotion.sequence for promotion in history(name, view)), default=0)
 
 
-def is_current(version: Version, view: StateView) -> bool:
+def is_current(version: Version, view: TypedChanges) -> bool:
     """Return whether a version is in production."""
     return any(last.version == version.version for last in history(version.name, view)[-1:])
 
 
-def is_current_or_previous(version: Version, view: StateView) -> bool:
+def is_current_or_previous(version: Version, view: TypedChanges) -> bool:
     """Return whether a version is the alias's current or previous target."""
     return any(version.version in (p.version, p.previous) for p in history(version.name, view)[-1:])
 
 
 def promote(
-    changes: PendingChanges, event: OperatorRequestReceived, chosen: list[Version]
+    changes: TypedChanges, event: OperatorRequestReceived, chosen: list[Version]
 ) -> Problem | None:
     """Move the alias to the chosen version, or return why it cannot move."""
     request, version = event.request, chosen[0]
@@ -73,7 +69,9 @@ def promote(
         reason=request.reason,
         evidence=request.evidence,
     )
-    changes.put(KIND, request.name, ProductionAlias((*earlier, promotion)[-MAX_HISTORY:]))
+    changes.put(
+        kinds.PRODUCTION, request.name, ProductionAlias((*earlier, promotion)[-MAX_HISTORY:])
+    )
     protection.accept(changes, version)
     changes.emit(note("model.promoted", topic=version.topic, why=promotion.describe()))
     if not is_automatic:
@@ -83,7 +81,7 @@ def promote(
     return None
 
 
-def reconcile(changes: PendingChanges, index: ModelIndex, deleted: Container[str]) -> list[str]:
+def reconcile(changes: TypedChanges, index: ModelIndex, deleted: Container[str]) -> list[str]:
     """Take over newer promotions from the broker's index, and return the alias topics to clear.
 
     Otherwise, restoring a backup would silently put an earlier version back in production.
@@ -92,9 +90,9 @@ def reconcile(changes: PendingChanges, index: ModelIndex, deleted: Container[str
     for name, line in index.models.items():
         if not line.promotions or line.promotions[-1].sequence <= _sequence(name, changes):
             continue
-        target: Version | None = changes.get("version", f"{name}/{line.promotions[-1].version}")
+        target = changes.get(kinds.VERSION, f"{name}/{line.promotions[-1].version}")
         if target is not None and target.released and name not in deleted:
-            changes.put(KIND, name, ProductionAlias(line.promotions))
+            changes.put(kinds.PRODUCTION, name, ProductionAlias(line.promotions))
         elif not history(name, changes):
             stale.append(PRODUCTION_MODEL.format(name=name))
     return stale

@@ -17,9 +17,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from roost.chassis.core import StateView
-from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import production
+from roost.chassis.pending_changes import TypedChanges
+from roost.model_server.core import kinds, production
 from roost.model_server.core.events import ExperimentStateReceived, RoundStateReceived
 from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.model_index import best_version
@@ -37,33 +36,32 @@ ROLLBACK_RETENTION_VERSIONS: Final = 10
 MIN_NEWEST_VERSIONS: Final = 3
 """The newest versions that the byte limit spares. An automatic rollback may need the third."""
 
-_KIND: Final = "round"
 _EXPERIMENT: Final = "experiment/"
 
 
-def pin_round_base_model(changes: PendingChanges, event: RoundStateReceived) -> None:
+def pin_round_base_model(changes: TypedChanges, event: RoundStateReceived) -> None:
     """Protect an open round's base model from eviction, even across restarts.
 
     A finished round of an experiment keeps its versions pinned until the experiment reports its
     next base model, because another publisher may add versions in between.
     """
     _expire_pins(changes, event.at)
-    stored: PinnedVersions | None = changes.get(_KIND, event.round_id)
+    stored = changes.get(kinds.PINNED, event.round_id)
     if event.model_uri is not None:
         if stored is None or stored.topic != event.model_uri:
             pinned = PinnedVersions(event.model_uri, event.at, retained=event.retained)
-            changes.put(_KIND, event.round_id, pinned)
+            changes.put(kinds.PINNED, event.round_id, pinned)
         elif event.retained and not stored.retained:
             # Never the reverse: a restarted coordinator does not know its participants at first.
-            changes.put(_KIND, event.round_id, replace(stored, retained=event.retained))
+            changes.put(kinds.PINNED, event.round_id, replace(stored, retained=event.retained))
     elif stored is not None:
         experiment_id = event.round_id.rpartition(DERIVED_SEPARATOR)[0]
-        is_running = changes.get(_KIND, _EXPERIMENT + experiment_id) is not None
+        is_running = changes.get(kinds.PINNED, _EXPERIMENT + experiment_id) is not None
         ended = replace(stored, ended=True)
-        changes.put(_KIND, event.round_id, ended if is_running else None)
+        changes.put(kinds.PINNED, event.round_id, ended if is_running else None)
 
 
-def pin_experiment_base_model(changes: PendingChanges, event: ExperimentStateReceived) -> None:
+def pin_experiment_base_model(changes: TypedChanges, event: ExperimentStateReceived) -> None:
     """Protect the base model of an experiment's next round from eviction.
 
     The base models of its finished rounds are unpinned. Their chunks stay retained only if a
@@ -71,21 +69,21 @@ def pin_experiment_base_model(changes: PendingChanges, event: ExperimentStateRec
     """
     _expire_pins(changes, event.at)
     key = _EXPERIMENT + event.experiment_id
-    stored: PinnedVersions | None = changes.get(_KIND, key)
+    stored = changes.get(kinds.PINNED, key)
     retained = set(stored.retained if stored else ())
-    for id_, base in changes.all(_KIND).items():
+    for id_, base in changes.all(kinds.PINNED).items():
         if base.ended and id_.rpartition(DERIVED_SEPARATOR)[0] == event.experiment_id:
             retained.update(base.retained)
-            changes.put(_KIND, id_, None)
+            changes.put(kinds.PINNED, id_, None)
     if event.model_uri is None:
         if stored is not None:
-            changes.put(_KIND, key, None)
+            changes.put(kinds.PINNED, key, None)
         return
     in_use = (event.model_uri, *event.in_use)
     needed = tuple(sorted(topic for topic in retained if unquantized_topic(topic) in in_use))
     pinned = PinnedVersions(event.model_uri, event.at, older=event.in_use, retained=needed)
     if stored is None or replace(stored, at=event.at) != pinned:
-        changes.put(_KIND, key, pinned)
+        changes.put(kinds.PINNED, key, pinned)
 
 
 def held_topics(pins: Mapping[str, PinnedVersions]) -> set[str]:
@@ -93,9 +91,9 @@ def held_topics(pins: Mapping[str, PinnedVersions]) -> set[str]:
     return {topic for pin in pins.values() for topic in pin.retained}
 
 
-def user_of(version: Version, view: StateView) -> str | None:
+def user_of(version: Version, view: TypedChanges) -> str | None:
     """Name the experiment or round that needs a version, or return None if none does."""
-    pins = view.all(_KIND)
+    pins = view.all(kinds.PINNED)
     for id_, pin in pins.items():
         if version.topic in (pin.topic, *pin.older) or version.publish_id == id_:
             experiment_id = id_.removeprefix(_EXPERIMENT).partition(DERIVED_SEPARATOR)[0]
@@ -105,10 +103,10 @@ def user_of(version: Version, view: StateView) -> str | None:
     return None
 
 
-def _expire_pins(changes: PendingChanges, at: float) -> None:
-    for id_, base in changes.all(_KIND).items():
+def _expire_pins(changes: TypedChanges, at: float) -> None:
+    for id_, base in changes.all(kinds.PINNED).items():
         if at - base.at > PIN_EXPIRY_S:
-            changes.put(_KIND, id_, None)
+            changes.put(kinds.PINNED, id_, None)
 
 
 def _newest_and_best(versions: list[Version]) -> list[Version]:
@@ -119,7 +117,7 @@ def _newest_and_best(versions: list[Version]) -> list[Version]:
 
 
 def versions_to_evict(
-    versions: list[Version], limits: RetentionLimits, view: StateView
+    versions: list[Version], limits: RetentionLimits, view: TypedChanges
 ) -> list[Version]:
     """Return the versions of one model that should be evicted.
 
@@ -128,7 +126,7 @@ def versions_to_evict(
         limits: The number and total size of the versions to retain.
         view: The state that records which versions are in use.
     """
-    in_use = view.all(_KIND)
+    in_use = view.all(kinds.PINNED)
     bases = {topic for base in in_use.values() for topic in (base.topic, *base.older)}
     newest = sorted(versions, key=lambda version: version.version, reverse=True)
     # The publisher may not have seen the version listed yet, and would publish it again.

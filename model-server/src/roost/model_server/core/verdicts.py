@@ -2,7 +2,8 @@
 
 from dataclasses import replace
 
-from roost.chassis.pending_changes import PendingChanges
+from roost.chassis.pending_changes import TypedChanges
+from roost.model_server.core import kinds
 from roost.model_server.core.events import ExperimentStateReceived
 from roost.model_server.core.model_index import best_version, versions_of
 from roost.protocol.round.objective import VersionRank
@@ -10,7 +11,7 @@ from roost.protocol.round.topics import model_name
 from roost.wire.ids import DERIVED_SEPARATOR
 
 
-def record_verdict(changes: PendingChanges, event: ExperimentStateReceived) -> bool:
+def record_verdict(changes: TypedChanges, event: ExperimentStateReceived) -> bool:
     """Mark an experiment's versions with its verdict. Return whether to publish the index.
 
     While the experiment runs, its next version publishes the marks unless they change the best one.
@@ -33,7 +34,7 @@ def record_verdict(changes: PendingChanges, event: ExperimentStateReceived) -> b
             is_best=version.topic == result.best.topic if is_considered else None,
         )
         if rank != version.rank:
-            changes.put("version", version.id, replace(version, rank=rank))
+            changes.put(kinds.VERSION, version.id, replace(version, rank=rank))
     after = versions_of(name, changes)
     if event.model_uri is None:
         return after != before

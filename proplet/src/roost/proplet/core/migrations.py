@@ -5,9 +5,11 @@ Version 1 is the first recorded version (tests/upgrade/states).
 
 from typing import Any, Final
 
+from roost.agent.task import HeldTask
 from roost.chassis.core import Migration
+from roost.chassis.pending_changes import Kind
 
-TASK: Final = "task"
+TASK: Final[Kind[HeldTask]] = Kind("task")
 
 
 def _access_beside_outcome(held: dict[str, Any]) -> dict[str, Any]:

@@ -10,10 +10,11 @@ from typing import Any, Final
 
 from roost.agent.events import GuestProgressed, GuestStarted, StartRequested, TaskScheduled
 from roost.chassis.effects import ClearTimer, Effect, Publish, SetTimer
+from roost.chassis.pending_changes import Kind
 from roost.proplet.core.state_changes import Changes
 from roost.protocol.task.timeouts import REPORT_DELAY_S
 
-DELAYED_REPORT: Final = "delayed_report"
+DELAYED_REPORT: Final[Kind["DelayedReport"]] = Kind("delayed_report")
 """The kind of the unsent reports, by task id. After a restart, the manager repeats the start."""
 TIMER_PREFIX: Final = "report/"
 
@@ -37,7 +38,7 @@ def delay_reports(changes: Changes, event: Any, effects: Sequence[Effect]) -> Se
     task_id = event.task_id
     reports = [effect for effect in effects if isinstance(effect, Publish)]
     others = [effect for effect in effects if not isinstance(effect, Publish)]
-    delayed: DelayedReport | None = changes.get(DELAYED_REPORT, task_id)
+    delayed = changes.get(DELAYED_REPORT, task_id)
     if delayed is None:
         if not (reports and _may_delay(changes, event)):
             return effects
@@ -58,7 +59,7 @@ def delay_reports(changes: Changes, event: Any, effects: Sequence[Effect]) -> Se
 
 def release_report(changes: Changes, task_id: str) -> tuple[Effect, ...]:
     """End the delay of a task's reports, and return the effects that send the latest one."""
-    delayed: DelayedReport | None = changes.get(DELAYED_REPORT, task_id)
+    delayed = changes.get(DELAYED_REPORT, task_id)
     if delayed is None:
         return ()
     changes.put(DELAYED_REPORT, task_id, None)

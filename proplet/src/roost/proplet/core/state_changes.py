@@ -4,22 +4,22 @@ from collections.abc import Mapping
 from typing import Final
 
 from roost.agent.task import HeldTask, Phase
-from roost.chassis import pending_changes
+from roost.chassis.pending_changes import Kind, TypedChanges
 from roost.proplet.core.migrations import TASK
 from roost.proplet.core.service_restarts import is_service
 from roost.proplet.core.states import ConnectionState, Draining
 
-LINK: Final = "link"
-OPEN: Final = "open"
+LINK: Final[Kind[ConnectionState]] = Kind("link")
+OPEN: Final[Kind[HeldTask]] = Kind("open")
 """An index of the tasks that the manager is waiting for, rebuilt at each start."""
-STARTED: Final = "started"
+STARTED: Final[Kind[int]] = Kind("started")
 """For each running task whose program this process has started, the attempt number."""
-DRAINING: Final = "draining"
+DRAINING: Final[Kind[Draining]] = Kind("draining")
 _BROKER: Final = "broker"
 _THIS: Final = "this"
 
 
-class Changes(pending_changes.PendingChanges):
+class Changes(TypedChanges):
     """The state changes and effects produced by one event."""
 
     @property
@@ -33,14 +33,14 @@ class Changes(pending_changes.PendingChanges):
 
     def task(self, task_id: str) -> HeldTask | None:
         """Return a task by id, or None if it is unknown."""
-        task: HeldTask | None = self.get(TASK, task_id)
-        return task
+        return self.get(TASK, task_id)
 
     def put_task(self, task_id: str, held: HeldTask | None) -> None:
         """Store a task, or delete it if ``held`` is None."""
         self.put(TASK, task_id, held)
         self.put(OPEN, task_id, held if held is not None and held.phase.is_listed else None)
-        if (held is None or held.phase is not Phase.RUNNING) and self.get(STARTED, task_id):
+        started = self.get(STARTED, task_id)
+        if started and (held is None or held.phase is not Phase.RUNNING):
             self.put(STARTED, task_id, None)
 
     def mark_started(self, task_id: str, attempt: int) -> None:
@@ -78,8 +78,7 @@ class Changes(pending_changes.PendingChanges):
     @property
     def link(self) -> ConnectionState:
         """The connection state and the most recently published presence."""
-        link: ConnectionState | None = self.get(LINK, _BROKER)
-        return link or ConnectionState()
+        return self.get(LINK, _BROKER) or ConnectionState()
 
     @link.setter
     def link(self, link: ConnectionState) -> None:

@@ -20,7 +20,7 @@ from roost.chassis.core import (
     TimerFired,
 )
 from roost.chassis.effects import ClearTimer, Level, Note, Publish, SetTimer, note
-from roost.chassis.pending_changes import PendingChanges
+from roost.chassis.pending_changes import TypedChanges
 from roost.protocol.task.secure_sum.sum_graph import find_early_close_error
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.topics import SUM_PLAN, SUM_STATE
@@ -103,34 +103,34 @@ _TOTAL: Final = "total"
 _KEYS_DUE: Final = "keys"
 _PROGRESS_UPDATES: Final = 20
 """The approximate number of progress updates that a sum publishes while collecting parts."""
-_Handlers: TypeAlias = Mapping[type[Any], Callable[[PendingChanges, Any], None]]
+_Handlers: TypeAlias = Mapping[type[Any], Callable[[TypedChanges, Any], None]]
 
 
 class SumServerCore:
     """The sum server's decision logic. It is pure: the time comes from the events."""
 
     kinds: Mapping[str, type[Any]] = {SUM: Sum, PART: Part, SEGMENT: Segment}
-    volatile = frozenset({KEYS, ORDER})
+    volatile = frozenset[str]({KEYS, ORDER})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that result from one event."""
-        changes = PendingChanges(view)
+        changes = TypedChanges(view)
         _HANDLERS[type(event)](changes, event)
         return changes.decision()
 
 
-def _ignore(_changes: PendingChanges, _event: Any) -> None:
+def _ignore(_changes: TypedChanges, _event: Any) -> None:
     """Do nothing."""
 
 
-def _on_keys(changes: PendingChanges, event: KeysPublished) -> None:
+def _on_keys(changes: TypedChanges, event: KeysPublished) -> None:
     changes.put(KEYS, event.device, event.keys)
     for waiting in changes.all(ORDER).values():
         _on_request(changes, replace(waiting, at=event.at))
 
 
-def _on_request(changes: PendingChanges, event: SumRequested) -> None:
+def _on_request(changes: TypedChanges, event: SumRequested) -> None:
     """Start a sum once its devices' keys are known, ignoring duplicate requests.
 
     After a restart, the broker may deliver requests and keys in any order.
@@ -145,7 +145,7 @@ def _on_request(changes: PendingChanges, event: SumRequested) -> None:
         changes.emit(SetTimer(key, event.at + KEYS_TIMEOUT_S, durable=False))
 
 
-def _on_keys_due(changes: PendingChanges, waiting: SumRequested, at: float) -> None:
+def _on_keys_due(changes: TypedChanges, waiting: SumRequested, at: float) -> None:
     """Start a sum without the missing keys, unless it needs them and they may still arrive."""
     request = waiting.order
     known = sum(changes.get(KEYS, device) is not None for device in request.devices)
@@ -156,7 +156,7 @@ def _on_keys_due(changes: PendingChanges, waiting: SumRequested, at: float) -> N
         _begin(changes, replace(waiting, at=at))
 
 
-def _begin(changes: PendingChanges, event: SumRequested) -> None:
+def _begin(changes: TypedChanges, event: SumRequested) -> None:
     """Start a secure sum with the devices whose public keys are known, or fail if too few are."""
     changes.put(ORDER, event.sum_id, None)
     request, at = event.order, event.at
@@ -205,12 +205,12 @@ def _log_level(state: Sum) -> Level:
     return "debug" if state.is_transient else "info"
 
 
-def _part_offered(changes: PendingChanges, event: MaskedInputOffered) -> None:
+def _part_offered(changes: TypedChanges, event: MaskedInputOffered) -> None:
     if _collecting(changes, event.sum_id, event.device) is not None:
         changes.emit(FetchPart(event.sum_id, event.device, event.manifest))
 
 
-def _part_arrived(changes: PendingChanges, event: MaskedInputSaved) -> None:
+def _part_arrived(changes: TypedChanges, event: MaskedInputSaved) -> None:
     """Accept a device's first masked input for a sum; drop duplicate, late or mismatched ones."""
     pending = _collecting(changes, event.sum_id, event.device)
     if pending is None:
@@ -236,7 +236,7 @@ def _left_out(event: MaskedInputSaved, reason: str) -> Note:
     return note("part.ignored", "info", reason, sum=event.sum_id, device=event.device)
 
 
-def _collecting(changes: PendingChanges, sum_id: str, device: str) -> tuple[Sum, int] | None:
+def _collecting(changes: TypedChanges, sum_id: str, device: str) -> tuple[Sum, int] | None:
     """Return a secure sum and a device's index in it if its masked input is due, else None."""
     state = load_sum(changes.get, sum_id)
     if state is None or state.phase is not Phase.COLLECTING:
@@ -245,7 +245,7 @@ def _collecting(changes: PendingChanges, sum_id: str, device: str) -> tuple[Sum,
     return None if index is None or index in state.here else (state, index)
 
 
-def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
+def _on_task_finished(changes: TypedChanges, event: TaskFinished) -> None:
     """Handle a finished task: cancel its secure sum, or give up on or request its masked input."""
     parent = load_sum(changes.get, event.task_id)
     if parent is not None:
@@ -262,7 +262,7 @@ def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
 
 
 def _apply_task_outcome(
-    changes: PendingChanges, sum_id: str, device: str, event: TaskFinished
+    changes: TypedChanges, sum_id: str, device: str, event: TaskFinished
 ) -> None:
     """Update a sum that lacks the masked input of a device whose task has finished."""
     pending = _collecting(changes, sum_id, device)
@@ -283,7 +283,7 @@ def _apply_task_outcome(
     _close_if_complete(changes, state, event.at)
 
 
-def _close_if_complete(changes: PendingChanges, state: Sum, at: float) -> bool:
+def _close_if_complete(changes: TypedChanges, state: Sum, at: float) -> bool:
     missing = set(get_sum_plan(state).indexes.values()) - state.gone - state.here
     has_enough = (
         state.enough is not None
@@ -296,25 +296,26 @@ def _close_if_complete(changes: PendingChanges, state: Sum, at: float) -> bool:
     return is_complete
 
 
-def _named_partners(changes: PendingChanges, state: Sum) -> set[int | None]:
+def _named_partners(changes: TypedChanges, state: Sum) -> set[int | None]:
     """Return the indexes of the devices without which the inputs so far cannot be unmasked."""
     indexes = get_sum_plan(state).indexes
     return {indexes.get(name) for part in _parts(changes, state).values() for name in part.partners}
 
 
-def _cancel_fetches(changes: PendingChanges, state: Sum) -> None:
+def _cancel_fetches(changes: TypedChanges, state: Sum) -> None:
     """Stop requesting the masked inputs that a sum no longer waits for."""
     if state.on_demand:
         changes.emit(CancelFetches(state.id))
 
 
-def _parts(changes: PendingChanges, state: Sum) -> dict[int, Part]:
+def _parts(changes: TypedChanges, state: Sum) -> dict[int, Part]:
     return {
-        index: changes.get(PART, masked_input_id(state.id, index)) for index in sorted(state.here)
+        index: changes.require(PART, masked_input_id(state.id, index))
+        for index in sorted(state.here)
     }
 
 
-def _close(changes: PendingChanges, state: Sum, at: float) -> None:
+def _close(changes: TypedChanges, state: Sum, at: float) -> None:
     """Fix which devices a secure sum includes and ask the committee to sign the list.
 
     The sum fails if the list is too short or lacks a named partner.
@@ -407,7 +408,7 @@ def _value_count(plan: PublishedSumPlan, part: Part) -> int:
     return part.count // WORDS_PER_VALUE if plan.content.is_text else part.count
 
 
-def _send_requests(changes: PendingChanges, state: Sum, at: float) -> None:
+def _send_requests(changes: TypedChanges, state: Sum, at: float) -> None:
     """Send requests to the devices that have not responded, and schedule a retry."""
     changes.emit(*pending_requests(state, _parts(changes, state)))
     changes.emit(SetTimer(_retry_timer(state), next_retry_at(state, at)))
@@ -415,7 +416,7 @@ def _send_requests(changes: PendingChanges, state: Sum, at: float) -> None:
 
 
 def _member(
-    changes: PendingChanges, sum_id: str, device: str, phase: Phase
+    changes: TypedChanges, sum_id: str, device: str, phase: Phase
 ) -> tuple[Sum, int] | None:
     """Return a secure sum and a device's 1-based committee number, if the sum is in this phase."""
     state = load_sum(changes.get, sum_id)
@@ -426,7 +427,7 @@ def _member(
     return (state, plan.content.members.index(index) + 1) if index in plan.content.members else None
 
 
-def _agreed(changes: PendingChanges, event: SignatureReceived) -> None:
+def _agreed(changes: TypedChanges, event: SignatureReceived) -> None:
     member = _member(changes, event.sum_id, event.device, Phase.AGREEING)
     if member is None:
         return
@@ -443,7 +444,7 @@ def _agreed(changes: PendingChanges, event: SignatureReceived) -> None:
     _send_requests(changes, replace(state, phase=Phase.OPENING, asked=0), event.at)
 
 
-def _opened(changes: PendingChanges, event: SharesReceived) -> None:
+def _opened(changes: TypedChanges, event: SharesReceived) -> None:
     member = _member(changes, event.sum_id, event.device, Phase.OPENING)
     if member is None:
         return
@@ -460,7 +461,7 @@ def _opened(changes: PendingChanges, event: SharesReceived) -> None:
         _add(changes, state)
 
 
-def _with_page(changes: PendingChanges, state: Sum, member: int, page: int, text: str) -> Sum:
+def _with_page(changes: TypedChanges, state: Sum, member: int, page: int, text: str) -> Sum:
     """Record a page of a committee member's answer, and decrypt its shares after the last one."""
     plan = get_sum_plan(state)
     expected = [page_key(member, n) for n in range(masks.count_pages(plan, state.present))]
@@ -481,7 +482,7 @@ def _refused(event: SignatureReceived | SharesReceived, why: str | None) -> Note
     return note("member.refused", "warning", sum=event.sum_id, device=event.device, why=reason)
 
 
-def _add(changes: PendingChanges, state: Sum) -> None:
+def _add(changes: TypedChanges, state: Sum) -> None:
     """Start unmasking a secure sum if the committee's shares are consistent, or wait for more."""
     try:
         adding = build_add_effect(state, _parts(changes, state))
@@ -523,14 +524,14 @@ def build_add_effect(state: Sum, parts: Mapping[int, Part]) -> Add:
     )
 
 
-def _added(changes: PendingChanges, event: TotalComputed) -> None:
+def _added(changes: TypedChanges, event: TotalComputed) -> None:
     state = load_sum(changes.get, event.sum_id)
     if state is not None and state.phase is Phase.ADDING:
         problem = None if event.problem is None else (event.reason, event.problem)
         _end(changes, state, event.at, problem)
 
 
-def _end(changes: PendingChanges, state: Sum, at: float, problem: tuple[str, str] | None) -> None:
+def _end(changes: TypedChanges, state: Sum, at: float, problem: tuple[str, str] | None) -> None:
     """End a secure sum and publish its outcome.
 
     The latest successful sums keep their data for recomputation, unless that would bypass their
@@ -558,7 +559,7 @@ def _end(changes: PendingChanges, state: Sum, at: float, problem: tuple[str, str
         _forget_parts(changes, ended)
 
 
-def _forget_older_parts(changes: PendingChanges) -> None:
+def _forget_older_parts(changes: TypedChanges) -> None:
     """Delete the masked inputs of the finished sums that exceed the limits on number and size."""
     finished = [
         load_sum(changes.get, state.id)
@@ -573,7 +574,7 @@ def _forget_older_parts(changes: PendingChanges) -> None:
             _forget_parts(changes, state)
 
 
-def _forget_parts(changes: PendingChanges, ended: Sum) -> None:
+def _forget_parts(changes: TypedChanges, ended: Sum) -> None:
     """Delete a secure sum's masked inputs and plan, keeping only a record that it existed."""
     if files := tuple(part.file for part in _parts(changes, ended).values()):
         changes.emit(DropFiles(files))
@@ -584,7 +585,7 @@ def _forget_parts(changes: PendingChanges, ended: Sum) -> None:
     store_sum(changes, replace(bare, kept=ended.kept, on_demand=ended.on_demand))
 
 
-def _request_cleared(changes: PendingChanges, event: SumRequestCleared) -> None:
+def _request_cleared(changes: TypedChanges, event: SumRequestCleared) -> None:
     """Delete a transient sum that has ended, with its total and its retained messages."""
     state = load_sum(changes.get, event.sum_id)
     if state is None or not state.is_transient or state.phase is not Phase.ENDED:
@@ -598,20 +599,20 @@ def _request_cleared(changes: PendingChanges, event: SumRequestCleared) -> None:
     )
 
 
-def _total_missed(changes: PendingChanges, event: TotalResendRequested) -> None:
+def _total_missed(changes: TypedChanges, event: TotalResendRequested) -> None:
     state = load_sum(changes.get, event.sum_id)
     if state is not None and state.kept:
         changes.emit(SendTotal(state.id, state.topic, state.keep_s, state.on_demand))
 
 
-def _total_discarded(changes: PendingChanges, event: TotalDiscarded) -> None:
+def _total_discarded(changes: TypedChanges, event: TotalDiscarded) -> None:
     state = load_sum(changes.get, event.sum_id)
     if state is not None and state.kept:
         store_sum(changes, replace(state, kept=False))
         changes.emit(ClearTimer(_total_timer(state)), DropTotal(state.id))
 
 
-def _started(changes: PendingChanges, event: Started) -> None:
+def _started(changes: TypedChanges, event: Started) -> None:
     """Delete the masked inputs and totals that a killed sum server process left behind.
 
     Timers take care of repeating that process's requests.
@@ -622,7 +623,7 @@ def _started(changes: PendingChanges, event: Started) -> None:
     changes.emit(Tidy(event.at, tuple(part.file for part in parts.values()), kept))
 
 
-def _on_timer(changes: PendingChanges, event: TimerFired) -> None:
+def _on_timer(changes: TypedChanges, event: TimerFired) -> None:
     kind, _, sum_id = event.key.partition(" ")
     if kind == _KEYS_DUE:
         waiting: SumRequested | None = changes.get(ORDER, sum_id)

@@ -4,13 +4,16 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from roost.chassis.pending_changes import Kind
 from roost.protocol.task.secure_sum.sum_thresholds import SumThresholds
+from roost.protocol.task.secure_sum.sums import DeviceKeys
+from roost.sum_server.core.events import SumRequested
 
-SUM: Final = "sum"
-PART: Final = "part"
-SEGMENT: Final = "segment"
-KEYS: Final = "keys"
-ORDER: Final = "order"
+SUM: Final[Kind["Sum"]] = Kind("sum")
+PART: Final[Kind["Part"]] = Kind("part")
+SEGMENT: Final[Kind["Segment"]] = Kind("segment")
+KEYS: Final[Kind[DeviceKeys]] = Kind("keys")
+ORDER: Final[Kind[SumRequested]] = Kind("order")
 
 
 class Phase(StrEnum):

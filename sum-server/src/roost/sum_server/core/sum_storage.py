@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Final
 
-from roost.chassis.pending_changes import PendingChanges
+from roost.chassis.pending_changes import Kind, TypedChanges
 from roost.protocol.task.secure_sum.sum_graph import MAX_SMALL_SUM_DEVICES
 from roost.sum_server.core.outgoing_messages import get_sum_plan
 from roost.sum_server.core.states import SEGMENT, SUM, Segment, Sum
@@ -12,7 +12,7 @@ from roost.sum_server.core.states import SEGMENT, SUM, Segment, Sum
 _DEVICES_PER_SEGMENT: Final = 128
 
 
-def load_sum(get: Callable[[str, str], Any], sum_id: str) -> Sum | None:
+def load_sum(get: Callable[[Kind[Any], str], Any], sum_id: str) -> Sum | None:
     """Return a sum with its segments merged in, or None. `get` reads an entity by kind and id."""
     stored: Sum | None = get(SUM, sum_id)
     if stored is None or not stored.segments:
@@ -30,7 +30,7 @@ def load_sum(get: Callable[[str, str], Any], sum_id: str) -> Sum | None:
     )
 
 
-def store_sum(changes: PendingChanges, state: Sum) -> None:
+def store_sum(changes: TypedChanges, state: Sum) -> None:
     """Store a sum and its changed segments, and delete the segments that it no longer has."""
     before: Sum | None = changes.get(SUM, state.id)
     segments = _split(state)
