@@ -3,6 +3,8 @@
 Programs written for earlier releases still use them. Add an entry for every public rename.
 """
 
+# Compatibility: 0.2.0
+
 from typing import Final
 
 from roost.chassis.import_aliases import Aliases

@@ -12,6 +12,7 @@ from typing import Any, Final
 import click
 from roost.cli.lazy_group import LazyGroup
 
+# Compatibility: 0.4.0
 RELEASED_COMMANDS: Final = {
     "proplet": "device",
     "proplet revoke": "device remove --kind proplet",
@@ -86,6 +87,7 @@ _ANALYSES: Final = tuple(
 _POLICIES: Final = ("data allow", "data budget", "data policy", "data sent", "stats allow")
 _PROGRAMS: Final = ("program allow", "program list", "program remove", "program show")
 
+# Compatibility: 0.4.0
 FLAG_ALIASES: Final[dict[tuple[str, str], tuple[str, ...]]] = {
     ("--name", "--model"): (
         "model configure", "model export", "model extend", "model init", "model predict",
@@ -152,7 +154,7 @@ class _FlagAlias(click.Option):
         def parse_and_record(args: list[str]) -> Any:
             values, rest, given = parse_args(args)
             if renamed in given and not ctx.resilient_parsing:
-                # `--model 3 --name job` must not lose the version. Roost 0.4.0 accepted other
+                # `--model 3 --name job` must not lose the version. Earlier releases accepted other
                 # pairs, of which the last flag wins.
                 if self._target in given and "--model" in self._target.opts:
                     raise click.UsageError(

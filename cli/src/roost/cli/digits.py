@@ -1,5 +1,7 @@
 """An alias of `roost.client.digits` for programs written against earlier releases."""
 
+# Compatibility: 0.1.0
+
 from roost.client.digits import (
     CLASSES,
     Split,

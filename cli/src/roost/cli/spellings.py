@@ -53,6 +53,7 @@ def on_option(
         return selected or value
 
     attributes |= {"multiple": True, "is_eager": True, "expose_value": False, "callback": check}
+    # Compatibility: 0.2.0
     hidden = partial(click.option, hidden=True, callback=merge, help="Same as --on.")
     labels = [hidden("--label", "labels", multiple=True)] if "=" in takes else []
     on = click.option("--on", metavar=takes, **attributes)

@@ -87,6 +87,7 @@ def _age(row: Row) -> tuple[bool, str, bool, str, NaturalKey]:
     name = str(row["task"])
     made = _ID_TIMESTAMP.search(name)
     running = not TaskStatus(str(row["state"])).final
+    # Compatibility: 0.1.0
     since = str(row.get("since") or "")  # Older managers do not report this.
     return (
         running,
@@ -162,6 +163,7 @@ def unhealthy_task_messages(
 
 def _is_unhealthy(state: TaskState) -> bool:
     has_failed_check = state.service is not None and state.service.health is Health.UNHEALTHY
+    # Compatibility: 0.4.0
     return has_failed_check or state.fault is not None  # Earlier managers publish no fault.
 
 
@@ -175,6 +177,7 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
     def where(state: TaskState) -> str | None:
         if state.tally is None:
             return state.proplet
+        # Compatibility: 0.3.0
         if state.deployment is not None:  # Earlier managers do not publish it.
             return f"{state.deployment.running} of {state.deployment.desired}"
         return f"{up.get(state.task_id, state.tally.succeeded)} of {state.tally.proplets}"

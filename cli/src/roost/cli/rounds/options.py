@@ -109,6 +109,7 @@ hyperparam_options = combine_options(
         help="Set a hyperparameter, such as lr=0.05. A script reads it with "
         "fl.settings.get(KEY, DEFAULT). Can be repeated.",
     ),
+    # Compatibility: 0.4.0
     click.option("--hyperparams", metavar="JSON", hidden=True, help="Same as several --set."),
 )
 epsilon_option = click.option(

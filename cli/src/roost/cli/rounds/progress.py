@@ -355,6 +355,7 @@ def _traffic_text(complete: RoundComplete) -> str:
 
 def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) -> list[str]:
     """Return a warning line that names a request's unknown fields; empty if it has none."""
+    # Compatibility: 0.5.0
     # The user did not write the markers that an earlier coordinator ignores.
     ignored = report.ignored_fields or ()
     markers = TIMEOUT_IS_DEFAULT, "recipe", "refit"

@@ -24,12 +24,14 @@ from roost.train.project.project_imports import imported_modules
 
 NOTES: Final = "roost.script_option_notes"
 """The key in the context's `meta` for the warning about ambiguous options, if any."""
+# Compatibility: 0.4.0
 _SHARED_FLAGS: Final = frozenset(
     {"--workers", "--stay", "--no-stay", "--seeds", "--evaluate-every", "--local-baselines"}
     | {"--tensorboard", "--mlflow", "--debug", "--debug-round", "--debug-device"}
     | {"--resume", "--name", "--isolate", "--ray", "--worker-cpus", "--worker-gpus", "--objective"}
 )
 """The options that earlier releases passed to a plain script."""
+# Compatibility: 0.5.0
 _NEWER_FLAGS: Final = frozenset(
     {"--set", "--file", "--secure-aggregation", "--no-secure-aggregation", "--no-local-baselines"}
     | {"--baselines"}

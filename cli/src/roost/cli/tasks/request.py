@@ -74,6 +74,7 @@ _ROWS: dict[str, OptionSpec | Option] = {
         type=click.IntRange(min=1),
         help="Run the task on this many matching online proplets.",
     ),
+    # Compatibility: 0.1.0, for `--proplet` and `--label`.
     "proplet": click.option("--proplet", hidden=True, help="Same as --on NAME."),
     "labels": click.option(
         "--label", "labels", multiple=True, hidden=True, help="Same as --on K=V."

@@ -159,6 +159,7 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
 @group.command("invite")
 @not_on_windows
 @click.argument("name", required=False)
+# Compatibility: 0.4.0
 @click.option("--name", "name_option", hidden=True, help="Same as the argument NAME.")
 @click.option(
     "--device-label",
@@ -341,6 +342,7 @@ def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str
     return f"Next:\n1. {data}\n2. {start}\n3. {page}"
 
 
+# Compatibility: 0.1.0
 @group.command("certify")
 @not_on_windows
 @click.argument("names", nargs=-1, metavar="[NAME]...")

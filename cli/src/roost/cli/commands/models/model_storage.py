@@ -68,6 +68,7 @@ def _confirm(call: CommandContext, name: str, versions: tuple[int, ...]) -> None
     click.confirm(f"Permanently delete {chosen} of {name}?", abort=True)
 
 
+# Compatibility: 0.2.0
 @click.command("retain")
 @model_argument
 @click.option(

@@ -247,6 +247,7 @@ def _await_manager(call: CommandContext) -> None:
 
 
 def _show_folders(call: CommandContext, state: WorkloadsState) -> None:
+    # Compatibility: 0.2.0
     if state.folders:  # older managers do not report them
         call.out.note(describe_binding_folders(state.folders))
 
