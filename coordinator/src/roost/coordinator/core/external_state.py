@@ -68,6 +68,7 @@ class PropletCapabilities:
     readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     task_prefixes: frozenset[str] = frozenset()
     limits: DeviceLimits = field(default_factory=DeviceLimits)
+    # Compatibility: 0.2.0
     needs_retained_chunks: bool = False
     caches_stable_parts: bool = False
     projects: tuple[ProjectStatus, ...] = ()

@@ -41,7 +41,8 @@ def list_open_failures(state: TypedChanges, at: float) -> Iterator[OpenFailure]:
     """Yield each failed experiment that needs attention."""
     index = state.get(kinds.MODEL_INDEX, "")
     for experiment in state.all(kinds.EXPERIMENT).values():
-        ended_at = experiment.results.ended_at  # Releases before 0.5.0 did not store it.
+        # Compatibility: 0.4.0
+        ended_at = experiment.results.ended_at  # Earlier releases did not store it.
         if not experiment.is_dismissible or ended_at is None:
             continue
         age_s = state.clock_steps.wall_time(at) - ended_at

@@ -166,6 +166,7 @@ def _find_problem(
         return "it has no held-out samples"
     if samples and (now := score.get(LOCAL_BASELINE, samples)) != samples:
         return f"its training data changed from {samples} to {now:.0f} samples"
+    # Compatibility: 0.3.0
     # An earlier release ignores the request, and scores the initial version in every step.
     return _UNSUPPORTED if state.step and LOCAL_BASELINE not in score else None
 

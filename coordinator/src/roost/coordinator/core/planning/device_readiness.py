@@ -118,10 +118,11 @@ def is_available(changes: StateChanges, proplet_id: str) -> bool:
     )
 
 
+# Compatibility: 0.4.0
 def allows_only_fallback(
     changes: StateChanges, request: EvaluationStart | ExperimentStart, proplet_id: str
 ) -> bool:
-    """Return whether a device's owner allows only a request's fallback images from before 0.5.0."""
+    """Return whether a device's owner allows only fallback images older than `GUEST_OF_0_5`."""
     info = changes.get(kinds.PROPLET, proplet_id) or PropletInfo()
     dataset = dataset_name(request)
     allowed = info.capabilities.readers.get(dataset, {}).keys()

@@ -21,6 +21,7 @@ def mentions_divergence(message: str) -> bool:
     return _DIVERGED.search(message) is not None
 
 
+# Compatibility: 0.2.0
 def add_upgrade_hint(message: str) -> str:
     """Add the fix to the error that an earlier release of `roost.train` gives for a BF16 model."""
     if _NO_BF16 not in message:
