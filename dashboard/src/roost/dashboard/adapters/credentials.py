@@ -57,13 +57,14 @@ class Caller:
     Attributes:
         role: `viewer`, or a `RequesterRole`.
         user: The person's name, or None for a shared token.
-        fingerprint: A digest of the credential. Releases up to 0.5.0 used it as the cookie.
+        fingerprint: A digest of the credential. Earlier releases used it as the cookie.
         signing_key: The key that signs the caller's cookies. It cannot be derived from the
             fingerprint, and changes with the credential.
     """
 
     role: str
     user: str | None
+    # Compatibility: 0.5.0, for its use as a cookie.
     fingerprint: str = field(repr=False)
     signing_key: bytes = field(repr=False)
 
