@@ -48,7 +48,7 @@ class Phone:
         seen: When the phone was last known to be awake. Written when it falls asleep.
         keys: Public keys for secure sums, or None if the phone has none.
         card: Certificate for the keys, or None if they are not certified.
-        token_sha256: Digest of the pairing token. Empty for phones paired before version 0.3.
+        token_sha256: Digest of the pairing token. Empty for phones that an earlier release paired.
         feed: The file that the phone may download outside of tasks, or None.
         activity: The list in which the phone may look up names, or None.
     """
@@ -58,6 +58,7 @@ class Phone:
     seen: float
     keys: PhoneKeys | None = None
     card: Card | None = None
+    # Compatibility: 0.1.0, for the empty default.
     token_sha256: str = ""
     feed: PhoneFeed | None = None
     activity: PhoneActivity | None = None
