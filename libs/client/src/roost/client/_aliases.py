@@ -7,6 +7,7 @@ from typing import Final
 
 from roost.chassis.import_aliases import Aliases
 
+# Compatibility: 0.2.0
 STATS_MODULES: Final = (
     "api", "bins", "classification", "columns", "correlation", "description", "errors", "filters",
     "frequencies", "grids", "inference", "moments", "noise", "options", "plots", "policies",
@@ -15,6 +16,7 @@ STATS_MODULES: Final = (
     "regressions.regression", "time_to_event.cox", "time_to_event.survival",
 )  # fmt: skip
 """The modules of `roost.stats` that were released directly in `roost.client.stats`."""
+# Compatibility: 0.5.0
 _MOVED_TO_MODELS: Final = (
     "checkpoints", "checkpoints.adapter_names", "checkpoints.attachments",
     "checkpoints.disk_arrays", "checkpoints.model_file", "checkpoints.reading",
@@ -31,6 +33,7 @@ _MOVED_TO_MODELS: Final = (
     "modeling.torch_graph.operators.shapes", "modeling.torch_loading", "modeling.torch_models",
 )  # fmt: skip
 """The modules of `roost.checkpoints` and `roost.modeling` that were released in `roost.client`."""
+# Compatibility: 0.5.0, for the `modeling` and `checkpoints` modules; 0.2.0 for the rest.
 _MODULES: Final = {
     **{name: f"roost.{name}" for name in _MOVED_TO_MODELS},
     "modeling.trainable_models": "trainable_models",
@@ -96,6 +99,7 @@ _MODULES: Final = {
     "work": "requests.time_budget",
     "zone": "time_zone",
 }
+# Compatibility: 0.2.0
 _NAMES: Final = {
     "": {"reach": "connect_with"},
     "aio": {"Experiments.order": "submit", "Rounds.order": "submit"},

@@ -9,8 +9,10 @@ from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.reason_codes import MessageCode, TroubleCode
 from roost.protocol.task.state import TaskState
 
+# Compatibility: 0.1.0
 NO_PARTICIPANTS: Final = "participants is empty"
 """The message of a coordinator that predates availability rules and has ignored one."""
+# Compatibility: 0.2.0, for the phrases of a full disk and an exceeded budget.
 _DISK_FULL: Final = (
     "disk is full", "No space left", "quota exceeded", "; 0 MB are free", "no inodes",
 )  # fmt: skip

@@ -123,6 +123,7 @@ def resume_experiment(
 
     def is_response(received: ReceivedMessage) -> bool:
         coordinator = decode_received(COORDINATOR_STATE, received, CoordinatorState)
+        # Compatibility: 0.5.0
         if request.selection and _count_version_refusals(coordinator) > earlier:
             raise RoostError(
                 f"cannot resume experiment '{name}' with other devices or another quorum, because "

@@ -1,5 +1,7 @@
 """The model API: create models, list and download their versions, and run inference on tables."""
 
+# Compatibility: 0.4.0, for the imports that are marked as released.
+
 from __future__ import annotations
 
 import os

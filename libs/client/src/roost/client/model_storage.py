@@ -114,6 +114,7 @@ def protect_model(
     """Protect a model, or end its protection. See `delete_model` for errors."""
     index = model_index(connection)
     action = ModelAction.PROTECT if is_enabled else ModelAction.UNPROTECT
+    # Compatibility: 0.5.0
     if index is not None and index.protection_requests is None:
         raise RoostError(
             f"cannot {action} {name}: the model server runs Roost 0.5.0 or earlier; upgrade Roost "
@@ -148,6 +149,7 @@ def promote_version(
 ) -> None:
     """Move a model's production alias to a version. See `delete_model` for errors."""
     index = model_index(connection)
+    # Compatibility: 0.3.0
     if index is not None and index.promotion_requests is None:
         raise RoostError(
             f"cannot promote {version.topic}: the model server runs an earlier release; upgrade "
@@ -172,6 +174,7 @@ def _request(
     except ValidationError as error:
         raise UsageError(summarize_validation_error(error)) from None
     index = model_index(connection)
+    # Compatibility: 0.2.0
     if index is not None and not index.on_demand:
         raise RoostError(
             f"cannot {request.action} {request.name}: the model server runs an earlier release, "

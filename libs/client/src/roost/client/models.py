@@ -92,6 +92,7 @@ def publish_initial_version(
             "overwritten: choose another --model, or a new --state"
         )
     has_bf16 = any(array.dtype == BF16 for array in model.tensors.values())
+    # Compatibility: 0.2.0
     if has_bf16 and index is not None and not index.on_demand:
         raise RoostError(
             f"cannot publish {name}: it has BF16 tensors, and the model server runs an earlier "

@@ -1,5 +1,7 @@
 """Listing, starting and watching training rounds."""
 
+# Compatibility: 0.2.0, for the imports that are marked as released.
+
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager

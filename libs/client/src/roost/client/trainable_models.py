@@ -1,5 +1,7 @@
 """Checks for which models Roost's built-in training guest can train."""
 
+# Compatibility: 0.5.0, for the imports that are marked as released.
+
 import re
 from collections.abc import Mapping
 from typing import Any, Final

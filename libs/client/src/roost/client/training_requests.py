@@ -115,6 +115,7 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     except RejectedError as error:
         raise UsageError(error.detail) from None
     check_request_fields(given, {**options, **message.known_fields()})
+    # Compatibility: 0.2.0
     # Released programs may pass any value for these options, and any empty value for `labels`.
     unchecked = {"fresh": None, "model_type": None, "labels": given.get("labels") or None}
     try:

@@ -1,5 +1,7 @@
 """Human-readable formatting of counts, sizes, durations and digests."""
 
+# Compatibility: 0.5.0, for the imports that are marked as released.
+
 import math
 import re
 from typing import Final

@@ -279,6 +279,7 @@ class BrokerConnection:
             and problem is not None
             and _NOT_AUTHORIZED in problem
         ):
+            # Compatibility: 0.2.0
             problem = self._try_publish(effect)  # The ACL may predate attributed requests.
         if problem is not None and _NOT_AUTHORIZED in problem:
             raise ForbiddenError(f"{problem}: {self._permission_hint(topic)}")

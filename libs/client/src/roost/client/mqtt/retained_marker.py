@@ -154,7 +154,8 @@ class RetainedMarker:
 
     def _request(self, payload: bytes, take: Handler) -> None:
         """Retain a marker and subscribe to it, without waiting in between."""
-        self._unsubscribe()  # 0.2.0's embedded broker ignores a repeated subscription.
+        # Compatibility: 0.2.0
+        self._unsubscribe()  # That release's embedded broker ignores a repeated subscription.
         self._session.publish(Publish(self.topic, payload, retain=True, expiry_s=_EXPIRY_S))
         self._session.subscribe(self.topic, take)
         self._is_subscribed = True

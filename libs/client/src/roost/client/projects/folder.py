@@ -106,9 +106,10 @@ class ProjectFolder:
         scripts = (content for name, content in self.files.items() if name.endswith(".py"))
         return any(map(_USES_STATE_OR_POOLING.search, scripts))
 
+    # Compatibility: 0.3.0
     @property
     def left_out_warning(self) -> str | None:
-        """The warning about files that Roost 0.3.0 packed and no rule decides on, or None."""
+        """The warning about files that earlier releases packed and no rule decides on, or None."""
         paths = [path for path, reason in self.left_out.items() if reason == NO_LONGER_PACKED]
         if not paths:
             return None

@@ -118,12 +118,13 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
     return lock
 
 
+# Compatibility: 0.3.0, for projects without `install_requires`.
 def choose_declaration(
     project: ProjectFolder, python: str, is_installed: Callable[[Declaration], bool], note: Notify
 ) -> Declaration:
     """Return the dependencies to lock. Raise `ProjectError` if devices cannot honor them.
 
-    Roost 0.3.0 ignored `install_requires`. A project that is locked or installed without those
+    Earlier releases ignored `install_requires`. A project locked or installed without those
     packages stays unchanged, so that its approvals remain valid.
     """
     if setup := find_setup_file(project):

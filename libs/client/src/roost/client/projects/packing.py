@@ -162,7 +162,8 @@ def pack_project(
             attachments=attachments.manifest if attachments else None,
         )
         bundle = Bundle(manifest, folder.files).encode()
-        if lock.source_only and installed:  # 0.3.0 sent no pins then; its approvals stay valid.
+        # Compatibility: 0.3.0
+        if lock.source_only and installed:  # That release sent no pins; its approvals stay valid.
             unpinned = {"pins": (), "requirements": declared.dependencies.encode()}
             earlier = Bundle(manifest.model_copy(update=unpinned), folder.files).encode()
             bundle = earlier if hashlib.sha256(earlier).hexdigest() in installed else bundle

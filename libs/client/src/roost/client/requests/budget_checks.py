@@ -1,5 +1,7 @@
 """The check of devices' privacy budgets, with the client's errors and warnings (BUDGET-024)."""
 
+# Compatibility: 0.3.0, for the names that are marked as released.
+
 from functools import partial
 from typing import Self
 

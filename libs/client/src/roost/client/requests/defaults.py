@@ -105,6 +105,7 @@ class CompletedRequest(NamedTuple):
         return CompletedRequest({**_drop_epsilon(self.fields), "hyperparams": hyperparams})
 
 
+# Compatibility: 0.2.0
 def apply_defaults(
     wire: BrokerConnection,
     given: RequestFields,
@@ -113,7 +114,7 @@ def apply_defaults(
     tell: Notify | None = None,
     extra: Features = frozenset(),
 ) -> RequestFields:
-    """Complete a request that has no project or `data`, for programs written against Roost 0.2.0.
+    """Complete a request that has no project or `data`, for programs of earlier releases.
 
     Roost itself runs a plan; see `roost.client.training_requests`. The arguments are those of
     `complete_request`.
@@ -238,6 +239,7 @@ def _with_sum_encoding(
         parameters=(base.parameters if base else 0) or 0,
     )
     is_undecided = {"sum_encoding", "measure_on"}.isdisjoint(chosen)
+    # Compatibility: 0.2.0
     if tell and chosen.get("update_type") == "sum" and is_undecided and has_frozen_backbone():
         NoticeReporter.of(tell).warn(
             "a participant may run a program from before Roost 0.3.0, so all will also "

@@ -1,5 +1,7 @@
 """Differentially private requests: checking the budget, counting rows and explaining the cost."""
 
+# Compatibility: 0.3.0, for the import that is marked as released.
+
 import warnings
 from collections.abc import Mapping
 from functools import partial
@@ -205,6 +207,7 @@ def _check_binding(wire: BrokerConnection) -> None:
     """Reject a DP request if the manager's outdated workload binding would omit the noise."""
     state = get_retained(wire, WORKLOADS_STATE, WorkloadsState)
     for binding in state.bindings if state else ():
+        # Compatibility: 0.1.0
         if ROUND_START.template in binding.launches and _INPUT not in binding.defaults:
             raise UsageError(
                 f"the manager or its {binding.file} is from an earlier release and would let "

@@ -62,7 +62,8 @@ def choose_sum_encoding(
 
 def _needs_earlier_guest(device: Presence, mount: str) -> bool:
     recent = recent_guest_images()
-    # Unlike the page, a native app reports its resources. Before 0.3.0, it listed no images.
+    # Compatibility: 0.2.0
+    # Unlike the page, a native app reports its resources. Earlier apps listed no images.
     if device.labels.get("kind") == "phone" and device.resources is not None:
         return {*map(image_reference, device.built_in_images or ())}.isdisjoint(recent)
     return all(device.may_read(mount, image) is False for image in recent)

@@ -9,6 +9,7 @@ from roost.protocol.task.secure_sum.sums import DeviceKeys
 from roost.protocol.task.topics import KEYS
 
 
+# Compatibility: 0.3.0
 def report_outdated_sum_devices(
     notify: Notify, connection: BrokerConnection, request: RoundStart | ExperimentStart
 ) -> None:

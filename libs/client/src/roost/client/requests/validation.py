@@ -1,5 +1,7 @@
 """Validation of training requests against the compatibility table and the devices' policies."""
 
+# Compatibility: 0.3.0, for the import that is marked as released.
+
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

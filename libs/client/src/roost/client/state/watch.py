@@ -220,6 +220,7 @@ def _follow_transfers(
     return report
 
 
+# Compatibility: 0.1.0
 def _check_rule_supported(wire: BrokerConnection, state: ExperimentState) -> None:
     """Stop an experiment if an older coordinator ignored its readiness rule.
 

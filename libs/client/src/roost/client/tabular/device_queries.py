@@ -1,5 +1,7 @@
 """Tasks that ask devices about their tables: a summary, a fit check, or a secure sum."""
 
+# Compatibility: 0.2.0, for the imports that are marked as released.
+
 import json
 import time
 from collections.abc import Container, Mapping, Sequence

@@ -1,5 +1,7 @@
 """Models for tables: building the first version, and finding the devices whose tables fit."""
 
+# Compatibility: 0.5.0, for the import that is marked as released.
+
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -130,10 +132,11 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     return publish_new_model(survey.wire, name, model, survey.timeout_s), fitting
 
 
+# Compatibility: 0.2.0
 def prepare_tabular_request(
     survey: QueryContext, mount: str, given: dict[str, Any]
 ) -> dict[str, Any]:
-    """Fill in a request's dataset, model and participants, for programs written against 0.2.0.
+    """Fill in a request's dataset, model and participants, for programs of earlier releases.
 
     Raises:
         RoostError: If no device has a compatible table in `mount`.

@@ -1,5 +1,7 @@
 """Building a new model's schema from the devices' tables, within a request's privacy protection."""
 
+# Compatibility: 0.5.0, for the imports that are marked as released.
+
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -110,6 +112,7 @@ class SchemaBuilder:
         cards = list_retained(self.survey.wire, PRESENCE, Presence)
         return any(needs_secure_sum(c, self.mount) for c in cards if c.proplet_id in devices)
 
+    # Compatibility: 0.5.0
     def _find_outdated(self, devices: Collection[str]) -> set[str]:
         """Return the devices that may run a guest that cannot reconcile its table with a model."""
         images = [default_image()]
