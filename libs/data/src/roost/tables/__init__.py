@@ -59,7 +59,8 @@ __all__ = [
     "schema_from_json",
 ]
 
-# Names that Roost 0.2.0 exported.
+# Compatibility: 0.2.0
+# Names that earlier releases exported.
 LIMITS = BOUND_POLICIES
 Answers = ReadOptions
 Imported = ImportedTable
