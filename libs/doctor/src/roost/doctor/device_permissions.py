@@ -1,4 +1,6 @@
-"""Checks for permissions from before 0.5.0, with which devices read each other's output."""
+"""Checks for permissions of earlier releases, with which devices read each other's output."""
+
+# Compatibility: 0.4.0
 
 import re
 from collections.abc import Iterator

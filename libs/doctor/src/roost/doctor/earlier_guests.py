@@ -1,5 +1,7 @@
 """Checks that name the features for which an owner has not allowed this release's guests."""
 
+# Compatibility: 0.5.0
+
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice

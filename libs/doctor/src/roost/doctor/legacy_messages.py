@@ -3,6 +3,8 @@
 The phrases are those of released services and devices. Never reword them.
 """
 
+# Compatibility: 0.2.0
+
 from collections.abc import Mapping
 from typing import Final
 

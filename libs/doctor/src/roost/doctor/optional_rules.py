@@ -1,4 +1,6 @@
-"""Recognition of an ACL that 0.5.0 generated, which lacks only the rules of optional topics."""
+"""Recognition of an earlier release's ACL, which lacks only the rules of optional topics."""
+
+# Compatibility: 0.5.0
 
 from pathlib import Path
 
