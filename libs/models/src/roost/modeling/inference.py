@@ -1,5 +1,7 @@
 """Local inference on the rows of a table."""
 
+# Compatibility: 0.5.0, for the imports that are marked as released.
+
 import io
 import math
 from collections import Counter

@@ -1,5 +1,7 @@
 """Exporting a model to ONNX, including Roost's preprocessing and postprocessing."""
 
+# Compatibility: 0.5.0, for the import that is marked as released.
+
 from collections.abc import Sequence
 from dataclasses import replace
 
