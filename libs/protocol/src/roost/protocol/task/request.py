@@ -196,6 +196,7 @@ class TaskStream(MessagePart):
         """Whether the stream reads or publishes on the device's local broker."""
         return bool(self.local_topics) or is_local(self.to)
 
+    # Compatibility: 0.3.0
     @property
     def is_extended(self) -> bool:
         """Whether the stream uses a feature that older releases reject (STREAM-011)."""

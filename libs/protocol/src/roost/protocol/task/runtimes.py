@@ -39,6 +39,7 @@ DELIVERY_IMAGE: Final = f"{PROGRAM_SCHEME}roost-delivery"
 _WASM_RUNTIMES: Final = frozenset({WASM, "wasi-preview1"})
 
 
+# Compatibility: 0.1.0, for agents that list neither `wasm` nor `program`.
 def can_run_image(
     image: str, runtimes: Collection[str] = (), programs: Collection[str] = ()
 ) -> bool:

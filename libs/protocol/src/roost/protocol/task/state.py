@@ -150,6 +150,7 @@ class TaskState(Message):
         description="published outputs and their topics; absent until the task succeeds",
     )
     stream: TaskStream | None = Field(default=None, description="its stream, until the task ends")
+    # Compatibility: 0.3.0
     extended_stream: TaskStream | None = Field(
         default=None, description="replaces `stream` if older clients cannot parse it (STREAM-011)"
     )
@@ -164,8 +165,9 @@ class TaskState(Message):
     def is_service(self) -> bool:
         """Whether the task is a service or a member of one, even if its program never started.
 
-        A manager before 0.5.0 omits `restart`.
+        An earlier manager omits `restart`.
         """
+        # Compatibility: 0.4.0
         return self.restart is Restart.ALWAYS or bool(self.service or self.deployment)
 
     @property
