@@ -207,6 +207,7 @@ def _task_limit(needs: ModelNeeds, device: DeviceLimits, name: str, source: str)
     """Return the workload binding's limit of this name, unless it grows with the model."""
     limits = needs.task_limits
     limit_mb = MAX_GUEST_MB if limits is None else getattr(limits, name)
+    # Compatibility: 0.2.0
     if not device.scales_limits:
         return [_Limit(limit_mb, f"with the device's earlier release of Roost, {source}", _UPGRADE)]
     return [] if limits is None or limits.auto else [_Limit(limit_mb, source, _AUTO)]
