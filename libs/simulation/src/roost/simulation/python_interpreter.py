@@ -17,6 +17,7 @@ _DEPENDENCIES = ("msgpack", "numpy", "safetensors")
 _MISSING_DEPENDENCY = {f"ModuleNotFoundError: No module named {name!r}" for name in _DEPENDENCIES}
 # Run in the script's interpreter to check that `roost.train` and its dependencies import.
 _PROBE = f"import {', '.join(_DEPENDENCIES)}, roost.train"
+# Compatibility: 0.3.0
 # Earlier releases lack this module, and cannot run on the pool of workers.
 _CURRENT_PROBE = f"{_PROBE}.simulated.layer_mounts"
 _PROBE_S = 60.0
