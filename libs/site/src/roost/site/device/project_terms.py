@@ -166,6 +166,7 @@ def _is_blocked(version: Version, entries: Sequence[DataAccessGrant]) -> bool:
     return not (own and (version.record.network or _sends(own)))
 
 
+# Compatibility: 0.5.0, for the entries of released guests.
 def _select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
     """Return the current training guest's entries, or else those of all released guests.
 
