@@ -83,17 +83,20 @@ class Policies:
         image: The reference of the statistics guest.
         presences: The presence of each selected device, sorted by name.
         offline: The devices that may have the mount, but were left out because they are offline.
-        requiring_earlier_guest: The devices for whose sake `image` is a guest before 0.5.0.
-        requiring_0_5: Likewise for the guest of 0.5.0, which lacks holdouts and reconciled columns.
-        outdated: Those among them that require the guest of 0.2.0, which lacks many operations.
+        requiring_earlier_guest: The devices for whose sake `image` is one of the first two guests.
+        requiring_0_5: Likewise for the third guest, which lacks holdouts and reconciled columns.
+        outdated: Those among them that require the first guest, which lacks many operations.
     """
 
     mount: str
     image: str
     presences: tuple[Presence, ...]
     offline: tuple[str, ...] = ()
+    # Compatibility: 0.4.0
     requiring_earlier_guest: tuple[str, ...] = ()
+    # Compatibility: 0.5.0
     requiring_0_5: tuple[str, ...] = field(default=(), kw_only=True)
+    # Compatibility: 0.2.0
     outdated: tuple[str, ...] = ()
 
     @classmethod
