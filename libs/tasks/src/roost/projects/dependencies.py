@@ -1,8 +1,10 @@
 """A project's requirements, constraints and private packages, as its manifest stores them.
 
-Devices of 0.3.0 refuse unknown fields. So constraints and private packages are stored as
+Earlier devices refuse unknown fields. So constraints and private packages are stored as
 requirements of a reserved extra, which those devices skip; the pins that they install honor both.
 """
+
+# Compatibility: 0.3.0, for the reserved extra.
 
 from collections.abc import Iterable
 from dataclasses import dataclass
