@@ -3,6 +3,8 @@
 The sentences are those of released managers and proplets. Never reword them.
 """
 
+# Compatibility: 0.2.0
+
 from typing import Final
 
 from roost.manager.core.states import KnownProplet

@@ -295,6 +295,7 @@ def _past_offline_reason(known: KnownProplet, card: Presence) -> str:
     before = known.card
     if card.boot_id == before.boot_id:
         cause = "it had no connection"
+    # Compatibility: 0.1.0, for devices without `device_boot_id`.
     elif None in (card.device_boot_id, before.device_boot_id) or (
         card.device_boot_id == before.device_boot_id  # older releases do not report it
     ):

@@ -1,5 +1,7 @@
 """Devices that have a task's labels, but whose release lacks a feature that it uses."""
 
+# Compatibility: 0.3.0
+
 from collections.abc import Iterable
 from typing import Final
 

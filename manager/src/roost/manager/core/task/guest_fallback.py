@@ -4,6 +4,8 @@ Proplets of earlier releases do not announce their data policies, and apps do no
 built-in guests, so the manager can only try each one. Programs are never substituted.
 """
 
+# Compatibility: 0.2.0
+
 from roost.manager.core.task.model import AttemptReported, Task
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
