@@ -160,6 +160,7 @@ def _round_state(round_id: str, received: ReceivedMessage, at: float) -> RoundSt
     if state.state.final:
         return RoundStateReceived(at, round_id, None)
     retained = state.retain_models
+    # Compatibility: 0.2.0
     if retained is None:  # An earlier coordinator, which cannot request the model either.
         retained = (state.model_uri, quantized_topic(state.model_uri))
     return RoundStateReceived(

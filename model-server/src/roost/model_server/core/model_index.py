@@ -64,6 +64,7 @@ def current_index_json(view: TypedChanges) -> str:
     lines: dict[str, list[Version]] = {}
     for version in sorted(released_versions(view), key=lambda v: (v.name, v.version)):
         lines.setdefault(version.name, []).append(version)
+    # Compatibility: 0.5.0
     # Earlier releases cannot parse an index whose `requests` has an unknown action.
     outcomes = [entry.outcome for entry in answered_requests(view)]
     promotions = tuple(o for o in outcomes if o.action is ModelAction.PROMOTE)
