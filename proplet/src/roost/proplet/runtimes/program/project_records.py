@@ -170,10 +170,11 @@ class Decisions(_Stored):
             return {**stored, **stored[_WITH_WRAPPERS]}
         return stored
 
+    # Compatibility: 0.4.0, for the separate key.
     def encode(self) -> bytes:
         """Return the file's content, in which wrapped approvals have a separate key (PROJ-086).
 
-        A proplet from before 0.5.0 would run them without the wrapper. It reads their digests as
+        An earlier proplet would run them without the wrapper. It reads their digests as
         rejected, so that no other signer's trust covers them either.
         """
         stored = self.model_dump(mode="json", exclude_defaults=True)
@@ -218,7 +219,8 @@ class Decisions(_Stored):
         """Return a project's state."""
         if (approval := self.approval_of(digest, record)) is None:
             return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
-        # A proplet from before 0.5.0 records the approval without `public_seeds`.
+        # Compatibility: 0.4.0
+        # An earlier proplet records the approval without `public_seeds`.
         legacy = approval.model_copy(update={"public_seeds": False})
         if record.attempted not in (approval, legacy):
             return ProjectState.INSTALLING

@@ -110,10 +110,11 @@ class EnvironmentCache:
             if _OWN_WHEEL in package.remark
         )
 
+    # Compatibility: 0.3.0
     def _adopt(
         self, folder: str, pins: Mapping[str, Pin], existing: Mapping[str, InstalledPackage]
     ) -> list[Pin] | None:
-        """Return the packages of an environment from 0.3.0, unless it hides an owner's build."""
+        """Return the packages of an earlier environment, unless it hides an owner's build."""
         if not (self.root / folder / _COMPLETE).exists():
             return None
         names = list_packages([str(_site_packages(self.root / folder))])
