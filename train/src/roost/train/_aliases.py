@@ -7,6 +7,7 @@ from typing import Final
 
 from roost.train._alias_hook import Aliases
 
+# Compatibility: 0.2.0
 _MODULES: Final = {
     "ahead": "project.preload",
     "beginning": "task_setup",
@@ -39,6 +40,7 @@ _MODULES: Final = {
     "unchanged": "diagnostics.unchanged_parameters",
     "variables": "frameworks.model_binding",
 }
+# Compatibility: 0.3.0, also for `stored_sources` below.
 _MOVED: Final = {
     "checkpoints": (
         "checkpoint_file", "checkpoint_pickle", "checkpoint_state",
@@ -83,6 +85,7 @@ _MOVED: Final = {
 """The modules of each subpackage that were released at the top level."""
 _MODULES.update({name: f"{group}.{name}" for group, names in _MOVED.items() for name in names})
 _MODULES["stored_sources"] = "project.project_sources"
+# Compatibility: 0.2.0
 _NAMES: Final = {
     "frameworks.arrays": {"read": "to_numpy", "written": "assign_array"},
     "checkpoints.checkpoint_file": {"training_of": "training_run_digest"},

@@ -100,7 +100,8 @@ class TaskSeeds:
                 _create_private(file, given or secrets.token_hex(32))
             return file.read_bytes().decode(errors="replace") or given or secrets.token_hex(32)
         except OSError as error:
-            if not given:  # Proplets before 0.5.0 provide none.
+            # Compatibility: 0.4.0
+            if not given:  # Earlier proplets provide none.
                 warn(
                     f"cannot store {file} ({error.strerror}), so a random held-out split changes "
                     "in every round; upgrade this device's proplet"

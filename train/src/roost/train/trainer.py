@@ -593,7 +593,8 @@ class Trainer:
         )
         if PROJECT_VARIABLE in self._environ or ORIGIN_VARIABLE in self._environ:
             raise UsageError(problem)
-        warn(problem)  # Roost 0.2 accepted such scripts.
+        # Compatibility: 0.2.0
+        warn(problem)  # Earlier releases accepted such scripts.
 
     def version(self) -> int:
         """Return the version number of the round's base model; 0 when run standalone.

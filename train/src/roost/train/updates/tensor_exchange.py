@@ -1,5 +1,7 @@
 """Selection, compatibility checks and encoding of the tensors that a device exchanges."""
 
+# Compatibility: 0.2.0, for the imports that are marked as released.
+
 import hashlib
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import TypeVar
