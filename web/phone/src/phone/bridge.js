@@ -95,7 +95,8 @@ export class Bridge {
     if (range === null) return get();
     return get({ range }).catch(async (error) => {
       if (new URL(this.url).origin === globalThis.origin) throw error;
-      // Older browsers ask before they send a range to another origin, and bridges up to 0.3.0 refuse.
+      // Compatibility: 0.3.0
+      // Older browsers ask before they send a range to another origin, and earlier bridges refuse.
       await this.isEnrolled(); // throws if the network is the cause
       return get({ range }).catch(() => get());
     });

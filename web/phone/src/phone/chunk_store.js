@@ -9,7 +9,7 @@ import { partsOf } from "./file_parts.js";
 /** @import { Bytes, FileParts, PhoneFile } from "../types.js" */
 
 /** @typedef {{ sha256: string, size: number, parts?: FileParts, isVerified?: boolean, usedMs: number }} FileRecord */
-/** @typedef {({ bytes: Bytes } | { parts: FileParts, rest: Bytes }) & { used: number }} LegacyFile stored under its digest up to 0.3.0 */
+/** @typedef {({ bytes: Bytes } | { parts: FileParts, rest: Bytes }) & { used: number }} LegacyFile stored under its digest by earlier releases */
 
 export const CHUNK_BYTES = 2 ** 20;
 
@@ -127,6 +127,7 @@ export class ChunkStore {
     for (const sha256 of filesToEvict(records.map(({ sha256, size, parts }) => [sha256, parts ? 0 : size]))) await this.delete(sha256);
   }
 
+  // Compatibility: 0.3.0, for `legacyFile` and the splitting of such files.
   /**
    * Return a file of an earlier release in the current form.
    * @param {string} sha256
