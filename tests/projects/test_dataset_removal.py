@@ -217,6 +217,36 @@ def test_roles_of_other_kinds_of_import_stay(roost, device, kind):
     assert analyzed == {"series": None, "dictionary": ["weight"]}.get(kind, ["kg", "weight"])
 
 
+@pytest.mark.parametrize(
+    "imports",
+    [
+        [("all.csv", "full.json"), ("fewer.csv", None)],
+        [("all.csv", None), ("all.csv", "fewer.json")],
+        [("all.csv", None), ("fewer.csv", "fewer.json")],
+    ],
+    ids=["the file lacks it", "the dictionary lacks it", "both lack it"],
+)
+def test_a_column_stays_withheld_after_an_import_that_lacks_it(roost, device, imports):
+    """OWNER-020."""
+    rows = [f"{n * 7 % 11},{n % 2}" for n in range(60)]
+    fields = [{"name": name, "type": "number"} for name in ("age", "ill", "salary")]
+    files = {
+        "all.csv": "age,ill,salary\n" + "".join(f"{row},{n % 13}\n" for n, row in enumerate(rows)),
+        "fewer.csv": "age,ill\n" + "\n".join(rows),
+        "full.json": json.dumps({"fields": fields}),
+        "fewer.json": json.dumps({"fields": fields[:2]}),
+    }
+    folder, options = write_files(device.root / "in", files), ("--leave-out", "salary")
+    for table, dictionary in [*imports, ("all.csv", None)]:
+        options += ("--dictionary", folder / dictionary, "--yes") if dictionary else ()
+        load = ("data", "import", folder / table, "--dataset", "study", "--on", "clinic")
+        done = roost(*load, "--label", "ill", *options)
+        assert done.code == 0, done.err
+        options = ("--replace",)
+    stored = b"".join(f.read_bytes() for f in (device.root / "device/data/study").iterdir())
+    assert (b'"age"' in stored, b"salary" in stored) == (True, False)
+
+
 def test_removal_ends_the_collectors_session(roost, device, broker):
     """OWNER-021."""
     collection, data = CollectionDeclaration(topic="plant/pump"), device.root / "device/data"

@@ -77,7 +77,9 @@ class TableMapper:
             answers = replace(answers, sources={**answers.sources, id_name: options.id})
         self._answers, self._columns = answers, columns
         self._check_answers()
-        left_out = set(stored.left_out) - answers.sources.keys()
+        # A column stays withheld even if the dictionary or this export lacks it.
+        absent = set(stored.options.get("leave_out") or ()).difference(self._names)
+        left_out = {*stored.left_out, *absent, *options.leave_out} - answers.sources.keys()
         self.mapping = TableMapping(left_out=sorted(left_out), id=id_name)
         self.mapping.forms, self.mapping.outliers = (
             {**stored.forms, **answers.forms},

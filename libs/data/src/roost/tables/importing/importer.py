@@ -134,7 +134,7 @@ def import_table(
         mapping.types |= dict.fromkeys(writer.identifiers, "text")
         for role in ("leave_out", "analysis_only"):  # An absent column may return in a later file.
             mapping.options[role] += sorted(
-                {*(stored.options.get(role) or ())}.difference(names, mapping.options[role])
+                {*(applicable.options.get(role) or ())}.difference(names, mapping.options[role])
             )
         mapping.columns, mapping.left_out = stored.columns, stored.left_out
         notes = (
