@@ -330,7 +330,7 @@ def test_advice_without_training_terms_keeps_the_other_limits(clinic, roost):
 
 def test_an_old_guests_looser_terms_do_not_replace_the_stricter_ones(clinic, roost):
     """OWNER-016."""
-    loose, strict = map(file_sha256, list(released_guests())[:2])
+    strict, loose = map(file_sha256, list(released_guests())[:2])
     (proplet,) = find_local_proplets(StateDir.at(clinic.root / "none"))
     add_grant(proplet.rules, "scans", [f"sha256:{loose}"], ["fl/#", "lab/#"], reports=True)
     add_grant(proplet.rules, "scans", [f"sha256:{strict}"], ["fl/#"], reports=False, sum_of=5)

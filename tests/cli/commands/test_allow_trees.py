@@ -206,3 +206,13 @@ def test_renewing_statistics_keeps_the_consent_to_trees_and_its_terms(owner, fil
     guard = guard_of(file, stats_guest_digest())
     assert (guard.sum_of, guard.partners) == (4, (PARTNER,))
     assert {"analyses": ["trees"]} in [grant.settings for grant in guard.mounts["t"]]
+
+
+def test_renewing_statistics_keeps_the_terms_of_a_handwritten_entry(owner, file):
+    """STAT-097."""
+    write_entry(file, next(iter(released_stats_guests())), "sum_of = 7")
+    assert "handwritten terms now also cover" in owner("stats allow --dataset t").err
+    renewed = [g for g in mount_rules.read_rules(file) if g.admits(stats_guest_digest())]
+    assert max(grant.sum_of for grant in renewed) == 7
+    written = file.read_bytes()
+    assert (owner("stats allow --dataset t").code, file.read_bytes()) == (0, written)

@@ -8,12 +8,14 @@ import shlex
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from roost.client_wasm import guest_digest, guest_path, released_guests
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.proplet.core.data_grants import DataAccessGrant, read_grants
 from roost.proplet.core.data_guard import MountRules
+from roost.site.device import mount_rules
 from roost.site.device.mount_rules import read_rules
 from roost.site.state_dir import StateDir
 
@@ -329,3 +331,19 @@ def test_owners_guide_runs_as_printed(roost: Roost, tmp_path: Path, layout: str)
     for line in (blocks["remove a dataset"] + blocks["decision history"]).splitlines():
         assert roost(*shlex.split(line)[1:], "--dir", device).code == 0
     assert "the study has ended" in Path("record.csv").read_text("utf-8")
+
+
+@pytest.mark.parametrize("is_widened", [False, True])
+def test_renewing_copies_the_newest_terms_in_one_write(roost, state, place, is_widened):
+    """An older guest's topics and reports do not return, but its limits still bind."""
+    allow = ["data", "allow", "--state", state.root, "--on", "p1", "--dataset", "fruit"]
+    newer, older, *_ = released_guests()
+    wide, narrow = (newer, older) if is_widened else (older, newer)
+    roost(*allow, "--image", wide, "--topic", "fl/#", "--topic", "lab/#", "--reports")
+    roost(*allow, "--image", narrow, "--topic", "fl/#", "--requester", "ana")
+    with patch.object(mount_rules, "write_atomic", wraps=mount_rules.write_atomic) as write:
+        assert (roost(*allow, "--renew").code, write.call_count) == (0, 1)
+    renewed = [grant for grant in read_rules(place) if grant.admits(guest_digest())]
+    assert any("lab/#" in grant.topics for grant in renewed) == is_widened
+    assert any(grant.reports for grant in renewed) == is_widened
+    assert ("ana",) in {grant.requesters for grant in renewed}

@@ -37,8 +37,13 @@ def guest_path() -> Path:
 
 # Compatibility: 0.5.0
 def released_guests() -> tuple[Path, ...]:
-    """Return the guests of earlier releases, which requests and data policies may pin by digest."""
-    return tuple(sorted(Path(__file__).with_name("released").glob("*.wasm")))
+    """Return the guests of earlier releases, newest first. Requests and policies may pin them."""
+    prefixes = (
+        "9d3722d72800", "53a08cc825d6", "c2e725bee793", "194a8a96c5a1", "701c8990fe10",
+        "db9afb645da0", "980de94c756b",
+    )  # fmt: skip
+    folder = Path(__file__).with_name("released")
+    return tuple(folder / f"fl-client-{prefix}.wasm" for prefix in prefixes)
 
 
 def guest_digest() -> str:

@@ -10,6 +10,7 @@ from roost.cli.commands.datasets.stats_allow import (
     DEFAULT_MIN_SUBSET,
     NO_PARTNERS_WARNING,
     StatisticsTerms,
+    find_outdated_entries,
     plan_grant,
     write_grant,
 )
@@ -239,14 +240,8 @@ def _renew_statistics(
     Returns:
         Whether an entry changed.
     """
-    current, released = stats_guest_digest(), released_stats_guests().keys()
-    outdated = [
-        grant
-        for grant in existing
-        if (is_statistics_grant(grant) or grant.images & released) and not grant.admits(current)
-    ]
-    handwritten = [grant for grant in outdated if not is_statistics_grant(grant)]
-    is_changed = len(handwritten) < len(outdated) and write_grant(
-        rules_file, plan_grant(call, rules_file, mount, StatisticsTerms())
-    )
-    return mount_rules.copy_grants(rules_file, handwritten, [f"sha256:{current}"]) or is_changed
+    current = stats_guest_digest()
+    if any(is_statistics_grant(grant) and not grant.admits(current) for grant in existing):
+        return write_grant(rules_file, plan_grant(call, rules_file, mount, StatisticsTerms()))
+    handwritten = [g for g in find_outdated_entries(existing, mount) if not is_trees_grant(g)]
+    return mount_rules.copy_grants(rules_file, handwritten, [f"sha256:{current}"])

@@ -16,7 +16,9 @@ from roost.cli.commands.datasets.policy_options import (
 from roost.cli.commands.datasets.stats_allow import (
     NO_PARTNERS_WARNING,
     StatisticsTerms,
+    describe_renewal,
     describe_terms,
+    find_outdated_entries,
     plan_grant,
     proposed_terms,
     write_grant,
@@ -245,7 +247,10 @@ class DictionaryImport:
                 proposals=report.proposals,
             )
         if is_new:
+            outdated = find_outdated_entries(mount_rules.read_rules(rules_file), grant.mount)
             write_grant(rules_file, grant)
+            for note in describe_renewal(outdated):
+                call.out.note(note)
 
     def answers(self, study: DataDictionary) -> MappingAnswers:
         """Parse the answers about the dictionary's columns, codes and units."""

@@ -178,8 +178,7 @@ def allow(  # noqa: PLR0913 - one for each option
     grant = replace(grant, budget=limit)
     is_new = write_grant(rules_file, grant)
     notes = [] if limit or grant.partners else [NO_PARTNERS_WARNING]
-    if _find_outdated_trees(before, mount):
-        notes.append("the terms for trees now also cover this release's statistics guest")
+    notes += describe_renewal(find_outdated_entries(before, mount))
     if not any(grant.mount == mount for grant in before):
         notes.append(
             f"no other program may read {mount!r} now; `roost data allow` adds training with "
@@ -273,10 +272,10 @@ def plan_grant(
 def write_grant(rules_file: Path, grant: DataAccessGrant) -> bool:
     """Replace a mount's statistics entries durably, and return whether the entry is new.
 
-    An earlier guest's entry for trees is renewed too. Otherwise the device would choose the
-    current guest, which could then fit no trees, and which that entry's terms would not bind.
+    An earlier guest's other entries are renewed too. Otherwise the device would choose the
+    current guest, which could then fit no trees, and which those entries' terms would not bind.
     """
-    outdated = _find_outdated_trees(mount_rules.read_rules(rules_file), grant.mount)
+    outdated = find_outdated_entries(mount_rules.read_rules(rules_file), grant.mount)
     added = mount_rules.add_grant(
         rules_file, grant.mount, _guest_images(), list(grant.topics), reports=False,
         sum_of=grant.sum_of, budget=grant.budget, partners=grant.partners, settings=grant.settings,
@@ -287,12 +286,24 @@ def write_grant(rules_file: Path, grant: DataAccessGrant) -> bool:
 
 
 # Compatibility: 0.5.0
-def _find_outdated_trees(grants: Sequence[DataAccessGrant], mount: str) -> list[DataAccessGrant]:
-    """Return a mount's entries for trees if they allow only earlier statistics guests."""
-    trees = [grant for grant in grants if grant.mount == mount and is_trees_grant(grant)]
-    if any(grant.admits(stats_guest_digest()) for grant in trees):
-        return []
-    return [grant for grant in trees if grant.images & released_stats_guests().keys()]
+def find_outdated_entries(grants: Sequence[DataAccessGrant], mount: str) -> list[DataAccessGrant]:
+    """Return a mount's entries for trees and its handwritten ones that only earlier guests have."""
+    current, released = stats_guest_digest(), released_stats_guests().keys()
+    others = [grant for grant in grants if grant.mount == mount and not is_statistics_grant(grant)]
+    renewed = {is_trees_grant(grant) for grant in others if current in grant.images}
+    return [
+        grant
+        for grant in others
+        if grant.images & released
+        and not grant.admits(current)
+        and is_trees_grant(grant) not in renewed
+    ]
+
+
+def describe_renewal(outdated: Sequence[DataAccessGrant]) -> list[str]:
+    """Return notes on the outdated entries that `write_grant` renews."""
+    kinds = {"terms for trees" if is_trees_grant(g) else "handwritten terms" for g in outdated}
+    return [f"the {kind} now also cover this release's statistics guest" for kind in sorted(kinds)]
 
 
 def describe_terms(grant: DataAccessGrant) -> list[str]:

@@ -30,7 +30,9 @@ def lock_for_edit(file: Path) -> Iterator[Path]:
                 # The file itself is replaced while it is locked.
                 is_held = stack.enter_context(try_temporary_lock(target.with_name(".lock")))
             except OSError as error:
-                raise UsageError(f"cannot write {file}: {error.strerror}") from error
+                is_denied = isinstance(error, PermissionError)
+                fix = f"; run the command as the owner of {target.parent}" if is_denied else ""
+                raise UsageError(f"cannot write {file}: {error.strerror}{fix}") from error
             if is_held:
                 yield target
                 return

@@ -8,7 +8,7 @@ that a proplet never reads a partial one.
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from roost.chassis.files import write_atomic
@@ -30,6 +30,7 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.site.device.decision_history import Setting, Settings, record_change
 from roost.site.device.file_locking import lock_for_edit
 from roost.site.device.toml_editing import Table, append_table, edit_toml, format_toml, set_table
+from roost.wire.topic_syntax import covers
 
 TRAINING_TOPICS = ("fl/#", "outputs/sum-server/+", "blobs/#")
 _DIGEST = re.compile(r"(?:sha256:|blob:[A-Za-z0-9._-]+/)([0-9a-f]{64})")
@@ -91,8 +92,33 @@ def state_dir_of_rules_file(file: Path) -> Path:
     return file.absolute().parent.parent / "state"
 
 
+def select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
+    """Return the entries that another program needs to have a mount's terms for training.
+
+    These are the current training guest's entries, or else those of all released guests, of which
+    the strictest binds. A proplet combines topics and reports instead, so they are limited to
+    those of the newest guest that has an entry.
+    """
+    # Compatibility: 0.5.0, whose owners' terms name only released guests.
+    guests = [guest_digest(), *map(file_sha256, released_guests())]
+    by_guest = ([entry for entry in entries if guest in entry.images] for guest in guests)
+    newest = next(filter(None, by_guest), [])
+    if not newest or guest_digest() in newest[0].images:
+        return newest
+    topics = [topic for entry in newest for topic in entry.topics]
+    return [
+        replace(
+            entry,
+            topics=tuple(t for t in entry.topics if any(covers(wide, t) for wide in topics)),
+            reports=entry.reports and any(own.reports for own in newest),
+        )
+        for entry in entries
+        if not entry.images.isdisjoint(guests)
+    ]
+
+
 def extend_grants_to_images(file: Path, mount: str, images: list[str]) -> bool:
-    """Allow images to read a mount on the same terms as the training guests that already may.
+    """Allow images to read a mount on its terms for training.
 
     Returns:
         Whether an entry was added.
@@ -100,8 +126,7 @@ def extend_grants_to_images(file: Path, mount: str, images: list[str]) -> bool:
     Raises:
         UsageError: If no training guest may read the mount, or the file has errors.
     """
-    guests = {guest_digest(), *map(file_sha256, released_guests())}
-    grants = [grant for grant in read_rules(file) if grant.mount == mount and grant.images & guests]
+    grants = select_training_terms([grant for grant in read_rules(file) if grant.mount == mount])
     if not grants:
         raise UsageError(
             f"{file} does not allow any training guest to read {mount!r}, so there is nothing to "
@@ -111,19 +136,58 @@ def extend_grants_to_images(file: Path, mount: str, images: list[str]) -> bool:
 
 
 def copy_grants(file: Path, grants: Sequence[DataAccessGrant], images: list[str]) -> bool:
-    """Give images the terms of existing grants, and return whether an entry was added."""
-    # The strictest entry goes first, because a running proplet applies each one immediately.
-    added = [
-        add_grant(
-            file, grant.mount, images, list(grant.topics), reports=grant.reports,
-            sum_of=grant.sum_of, numbers=grant.numbers, partners=grant.partners,
-            settings=grant.settings, requesters=grant.requesters,
-        )
-        for grant in sorted(
-            grants, key=lambda grant: (not grant.partners, -(grant.sum_of or 0), not grant.numbers)
-        )
-    ]  # fmt: skip
-    return any(added)
+    """Give images the terms of existing grants, and return whether an entry was added.
+
+    All entries are written at once, because a running proplet would apply one without the
+    limits of the others.
+    """
+    with lock_for_edit(file) as target:
+        before = read_rules(file)
+        copies = _new_copies(grants, images, before)
+        if copies:
+            _write_edit(file, target, before, lambda document: _append_entries(document, copies))
+    return bool(copies)
+
+
+def _new_copies(
+    grants: Sequence[DataAccessGrant], images: list[str], existing: Sequence[DataAccessGrant]
+) -> list[dict[str, object]]:
+    """Return the keys of entries that give images the terms of grants, except existing ones."""
+    known, copies = [replace(grant, budget=None) for grant in existing], []
+    for grant in grants:
+        values = _present_keys(
+            mount=grant.mount, images=images, topics=list(grant.topics),
+            reports=grant.reports or None, sum_of=grant.sum_of, numbers=grant.numbers,
+            partners=list(grant.partners) or None,
+            requesters=None if grant.requesters is None else list(grant.requesters),
+            settings=grant.settings,
+        )  # fmt: skip
+        if (entry := _parse_entry(values)) not in known:
+            known.append(entry)
+            copies.append(values)
+    return copies
+
+
+def _present_keys(**keys: object) -> dict[str, object]:
+    return {name: value for name, value in keys.items() if value is not None}
+
+
+def _parse_entry(values: Mapping[str, object]) -> DataAccessGrant:
+    (entry,) = _parse("the new entry", format_toml({"allow": [values]}))
+    return entry
+
+
+def _write_edit(
+    file: Path, target: Path, before: Sequence[DataAccessGrant], change: Callable[[Table], None]
+) -> None:
+    """Apply a change to a locked rules file, and record it in the owner's history."""
+    new = edit_toml(file, change)
+    if _parse(str(file), new) != before:  # A new entry may conflict with others.
+        record_change(target, read_settings(target), _describe_terms(new))
+        try:
+            write_atomic(target, new)
+        except OSError as error:
+            raise UsageError(f"cannot write {file}: {error.strerror}") from error
 
 
 def add_grant(  # noqa: PLR0913 - one for each key of an entry
@@ -157,15 +221,14 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
     Raises:
         UsageError: If the file or the new entry is invalid, or the file cannot be written.
     """
-    keys = {
-        "mount": mount, "images": images, "topics": topics, "reports": reports or None,
-        "sum_of": sum_of, "numbers": numbers, "partners": list(partners) or None,
-        "requesters": None if requesters is None else list(requesters), "settings": settings,
-    }  # fmt: skip
-    values = {name: value for name, value in keys.items() if value is not None}
+    values = _present_keys(
+        mount=mount, images=images, topics=topics, reports=reports or None, sum_of=sum_of,
+        numbers=numbers, partners=list(partners) or None,
+        requesters=None if requesters is None else list(requesters), settings=settings,
+    )  # fmt: skip
     with lock_for_edit(file) as target:
         grants = read_rules(file)
-        (entry,) = _parse("the new entry", format_toml({"allow": [values]}))
+        entry = _parse_entry(values)
         old_budget = privacy_budgets_by_mount(grants).get(mount)
         stored = entry if old_budget is None else entry.with_budget(old_budget)
 
@@ -192,13 +255,7 @@ def add_grant(  # noqa: PLR0913 - one for each key of an entry
             if budget is not None:
                 _set_budget(document, mount, budget)
 
-        new = edit_toml(file, change)
-        if _parse(str(file), new) != grants:  # The entry may conflict with others.
-            record_change(target, read_settings(target), _describe_terms(new))
-            try:
-                write_atomic(target, new)
-            except OSError as error:
-                raise UsageError(f"cannot write {file}: {error.strerror}") from error
+        _write_edit(file, target, grants, change)
     return None if stored in grants else entry
 
 

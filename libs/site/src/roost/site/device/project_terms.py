@@ -5,18 +5,15 @@ import json
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
-from roost.client_wasm import guest_digest, released_guests
 from roost.proplet.adapters.data.mounts import find_binding_mounts, find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
 from roost.protocol.task.projects import SHORT_DIGITS
-from roost.site.device.mount_rules import copy_grants, read_rules
+from roost.site.device.mount_rules import copy_grants, read_rules, select_training_terms
 from roost.site.device.project_approvals import Version
-from roost.wire.topic_syntax import covers
 
 
 @dataclass(frozen=True)
@@ -100,7 +97,7 @@ def find_offers(version: Version) -> tuple[TermsOffer, ...]:
     for dataset, entries in _read_binding_terms(version).items():
         is_solved = dataset in offers and _sends(offers[dataset].grants)
         needs_terms = not is_solved and _is_blocked(version, entries)
-        if needs_terms and (training := _select_training_terms(entries)):
+        if needs_terms and (training := _select_usable_terms(entries)):
             offer(dataset, None, training)
     return tuple(offers.values())
 
@@ -166,42 +163,11 @@ def _is_blocked(version: Version, entries: Sequence[DataAccessGrant]) -> bool:
     return not (own and (version.record.network or _sends(own)))
 
 
-# Compatibility: 0.5.0, for the entries of released guests.
-def _select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
-    """Return the current training guest's entries, or else those of all released guests.
-
-    The strictest of the copied entries binds, so an old guest's looser terms open nothing. The
-    result is empty if an entry has `settings`, which a project need not enforce.
-    """
-    own = [entry for entry in entries if guest_digest() in entry.images]
-    if not own:
-        own = _narrow_to_common_terms(entries, set(map(file_sha256, released_guests())))
+def _select_usable_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccessGrant]:
+    """Return the terms for training, unless they have `settings`, which a project may ignore."""
+    own = select_training_terms(entries)
     is_usable = any(e.topics for e in own) and not any(e.settings_json for e in own)
     return own if is_usable else []
-
-
-def _narrow_to_common_terms(
-    entries: Sequence[DataAccessGrant], guests: set[str]
-) -> list[DataAccessGrant]:
-    """Return the guests' entries with only the topics and reports that each named guest has.
-
-    A proplet combines the topics and reports of a program's entries, unlike their other terms.
-    """
-    named = [own for guest in guests if (own := [e for e in entries if guest in e.images])]
-    allows_reports = all(any(entry.reports for entry in own) for own in named)
-
-    def is_common(topic: str) -> bool:
-        return all(any(covers(wide, topic) for e in own for wide in e.topics) for own in named)
-
-    return [
-        replace(
-            entry,
-            topics=tuple(filter(is_common, entry.topics)),
-            reports=entry.reports and allows_reports,
-        )
-        for entry in entries
-        if entry.images & guests
-    ]
 
 
 def is_covered_by_another_decision(version: Version) -> bool:
