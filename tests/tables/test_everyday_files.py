@@ -202,3 +202,21 @@ def test_a_column_that_is_empty_in_training_is_empty_in_predictions(
     predictions = predict(model, tmp_path / "own.csv", ReadOptions(), notes)
     assert predictions == predict(model, tmp_path / "blank.csv", ReadOptions())
     assert [warning in note for note in notes if note.startswith("warning")] == [True]
+
+
+@pytest.mark.parametrize(
+    ("cells", "missing"), [(("0.0", "1.0", ""), ()), (("0", "1", "9"), ("9",))]
+)
+def test_numbers_that_training_reads_as_no_and_yes_predict_alike(tmp_path, cells, missing):
+    """TABLE-091."""
+    smoker = InputColumn(
+        "w", "words", words=("N", "Y"), yes_no=("N", "Y"), takes_zero_one=True, is_optional=True
+    )
+    model = model_from_schema(
+        Schema((InputColumn("size"), smoker), OutputColumn("k", ("a", "b"))), [8], 0
+    )
+    for name, column in (("own", cells), ("words", ("N", "Y", ""))):
+        (tmp_path / f"{name}.csv").write_text("size,w\n" + "".join(f"1,{c}\n" for c in column))
+    predictions = predict(model, tmp_path / "own.csv", ReadOptions(missing=frozenset(missing)))
+    assert predictions == predict(model, tmp_path / "words.csv", ReadOptions())
+    assert predictions[0] != predictions[1]

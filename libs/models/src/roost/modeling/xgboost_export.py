@@ -16,7 +16,7 @@ from roost.modeling.tree_models import read_trained_trees
 from roost.protocol.round.formats.model import Model
 from roost.tables import InputColumn, OutputColumn, Schema, TableError
 from roost.tables.decision_rule import DecisionRule
-from roost.tables.parsing.categories import YES_NO_PAIRS, CategoryLookup
+from roost.tables.parsing.categories import SYNONYM_PAIRS, CategoryLookup
 from roost.wire.name_lists import abbreviate_names
 
 _TWO_CLASSES: Final = 2
@@ -163,7 +163,7 @@ def _stored_names(column: InputColumn) -> dict[str, str]:
 def _list_synonyms(column: InputColumn) -> dict[str, str]:
     """Map each lowercase word that `predict` accepts in a reconciled column to its stored name."""
     lookup, stored = CategoryLookup(column.words, column.yes_no), _stored_names(column)
-    words = sorted({word.lower() for word in chain(column.words, *YES_NO_PAIRS)})
+    words = sorted({word.lower() for word in chain(column.words, *SYNONYM_PAIRS)})
     return {w: stored[column.words[at]] for w in words if (at := lookup.index_of(w)) is not None}
 
 

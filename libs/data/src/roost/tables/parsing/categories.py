@@ -3,6 +3,7 @@
 The training guest compares a device's words with a model's by the same rules (``text_match.c``).
 """
 
+import re
 import unicodedata
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
@@ -19,6 +20,8 @@ YES_NO_PAIRS: Final = (
     ("no", "sí"), ("falsch", "wahr"), ("faux", "vrai"), ("f", "t"), ("0", "1"),
 )  # fmt: skip
 """The lowercase words for no and yes that belong together, the most common ones first."""
+SYNONYM_PAIRS: Final = (*YES_NO_PAIRS, ("0.0", "1.0"), ("0,0", "1,0"), ("0.00", "1.00"))
+"""The cells that mean no and yes. For example, pandas writes `1.0` in a column with a blank."""
 _SPACE: Final = r"\t-\r\x1c-\x1f\x{85}\p{Z}"
 """The separators of `str.split`, in RE2 syntax."""
 _INVISIBLE: Final = r"\x{ad}\x{200b}\x{feff}"
@@ -61,7 +64,7 @@ class CategoryLookup:
         self._keys = {normalized_spelling_key(group[0]): group for group in group_spellings(words)}
         self._synonyms = {
             synonym: word
-            for pair in YES_NO_PAIRS
+            for pair in SYNONYM_PAIRS
             for synonym, word in zip(pair, yes_no, strict=False)
             if synonym not in self._keys and _YES_NO.get(synonym) not in self._places
         }
@@ -88,7 +91,7 @@ class CategoryLookup:
                 options.append(_any_spelling(normalized_spelling_key(word)))
             if word in _YES_NO and _YES_NO[word] not in self._keys:
                 options.append(_YES_NO[word])
-            options += (f"(?i:{other})" for other, own in self._synonyms.items() if own == word)
+            options += (f"(?i:{re.escape(s)})" for s, own in self._synonyms.items() if own == word)
             patterns.append(f"[{_SPACE}]*(?:{'|'.join(options)})[{_SPACE}]*")
         return patterns
 

@@ -78,7 +78,7 @@ def encode_table(
         at = names.index(feature.name) if feature.name in names else None
         if at is not None:
             _check_column(form, at, feature, may_fail_rows=may_fail_rows)
-            if difference := _describe_other_coding(form, at, feature):
+            if difference := _describe_other_coding(form, at, feature, answers):
                 gaps.ignore(feature, difference)
                 at = None
             elif feature.is_optional and feature.unit and not form.columns[at].unit:
@@ -87,7 +87,9 @@ def encode_table(
     return form, _encode_blocks(form, answers, taken, {} if unknown is None else unknown, gaps)
 
 
-def _describe_other_coding(form: TableFormat, at: int, wanted: InputColumn) -> str:
+def _describe_other_coding(
+    form: TableFormat, at: int, wanted: InputColumn, answers: ReadOptions
+) -> str:
     """Describe a column that training treats as empty (TABLE-091), or return an empty string."""
     if not wanted.is_optional:
         return ""
@@ -96,7 +98,9 @@ def _describe_other_coding(form: TableFormat, at: int, wanted: InputColumn) -> s
         return unit and f"is in {unit}, but the model's column has no unit"
     if not wanted.yes_no:
         return ""
-    cells = {cell for block in form.source.iter_row_blocks(form.layout) for cell in block[at]}
+    cells: set[str] = set()
+    for block in form.source.iter_row_blocks(form.layout):
+        cells.update(apply_missing_markers(block, form.layout.names, answers)[at])
     present = {cell.strip() for cell in cells if not is_missing(cell)}
     values = {parse_number(cell, form.decimal or ".") for cell in present}
     if None in values or values <= {0, 1} or not present.isdisjoint(wanted.words):
