@@ -45,7 +45,7 @@ def test_yes_no_merges_with_categories_whichever_is_more_common(own, other, cate
     first, second = plain("x z", z=own), plain("x z", z=other)
     for tables in ({"a": first, "b": second, "c": second}, {"a": second, "b": first, "c": first}):
         schema, left_out = merge_schemas(tables)
-        assert (left_out, warnings_for(tables)) == ({}, [])
+        assert (left_out, len(warnings_for(tables))) == ({}, "F" in categories)
         assert (schema.inputs[1].words, schema.inputs[1].yes_no) == (categories, pair)
         assert schema_from_json(schema.to_json()) == schema
         assert {describe_schema_mismatch(schema, table) for table in tables.values()} == {""}
@@ -194,6 +194,15 @@ def test_the_categories_0_and_1_merge_with_no_and_yes():
     column = merge_schemas(tables)[0].inputs[1]
     assert (column.words, column.yes_no, warnings_for(tables)) == (("N", "U", "Y"), ("N", "Y"), [])
     assert "numeric codes on a" in warnings_for(tables, {"a"})[0]
+
+
+def test_a_device_that_shares_no_category_gets_a_warning():
+    """TABLE-021."""
+    usual = words("female", "male")
+    [text] = warnings_for(sites(words("F", "M"), usual, usual))
+    assert text.startswith("'z' has 'F', 'M' on a, and only other categories on the other devices")
+    assert warnings_for(sites(words("Female", "other"), usual, usual)) == []
+    assert warnings_for(sites(words("Oslo"), words("Rome"), words("Bern"))) == []
 
 
 @pytest.mark.parametrize("codes", [words("1", "2"), words("1")])

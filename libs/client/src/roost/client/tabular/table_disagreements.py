@@ -2,6 +2,7 @@
 
 import math
 import re
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from statistics import median_low
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -10,12 +11,13 @@ from roost.protocol.round.notices import Notice, NoticeCode
 from roost.tables.dictionary.units import BRACKETS, IDENTITY, find_conversion, is_known_unit
 from roost.tables.parsing.categories import normalized_spelling_key
 from roost.tables.schemas.reconciliation import ColumnGap, ColumnType, Reconciliation
-from roost.wire.name_lists import abbreviate_names
+from roost.wire.name_lists import abbreviate_names, quote_names
 
 _Tables: TypeAlias = Mapping[str, Mapping[str, Any]]
 
 _MAX_DEVICES_SHOWN: Final = 3
 _MIN_VALUES: Final = 10
+_MAX_CODES: Final = 10
 _MAGNITUDE_RATIO: Final = 8.0
 """A little less than the effect of a lost decimal point, or of millimeters among centimeters."""
 _RECODE: Final = (
@@ -109,7 +111,7 @@ def _group_columns(tables: _Tables) -> dict[str, dict[str, Mapping[str, Any]]]:
 def _describe_codings(
     reconciled: Reconciliation, show: Callable[[Collection[str]], str]
 ) -> Iterator[tuple[str, list[str]]]:
-    """Yield a warning and its devices for each column whose numeric codes are in doubt."""
+    """Yield a warning and its devices for each column whose codes are in doubt."""
     for name, devices in reconciled.assumed.items():
         text = (
             f"{name!r} has numbers on {show(devices)}, and a private summary cannot confirm their "
@@ -122,6 +124,29 @@ def _describe_codings(
             f"model treats them as different categories. If they mean the same, {_RECODE}"
         )
         yield text, devices
+    for name, columns in sorted(_group_columns(reconciled.tables).items()):
+        is_label = any(table["output"]["name"] == name for table in reconciled.tables.values())
+        if not (is_label or name in reconciled.coded) and (apart := _find_own_words(columns)):
+            own = sorted({word for device in apart for word in columns[device]["words"]})
+            text = (
+                f"{name!r} has {quote_names(own)} on {show(apart)}, and only other categories on "
+                f"the other devices. If they mean the same, {_RECODE}"
+            )
+            yield text, apart
+
+
+def _find_own_words(columns: _Tables) -> list[str]:
+    """Return the devices whose few categories all differ from the most common set of them."""
+    words = {
+        device: frozenset(map(normalized_spelling_key, column["words"]))
+        for device, column in columns.items()
+        if column["kind"] == "words"
+    }
+    sets = Counter(own for own in words.values() if 1 < len(own) <= _MAX_CODES)
+    usual = max(sets, key=sets.__getitem__, default=frozenset[str]())
+    apart = [device for device, own in words.items() if own in sets and own.isdisjoint(usual)]
+    others = {word for device, own in words.items() if device not in apart for word in own}
+    return [device for device in apart if words[device].isdisjoint(others)]
 
 
 def describe_zero_one(yes_no: Sequence[str]) -> str:
