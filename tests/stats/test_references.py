@@ -337,6 +337,9 @@ def test_different_codings_are_reported_with_a_fix(tmp_path):
     assert unadjusted.startswith("Not adjusted for site")
     assert "may code 'sex' differently" in note
     assert "f (1), female (2), m (1), male (2)" in note
+    with pytest.raises(FitError, match=r"are collinear\. .*may code 'sex' differently") as failure:
+        fleet.cox(DATA, "Surv(days, died) ~ sex + age")
+    assert "--drop-aliased" not in str(failure.value)
     fixed = fleet.glm(DATA, "weight ~ I(sex in ('m', 'male'))")
     assert_close(fixed.frame()["coef"], smf.ols("weight ~ sex", pooled(clinics())).fit().params)
 

@@ -51,7 +51,7 @@ def schema_warnings(column: Column, devices: int) -> Iterator[str]:
             f"is read. To keep the letters, the owners must import it with --words {column.name!r}."
         )
     elif column.mixed_codings:
-        yield _coding_warning(column)
+        yield describe_codings(column)
     if column.unitless:
         yield (
             f"Warning: {column.name!r} has no unit on {column.unitless} of {devices} devices, and "
@@ -114,7 +114,7 @@ class SiteComparison:
                 counts = {} if counted is None else self._count_codes(batch, counted)
                 pooled = [counts.get(c.name) or _least_people(c, self._people) for c in batch]
                 differing = self._differing_codes(batch, pooled)
-                yield from map(_coding_warning, differing)
+                yield from map(describe_codings, differing)
                 unsettled = [c for c in batch if c.name not in counts and c not in differing]
             except _SkippedError as error:
                 reason = str(error)
@@ -140,7 +140,7 @@ class SiteComparison:
                 # With these counts, a device reports any category that it lacks entirely.
                 pooled = [[_EVERYONE] * (len(c.named) + 1) for c in suspects]
                 differing = self._differing_codes(suspects, pooled)
-                return [_coding_warning(c) for c in suspects if c not in differing]
+                return [describe_codings(c) for c in suspects if c not in differing]
         return []
 
     def _require_consent(self, analyses: Sequence[str], what: str) -> None:
@@ -290,7 +290,8 @@ def _list_categories(column: Column) -> str:
     return abbreviate_names([f"{level} ({count})" for level, count in column.named], _NAMES_SHOWN)
 
 
-def _coding_warning(column: Column) -> str:
+def describe_codings(column: Column) -> str:
+    """Return the warning about a column that the devices seem to code differently."""
     fix = (
         "If one number has different meanings, the owners must import it with the same codes."
         if column.kind == NUMBER

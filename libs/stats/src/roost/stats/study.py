@@ -476,6 +476,11 @@ class Study:
             f"are {abbreviate_names(list(known), _NAMES_SHOWN)}"
         )
 
+    @property
+    def mixed_codings(self) -> list[Column]:
+        """The columns so far that the devices seem to code differently."""
+        return [column for column in self._compared.values() if column.mixed_codings]
+
     def _add_compared(self, columns: Mapping[str, Column]) -> None:
         self._compared |= columns
         for column in columns.values():

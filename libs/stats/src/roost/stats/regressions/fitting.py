@@ -15,6 +15,7 @@ from roost.stats.regressions.design import Scaling, Term
 from roost.stats.regressions.newton import MAX_STEPS, Evaluation, NewtonFit, list_terms
 from roost.stats.regressions.regularization import AUTO, UNREGULARIZED, Regularization
 from roost.stats.results import Row
+from roost.stats.site_comparison import describe_codings
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals
 
@@ -202,7 +203,7 @@ def iterate(
                 try:
                     fit.update(None if total.has_overflow else evaluate(group))
                 except FitError as error:
-                    group.error = error
+                    group.error = _blame_codings(study, error)
                 if not fit.penalty and (group.rows or 0) <= len(fit.estimated):
                     group.error = _too_few_rows(group, len(fit.start))
     _require_one_usable(groups)
@@ -210,6 +211,16 @@ def iterate(
         if group.error is not None:
             study.note(f"{group.block.prefix}no estimates: {group.error}.")
     return [group for group in groups if group.error is None]
+
+
+def _blame_codings(study: Study, error: FitError) -> FitError:
+    """Name mixed codings as the cause of collinearity, since dropping terms would hide them."""
+    terms = error.details["terms"] if error.details.get("reason") == "collinearity" else ()
+    for column in study.mixed_codings:
+        if any(column.name in term for term in terms):
+            message = f"the terms {list_terms(terms)} are collinear. {describe_codings(column)}"
+            return FitError(message, **error.details)
+    return error
 
 
 def _handle_refusal(
