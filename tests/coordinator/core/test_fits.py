@@ -353,6 +353,18 @@ def test_base_model_is_awaited_and_must_consist_of_trees(fleet):
     assert "is not a tree model" in failure(fleet)
 
 
+def test_fit_without_a_checkpoint_waits_for_a_lost_model_index(fleet):
+    """The broker may restart without retained messages while the model server is down."""
+    fleet.is_paused = True
+    fleet.start_fit(deadline_s=86_400.0)
+    index = fleet.states.get("index", "")
+    fleet.states.put(("index", ""), None)
+    fleet.advance_time(340)
+    fleet.states.put(("index", ""), index)
+    fleet.unpause()
+    assert fleet.finish() == expected_digest(fleet.names)
+
+
 @pytest.mark.parametrize("was_unmasked", [True, False])
 def test_resumed_experiment_continues_its_checkpoint(fleet, was_unmasked):
     """A total that was unmasked during the stop is fetched, not summed again (FIT-018)."""

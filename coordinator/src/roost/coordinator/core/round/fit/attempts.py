@@ -113,6 +113,8 @@ def send_attempt(context: RoundContext) -> None:
     """Send the current attempt's request. A repeat has the same bytes, so it launches nothing."""
     round_, run, request = context.round, get_run(context), request_of(context)
     if run.checkpoint is None:
+        if context.changes.get(kinds.MODEL_INDEX, "") is None:
+            return  # The next check repeats the attempt.
         hyperparams, last_fit = fit_hyperparams(request.hyperparams), _last_fit_topic(context)
         context.emit(StartFit(round_.round_id, run.sum_id, round_.model_uri, hyperparams, last_fit))
         return
