@@ -398,6 +398,16 @@ def test_command_in_a_refusal_resumes_with_the_devices_of_the_unmasked_sum(field
     assert (sorted(start.participants), start.k_of_n) == (list("abcd"), 4)
 
 
+def test_added_devices_do_not_help_if_the_quorum_lets_a_sum_omit_them():
+    """The suggested resume requires all devices (EXP-088)."""
+    fleet = started("abcd", {"runtimes": RUNTIMES}, update_type="sum", k_of_n=3)
+    remove(fail_after_unmasking(fleet, "abcd"), "d").bring_online(*"xy", runtimes=RUNTIMES)
+    refusal = resume_on(fleet, "abcxy")
+    assert "could reveal the data of d" in refusal
+    assert follow_advice(fleet, refusal) is None
+    assert fleet.starts["e:0002"].k_of_n == 5
+
+
 def test_command_after_a_removal_is_not_one_that_would_be_refused():
     """The suggested resume respects an earlier unmasked sum (EXP-087, EXP-088)."""
     fleet = fail_after_unmasking(started("abcdef", update_type="sum"), "abcd")

@@ -4,7 +4,7 @@ A failed round is repeated from the same version. If its sum was unmasked, a sec
 the same devices would reveal the updates of the few that differ (EXP-088).
 """
 
-from collections.abc import Collection, Container
+from collections.abc import Collection, Container, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -76,24 +76,38 @@ def list_sum_sizes(request: ExperimentStart, devices: int) -> range:
 
 
 def advise_on_exposure(
-    request: ExperimentStart, exposure: Exposure, removed: Container[str]
+    request: ExperimentStart, exposure: Exposure, removed: Container[str], safe: Sequence[str] = ()
 ) -> str:
-    """Explain an exposure, and the ways in which the experiment can continue."""
-    summed, count = exposure.summed, len(exposure.summed)
-    if lost := [name for name in summed if name in removed]:
+    """Explain an exposure, and the ways in which the experiment can continue.
+
+    Args:
+        request: The experiment's request.
+        exposure: What the next sum could reveal.
+        removed: The devices that an operator removed.
+        safe: Devices whose sum reveals nothing if it contains all of them, if these are known.
+    """
+    if lost := [name for name in exposure.summed if name in removed]:
+        if safe:
+            return f"{exposure}. Require all devices in every sum: `{_resume_with(request, safe)}`"
         missing = _min_sum_size(request) - len(exposure.exposed)
         return (
             f"{exposure}. To resume, enroll {abbreviate_names(lost)} again with its data, or add "
             f"{missing} device{'s' * (missing != 1)} with --on. A new experiment needs neither, "
             "but may reveal the same data, so ask the owners first"
         )
-    names = ",".join(summed) if count <= _MAX_NAMES_IN_COMMAND else "DEVICES_OF_THAT_SUM"
+    command = _resume_with(request, exposure.summed)
+    return f"{exposure}. Continue with exactly the devices of that sum: `{command}`"
+
+
+def _resume_with(request: ExperimentStart, devices: Sequence[str]) -> str:
+    """Return the command that resumes an experiment with sums of exactly these devices."""
+    count = len(devices)
+    names = ",".join(devices) if count <= _MAX_NAMES_IN_COMMAND else "DEVICES_OF_THAT_SUM"
     options = f"--on {names} -k {count}"
     options += f" --at-least {count}" if request.at_least else ""
     options += f" --per-round {count}" if request.participants_per_round else ""
     options += " --on-timeout fail" if request.on_timeout is OnTimeout.AGGREGATE else ""
-    command = f"roost experiment resume {request.experiment_id} {options}"
-    return f"{exposure}. Continue with exactly the devices of that sum: `{command}`"
+    return f"roost experiment resume {request.experiment_id} {options}"
 
 
 def describe_removal(
