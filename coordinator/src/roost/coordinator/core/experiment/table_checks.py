@@ -23,6 +23,7 @@ from roost.coordinator.core.experiment.state import Experiment, TableCheck
 from roost.coordinator.core.model import ancestry, privacy_spend, rollbacks
 from roost.coordinator.core.model.state import ModelPublication
 from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
+from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.inherited_spend import compose_spend
@@ -34,7 +35,7 @@ from roost.protocol.round.notices import INFO, Notice, NoticeCode
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
-from roost.protocol.round.privacy import DEFAULT_DELTA, DP_SGD, subtract_mechanisms
+from roost.protocol.round.privacy import DEFAULT_DELTA, subtract_mechanisms
 from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.published_dictionaries import (
     AnnouncedDictionary,
@@ -201,7 +202,7 @@ def _run_plan(
     if Step.SURVEY_TABLES in plan.steps:
         return _survey(changes, experiment, event)
     if Step.APPLY_DICTIONARY in plan.steps:
-        return _extend(experiment, at, dictionary=dictionary)
+        return _extend(changes, experiment, at, dictionary=dictionary)
     return _start_round(changes, experiment, at)
 
 
@@ -302,10 +303,11 @@ def on_survey_answered(
     reply = () if event.reply is None else ((event.device, event.reply),)
     survey = Survey(survey.launch, survey.pending - {event.device}, (*survey.replies, *reply))
     changes.put(SURVEY, experiment.experiment_id, survey)
-    return None if survey.pending else _extend(experiment, event.at, survey.replies)
+    return None if survey.pending else _extend(changes, experiment, event.at, survey.replies)
 
 
 def _extend(
+    changes: StateChanges,
     experiment: Experiment,
     at: float,
     replies: tuple[tuple[str, str], ...] = (),
@@ -315,6 +317,7 @@ def _extend(
     check = _check_of(experiment)
     assert check.base is not None
     trainers = {name for name, was_used in experiment.diagnostics.contributed.items() if was_used}
+    expected = trainers.union(_list_devices(experiment)).difference(list_removed(changes))
     effect = ExtendModel(
         check.check_id,
         check.base.topic,
@@ -325,7 +328,7 @@ def _extend(
         version=check.base.version,
         dictionary=dictionary,
         rescales=_rescales(experiment),
-        has_all_devices=trainers.union(_list_devices(experiment)) <= {name for name, _ in replies},
+        has_all_devices=expected <= {name for name, _ in replies},
     )
     return _step(experiment, replace(check, name="extending"), at, effect)
 
@@ -334,7 +337,7 @@ def _publish(
     changes: StateChanges, experiment: Experiment, base: ModelVersion, digest: str, at: float
 ) -> None:
     spend = privacy_spend.rollback_spend(changes, base)
-    if spend is None and base.version == 0 and DP_SGD in experiment.request.hyperparams:
+    if spend is None and base.mechanisms is not None:
         spend = compose_spend((), DEFAULT_DELTA)  # Only a version 0 is private without a record.
     publication = ModelPublication(
         _check_of(experiment).check_id,
@@ -379,6 +382,6 @@ def on_timer_fired(changes: StateChanges, experiment: Experiment, at: float) -> 
         resent = (survey.launch,) if survey and may_be_lost else ()
         return experiment, (*resent, retry_timer(experiment, at))
     if check.name == "surveying" and survey is not None and survey.replies:
-        return _extend(experiment, at, survey.replies)
+        return _extend(changes, experiment, at, survey.replies)
     why = f"The check of the tables timed out while {check.name}; run `roost doctor`"
     return _start_round(changes, _warn(changes, experiment, why), at)

@@ -140,7 +140,8 @@ def survey_tables(draft: Draft, mount: str) -> None:
             tables,
             is_scaled=rules.scales_inputs,
             rescales=rescales,
-            has_all_devices=len(surveys) == len(fitting),
+            has_all_devices=len(surveys) == len(fitting)
+            and not _lacks_holders(draft, mount, devices),
         )
 
     _extend_base(draft, mount, survey)
@@ -148,6 +149,14 @@ def survey_tables(draft: Draft, mount: str) -> None:
     if base and (rules := type_of_version(base).extension) and rules.gains_categories:
         schema = schema_from_json(draft.read_metadata(base)["schema"])
         warn_missing_categories(context, holders, mount, schema)
+
+
+def _lacks_holders(draft: Draft, mount: str, asked: Sequence[str]) -> bool:
+    """Return whether a device that may train later, such as an offline one, was not asked."""
+    named = draft.fields.get("participants")
+    presences = list_retained(draft.context.wire, PRESENCE, Presence)
+    holders = named or [device.proplet_id for device in presences if mount in device.mounts]
+    return not {*holders} <= {*asked, draft.fields.get("test_on")}
 
 
 def apply_dictionary(draft: Draft, mount: str) -> None:
