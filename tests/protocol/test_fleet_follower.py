@@ -54,6 +54,12 @@ def test_only_missed_changes_are_applied(
     assert announce(follower, 2) is None
 
 
+def test_a_deletion_that_arrived_is_not_repeated(follower: FleetFollower) -> None:
+    """The repeat would lack the property that tells a cleanup from a removal."""
+    follower.on_message(TOPIC, b"")
+    assert answer(follower, announce(follower, 2), None) == ({}, None)
+
+
 def test_an_overtaken_entry_is_requested_again(follower: FleetFollower) -> None:
     query = announce(follower, 2)
     follower.on_message(TOPIC, b"direct")

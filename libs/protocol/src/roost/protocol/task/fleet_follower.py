@@ -91,7 +91,7 @@ class FleetFollower:
     def _missed(self, entry: FleetEntry) -> dict[str, bytes]:
         id_, presence = entry.proplet_id, (entry.presence or "").encode()
         self._doubtful.discard(id_)
-        is_same = self._presences.get(id_) == hash(presence)
+        is_same = self._presences.get(id_, hash(b"")) == hash(presence)
         if entry.oversized or (is_same and not self.is_listing):
             return {}
         payloads, topic = {}, PRESENCE.format(proplet_id=id_)
