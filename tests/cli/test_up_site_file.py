@@ -291,6 +291,16 @@ def test_an_upgrade_keeps_serving_phones_over_http(site: Site, used_http: bool) 
         assert ("ios-bridge" in site.programs) == used_http
 
 
+@needs_mosquitto
+def test_a_lost_record_does_not_open_plain_http_for_phones(site: Site) -> None:
+    """UPKEEP-023."""
+    site.up("--listen", site.listen, "--phones")
+    site.up("--listen", "off")
+    site.state.instance_file.unlink()
+    site.up()
+    assert "ios-bridge" not in site.programs
+
+
 def test_the_dashboard_port_is_stored(site: Site, monkeypatch) -> None:
     opened = Mock(return_value=None)
     monkeypatch.setattr(local_roost, "open_dashboard_port", opened)

@@ -98,8 +98,8 @@ def _find_lockout(state: StateDir) -> Lockout | None:
 
 def phones_use_https(state: StateDir) -> bool:
     """Return whether the site's phone bridge used HTTPS when it last ran."""
-    if (last := state.read_instance()) is None:
-        return False
+    if (last := state.read_instance()) is None:  # Without a record, do not risk plain HTTP.
+        return (SitePaths(state.broker).root / "phones.pem").exists()
     if last.phones_use_https is not None:
         return last.phones_use_https
     # Compatibility: 0.5.0
