@@ -37,6 +37,7 @@ from roost.protocol.round.planning.resume import (
     advise_resume,
     apply_resume,
     find_needed_devices,
+    list_added_devices,
     restrict_to_fit,
 )
 from roost.protocol.round.topics import (
@@ -116,9 +117,10 @@ def resume_experiment(
     started = stored_request(before) if before else None
     request = prepare_resume(wire, started, fields, selection, tell)
     if project is not None:
-        if started is None:
+        if before is None or started is None:
             raise RoostError(f"cannot send a project for '{name}', which lists too many devices")
-        deliver_for_resume(wire, apply_resume(started, request), project, tell)
+        added = list_added_devices(started, request, before.removed_devices or ())
+        deliver_for_resume(wire, apply_resume(started, request), project, added, tell)
     earlier = _count_version_refusals(get_retained(wire, COORDINATOR_STATE, CoordinatorState))
 
     def is_response(received: ReceivedMessage) -> bool:

@@ -6,7 +6,7 @@ arrives through the REST API cannot send the server's files to a device.
 
 import json
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from roost.client.errors import UsageError
@@ -118,9 +118,15 @@ def await_approvals(draft: Draft, delivery: TrainingDelivery) -> None:
 
 
 def deliver_for_resume(
-    wire: BrokerConnection, request: ExperimentStart, project: Project, tell: Notify | None
+    wire: BrokerConnection,
+    request: ExperimentStart,
+    project: Project,
+    added: Collection[str],
+    tell: Notify | None,
 ) -> None:
     """Send a resumed experiment's project to its online devices that lack it, and await approval.
+
+    If some of these devices are among the `added` ones, the resume does not wait for the others.
 
     Raises:
         UsageError: If `project` is not the version that the experiment runs.
@@ -143,7 +149,9 @@ def deliver_for_resume(
         and device.status is PresenceStatus.ONLINE
         and digest not in device.programs
     }:
-        deliver_project(wire, packed, ApprovalProgress(digest, lacking, len(lacking)), note)
+        needed = lacking.keys() & added or lacking.keys()
+        progress = ApprovalProgress(digest, lacking, len(needed), spare=lacking.keys() - needed)
+        deliver_project(wire, packed, progress, note)
 
 
 def plan_training_delivery(
