@@ -16,8 +16,8 @@ from roost.wire.name_lists import abbreviate_names, quote_names
 _Tables: TypeAlias = Mapping[str, Mapping[str, Any]]
 
 _MAX_DEVICES_SHOWN: Final = 3
-_MIN_VALUES: Final = 10
 _MAX_CODES: Final = 10
+_MIN_VALUES: Final = 10
 _MAGNITUDE_RATIO: Final = 8.0
 """A little less than the effect of a lost decimal point, or of millimeters among centimeters."""
 _RECODE: Final = (

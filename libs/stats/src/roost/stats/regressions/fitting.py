@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import numpy as np
 from roost.client.errors import RoostError
@@ -215,7 +215,9 @@ def iterate(
 
 def _blame_codings(study: Study, error: FitError) -> FitError:
     """Name mixed codings as the cause of collinearity, since dropping terms would hide them."""
-    terms = error.details["terms"] if error.details.get("reason") == "collinearity" else ()
+    if error.details.get("reason") != "collinearity":
+        return error
+    terms = cast("list[str]", error.details["terms"])
     for column in study.mixed_codings:
         if any(column.name in term for term in terms):
             message = f"the terms {list_terms(terms)} are collinear. {describe_codings(column)}"
