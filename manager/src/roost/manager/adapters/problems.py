@@ -2,28 +2,34 @@
 
 import os
 import time
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.alerts.channels import SUBJECT_KIND
 from roost.chassis.alerts.dispatcher import AlertDispatcher
 from roost.chassis.heartbeats import SILENT_SERVER_FIX, HeartbeatWatcher
 from roost.chassis.host_problems import FILE_NAME, HostProblemMonitor
 from roost.chassis.problems.gauge import register_problem_gauge
-from roost.chassis.problems.records import Fault
+from roost.chassis.problems.records import RECONNECT_S, Fault
 from roost.chassis.problems.reporting_core import ProblemSource
 from roost.chassis.service import ServiceContext
 from roost.chassis.storage.disk_status import read_disk_status
 from roost.manager.adapters import host_faults
-from roost.manager.adapters.channel_faults import find_channel_faults
 from roost.manager.core.effects import Alert
 from roost.manager.core.problems import detection, device_setup
 from roost.manager.settings import ManagerSettings
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.topics import HOST_PROBLEMS, MANAGER, PROBLEMS
+from roost.wire.service_messages import FailingChannel
 
 _REMOVAL_ADVICE: Final = (
     ". If you removed it, list the remaining services in the manager's ROOST_WATCHED_SERVICES"
+)
+_CHANNEL_FIX: Final = (
+    "Run `roost site test-alert` on the server, and correct or remove the channel. Each alert is "
+    "retried for a day"
 )
 
 
@@ -56,7 +62,7 @@ def monitor_host(
         if settings.watched_backups:
             yield from backups.find_faults(at, time.time())
         failing = {**servers.failing_channels(), MANAGER: alerts.failing_channels()}
-        yield from find_channel_faults(failing, servers.unconfirmed_servers(), at)
+        yield from _find_channel_faults(failing, servers.unconfirmed_servers(), at)
         yield from bridge.find_faults(at)
 
     monitor = HostProblemMonitor(
@@ -69,3 +75,32 @@ def monitor_host(
     )
     register_problem_gauge(context.metrics, map(str, ProblemCode), context.state, monitor.problems)
     return monitor
+
+
+def _find_channel_faults(
+    failing: Mapping[str, Sequence[FailingChannel]], outdated: Collection[str], at: float
+) -> Iterator[Fault]:
+    """Yield one fault for each failing channel, however many services share it (WIRE-122).
+
+    Args:
+        failing: The failing channels of each service.
+        outdated: The services whose report may no longer be true, which opens no problem.
+        at: The current time on the caller's clock.
+    """
+    reports: defaultdict[str, dict[str, FailingChannel]] = defaultdict(dict)
+    for service, channels in sorted(failing.items()):
+        for channel in channels:
+            reports[channel.name][service] = channel
+    for name, by_service in reports.items():
+        current = {service: c for service, c in by_service.items() if service not in outdated}
+        yield Fault(
+            ProblemCode.ALERTS_UNDELIVERED,
+            SUBJECT_KIND,
+            name,
+            "has not accepted alerts",
+            _CHANNEL_FIX,
+            "; ".join(f"{service}: {channel.reason}" for service, channel in current.items()),
+            since=at - max((channel.for_s for channel in current.values()), default=0.0),
+            grace_s=RECONNECT_S,
+            is_unproven=not current,
+        )

@@ -14,7 +14,6 @@ from roost.train.checkpoints import checkpoint_pickle
 from roost.train.checkpoints.checkpoint_state import StateAccessors, state_of
 from roost.train.errors import NonFiniteError, UsageError
 from roost.train.output.progress_output import warn
-from roost.train.state.nan_search import contains_nan
 from roost.train.state.schedules import (
     is_fixed_schedule,
     is_scheduler,
@@ -28,6 +27,7 @@ from roost.train.weights.tensors import Tensor, Views, as_tensor
 _PREFIX = "roost.state/"
 _PRIVATE_PREFIX = "roost.private_state/"
 """Private rounds read only their own state: even a step count can reveal the number of rows."""
+_MAX_DEPTH = 8
 
 
 def check_state_path(task: Task) -> None:
@@ -166,7 +166,7 @@ class ClientState:
                     f"cannot save the state of the {type(kept.value).__name__} in `keep`: "
                     f"{error!r:.200}. Make its state picklable, or remove it from `keep`"
                 ) from error
-            if contains_nan(saved["state"]):
+            if _contains_nan(saved["state"]):
                 raise NonFiniteError(
                     f"after training the {type(kept.value).__name__} in `keep` contains NaN, which "
                     "would be stored permanently, so no update is submitted; lower the learning "
@@ -174,3 +174,18 @@ class ClientState:
                 )
             encoded |= {key: as_tensor(np.frombuffer(content, np.uint8)), **tensors}
         return encoded
+
+
+def _contains_nan(state: Any, depth: int = _MAX_DEPTH) -> bool:
+    """Return whether an array or tensor in a nested state has a NaN.
+
+    Plain numbers are ignored, because scripts use NaN for a score that does not exist yet.
+    """
+    if isinstance(state, np.ndarray):
+        return state.dtype.kind in "fc" and bool(np.isnan(state).any())
+    if hasattr(state, "is_floating_point") and hasattr(state, "isnan"):  # PyTorch
+        return bool(state.is_floating_point() and state.isnan().any())
+    if not depth or not isinstance(state, Mapping | list | tuple):
+        return False
+    items = state.values() if isinstance(state, Mapping) else state
+    return any(_contains_nan(item, depth - 1) for item in items)
