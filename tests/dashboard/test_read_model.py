@@ -310,7 +310,7 @@ def test_timeline_marks_stragglers_as_late() -> None:
     assert (late.late, late.recent_rounds) == (1, 1)
 
 
-@pytest.mark.parametrize("said", [STILL_TRAINING, "missing: it still trains, and may count later"])
+@pytest.mark.parametrize("said", [STILL_TRAINING, "missing: it still trained at the end"])
 def test_asynchronous_straggler_is_not_counted_as_late(said: str) -> None:
     site = ReadModel()
     site.apply(presence("a"), 1.0)

@@ -83,7 +83,7 @@ def test_device_still_training_is_not_reported_as_missing() -> None:
         updates=1,
         samples=10,
         duration_s=2.0,
-        verdicts={"a": "accepted", "b": "missing: it still trains"},
+        verdicts={"a": "accepted", "b": "missing: it still trained"},
     )
     assert format_round_outcome(complete).splitlines()[1:] == ["  still training: b"]
     cut_off = complete.model_copy(update={"verdicts": {"a": "accepted", "b": "missing"}})

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from roost.protocol.round.messages import RoundComplete
-from roost.protocol.round.redaction import STILL_TRAINING_PREFIXES
+from roost.protocol.round.redaction import STILL_TRAINING_PREFIX
 
 RECENT_ROUNDS: Final = 20
 """The number of recent model-producing rounds to consider."""
@@ -33,4 +33,4 @@ def count_stragglers(rounds: Iterable[RoundComplete]) -> StragglerCounts:
 
 
 def _is_late(verdict: str) -> bool:
-    return verdict.startswith(MISSING) and not verdict.startswith(STILL_TRAINING_PREFIXES)
+    return verdict.startswith(MISSING) and not verdict.startswith(STILL_TRAINING_PREFIX)

@@ -5,8 +5,8 @@ from typing import Any, Final
 from roost.protocol.round.notices import NoticeCode
 from roost.wire.redaction import HIDDEN, hide_text
 
-STILL_TRAINING_PREFIXES: Final = ("missing: it still trained", "missing: it still trains")
-"""Verdict prefixes, current and legacy, for updates that may still count in a later round."""
+STILL_TRAINING_PREFIX: Final = "missing: it still trained"
+"""The prefix of the verdict on an update that may still count in a later round."""
 _PUBLIC_CODES: Final = (
     NoticeCode.UNCHANGED,
     NoticeCode.NO_CONTRIBUTION,
@@ -49,7 +49,7 @@ def redact_round(report: dict[str, Any]) -> None:
     for reasons in (report.get("failed", {}), report.get("verdicts", {})):
         for participant, reason in reasons.items():
             code, _, explanation = reason.partition(":")
-            if explanation and not reason.startswith(STILL_TRAINING_PREFIXES):
+            if explanation and not reason.startswith(STILL_TRAINING_PREFIX):
                 reasons[participant] = f"{code}: {HIDDEN}"
 
 
