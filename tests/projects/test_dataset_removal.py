@@ -220,7 +220,7 @@ def test_roles_of_other_kinds_of_import_stay(roost, device, kind):
 @pytest.mark.parametrize(
     "imports",
     [
-        [("all.csv", "full.json"), ("fewer.csv", None)],
+        [("all.csv", "full.json"), ("other.csv", None)],
         [("all.csv", None), ("all.csv", "fewer.json")],
         [("all.csv", None), ("fewer.csv", "fewer.json")],
     ],
@@ -233,18 +233,21 @@ def test_a_column_stays_withheld_after_an_import_that_lacks_it(roost, device, im
     files = {
         "all.csv": "age,ill,salary\n" + "".join(f"{row},{n % 13}\n" for n, row in enumerate(rows)),
         "fewer.csv": "age,ill\n" + "\n".join(rows),
+        "other.csv": "kg,ill\n" + "\n".join(rows),
         "full.json": json.dumps({"fields": fields}),
         "fewer.json": json.dumps({"fields": fields[:2]}),
     }
     folder, options = write_files(device.root / "in", files), ("--leave-out", "salary")
     for table, dictionary in [*imports, ("all.csv", None)]:
         options += ("--dictionary", folder / dictionary, "--yes") if dictionary else ()
-        load = ("data", "import", folder / table, "--dataset", "study", "--on", "clinic")
+        load = ("data", "import", folder / table, "--dataset", "cohort", "--on", "clinic")
         done = roost(*load, "--label", "ill", *options)
         assert done.code == 0, done.err
+        stored = b"".join(f.read_bytes() for f in (device.root / "device/data/cohort").iterdir())
+        assert (b'"ill"' in stored, b"salary" in stored) == (True, False)
+        if dictionary == "fewer.json":  # Otherwise, the next import would reuse the dictionary.
+            assert roost(*REMOVE).code == 0
         options = ("--replace",)
-    stored = b"".join(f.read_bytes() for f in (device.root / "device/data/study").iterdir())
-    assert (b'"age"' in stored, b"salary" in stored) == (True, False)
 
 
 def test_removal_ends_the_collectors_session(roost, device, broker):
