@@ -10,16 +10,13 @@ from roost.train.diagnostics.unchanged_parameters import RESUMED_HINT, Unchanged
 from roost.train.errors import InvalidModelError, UsageError
 from roost.train.frameworks.arrays import ArrayViewer, assign_array, is_array
 from roost.train.frameworks.model import StreamingModel
+from roost.train.frameworks.running_stats import is_running_stat
 from roost.train.weights.tensors import Tensor, Views
 
 _OPTIMIZER_FIELDS = {"opt_state"}
 """Fields that hold optimizer state, as in the train state of Flax's examples."""
 
 Rebind = Callable[[object], None]
-_RUNNING_STAT_NAMES = frozenset(
-    {"running_mean", "running_var", "moving_mean", "moving_variance", "batch_stats"}
-)
-"""The names that PyTorch, Keras and Flax give to batch normalization statistics."""
 
 
 def is_tree(model: object) -> bool:
@@ -83,7 +80,7 @@ class PytreeModel(StreamingModel):
 
     def non_trainable(self) -> set[str]:
         """Return the names that conventionally denote running statistics."""
-        return {name for name in self.views() if _is_running_stat(name)}
+        return {name for name in self.views() if is_running_stat(name)}
 
     def diagnose_unchanged(self, idle: list[str], *, is_whole: bool) -> UnchangedDiagnosis:
         """Return all unchanged arrays, since the script may have trained copies of them.
@@ -191,8 +188,3 @@ def _replace_children(tree: Any, changed: dict[Any, Any]) -> Any:
             object.__setattr__(new, key, value)  # the dataclass may be frozen
         return new
     return tuple(changed.get(n, value) for n, value in enumerate(tree))
-
-
-def _is_running_stat(name: str) -> bool:
-    """Return whether an array is a running statistic, judging by its name alone."""
-    return not _RUNNING_STAT_NAMES.isdisjoint(re.split("[./:]", name))
