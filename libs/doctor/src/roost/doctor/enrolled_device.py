@@ -37,6 +37,7 @@ from roost.proplet.file_names import RULES_FILE_NAME
 from roost.protocol.task.failure_remedies import suggest_remedy
 from roost.site.context import SiteContext
 from roost.site.device.dataset_returns import find_removals
+from roost.site.device.local_proplets import proplet_from_settings
 from roost.site.device_enrollment import DeviceFolder
 from roost.site.state_dir import SYSTEM_DEVICE_DIR, lock_holder_pid
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
@@ -187,8 +188,8 @@ def check_guests(device: EnrolledDevice) -> Iterator[Finding]:
     """Warn about the datasets that allow only an earlier guest."""
     root = device.board.root
     selector = f"--dir {shlex.quote(str(root))}"
-    rules = root / (device.settings.get("ROOST_MOUNT_RULES") or device.data / RULES_FILE_NAME)
     with suppress(UsageError):  # The proplet reports an invalid file, and others may not read it.
+        rules = proplet_from_settings(device.settings, root).rules
         yield from check_own_rules(
             device.name, rules, selector, needs_sudo=root == SYSTEM_DEVICE_DIR
         )

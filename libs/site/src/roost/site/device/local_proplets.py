@@ -52,7 +52,7 @@ def find_local_proplets(state: StateDir, folder: Path | None = None) -> list[Loc
     nearby = (folder.resolve(), *folder.resolve().parents) if folder else ()
     devices = [read_enrolled_device(root) for root in (state.device_dir, Path.cwd(), *nearby)]
     if "ROOST_DATA_DIR" in os.environ and "ROOST_STATE_DIR" in os.environ:
-        devices.insert(0, _from_settings(os.environ, Path.cwd()))
+        devices.insert(0, proplet_from_settings(os.environ, Path.cwd()))
     by_state: dict[Path, LocalProplet] = {}
     for proplet in (*managed, *filter(None, devices)):
         by_state.setdefault(proplet.state.resolve(), proplet)
@@ -78,7 +78,7 @@ def read_enrolled_device(root: Path) -> LocalProplet | None:
         raise UsageError(
             f"cannot read {root / SETTINGS_FILE_NAME}: {error}; fix its quotes"
         ) from error
-    return replace(_from_settings(settings, root), settings=settings)
+    return replace(proplet_from_settings(settings, root), settings=settings)
 
 
 def require_enrolled_device(root: Path) -> LocalProplet:
@@ -150,7 +150,8 @@ def _managed_proplet(state: StateDir, name: str) -> LocalProplet:
     return LocalProplet(name, folder / "state", state.mount_rules(name), programs, folder / "data")
 
 
-def _from_settings(settings: Mapping[str, str], root: Path) -> LocalProplet:
+def proplet_from_settings(settings: Mapping[str, str], root: Path) -> LocalProplet:
+    """Return the proplet that settings describe. Relative paths start at `root`."""
     data = root / settings.get("ROOST_DATA_DIR", "data")
     programs = filter(None, settings.get("ROOST_PROGRAMS", "").split(os.pathsep))
     return LocalProplet(
