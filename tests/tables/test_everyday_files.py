@@ -173,8 +173,11 @@ def test_a_bound_a_flag_or_a_mistyped_date_fails_only_its_row(
     assert predict(model, file, ReadOptions(**options))[-1].certainty
 
 
-def test_dates_in_two_orders_still_fail_the_file(tmp_path, model):
-    (tmp_path / "new.csv").write_text(f"{HEADER}1.5,Y,14/03/2026,a\n1.5,Y,03/14/2026,a\n")
+@pytest.mark.parametrize(("day_first", "month_first"), [(1, 1), (15, 2)])
+def test_dates_in_two_orders_still_fail_the_file(tmp_path, model, day_first, month_first):
+    dates = [f"{14 + n}/03/2026" for n in range(day_first)]
+    dates += [f"03/{14 + n}/2026" for n in range(month_first)]
+    (tmp_path / "new.csv").write_text(HEADER + "".join(f"1.5,Y,{date},a\n" for date in dates))
     with pytest.raises(TableError, match="dates that begin with"):
         predict(model, tmp_path / "new.csv", ReadOptions())
 

@@ -282,16 +282,14 @@ def _hours(hour: str, minute: str | None, second: str | None, half: str | None) 
 
 
 def find_dominant_date_order(dates: Collection[str]) -> DateOrder | None:
-    """Return the field order of dates with a few typing errors, or None if it is in doubt.
+    """Return the field order of dates with one typing error, or None if it is in doubt.
 
-    An order dominates if each other order rejects more than four times as many of the dates. A date
-    that no order accepts, such as 31/02/2026, is no evidence.
+    Every other order must reject at least five dates. Two errors may come from rows in another
+    order, whose remaining dates would be misread.
     """
-    rejected = {
-        order: {text for text in dates if parse_date_as_epoch_days(text, order) is None}
+    errors = {
+        order: sum(parse_date_as_epoch_days(text, order) is None for text in set(dates))
         for order in DATE_ORDERS
     }
-    impossible = set.intersection(*rejected.values())
-    errors = {order: len(texts - impossible) for order, texts in rejected.items()}
     best, second, *_ = sorted(errors, key=errors.__getitem__)
-    return best if errors[second] > 4 * errors[best] or impossible >= {*dates} else None
+    return best if errors[best] <= 1 and errors[second] > 4 * errors[best] else None
