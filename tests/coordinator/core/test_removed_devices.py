@@ -6,6 +6,7 @@ from itertools import combinations, combinations_with_replacement
 import pytest
 from roost.chassis.pending_changes import TypedChanges
 from roost.coordinator.core.events import FleetPageRead, PropletPresenceCleared, SecureSumFinished
+from roost.coordinator.core.experiment.conclusion import fail_before_differencing
 from roost.coordinator.core.experiment.differencing import find_exposure
 from roost.coordinator.core.planning import removed_devices
 from roost.coordinator.core.problems import find_faults
@@ -406,6 +407,21 @@ def test_added_devices_do_not_help_if_the_quorum_lets_a_sum_omit_them():
     assert "could reveal the data of d" in refusal
     assert follow_advice(fleet, refusal) is None
     assert fleet.starts["e:0002"].k_of_n == 5
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+def test_devices_that_join_by_label_must_all_be_in_the_next_sum(is_scheduled):
+    """Neither a plain resume nor a schedule may sum only the remaining devices (EXP-088)."""
+    fields = {"participants": (), "among": {}, "at_least": 3, "k_of_n": 3}
+    fleet = started("abcd", {"runtimes": RUNTIMES}, update_type="sum", **fields)
+    running = fleet.states.get("experiment", "e")
+    remove(fail_after_unmasking(fleet, "abcd"), "d").bring_online(*"xy", runtimes=RUNTIMES)
+    if is_scheduled:
+        running = replace(running, devices=fleet.states.get("experiment", "e").devices)
+        experiment, _ = fail_before_differencing(running, "abcxy", "d")
+        assert experiment.devices.needed == ("d",)
+    else:
+        assert "--on a,b,c,x,y -k 5 --at-least 5" in resume(fleet)
 
 
 def test_command_after_a_removal_is_not_one_that_would_be_refused():

@@ -10,6 +10,7 @@ from roost.coordinator.core.experiment.differencing import (
     advise_on_exposure,
     describe_removal,
     find_exposure,
+    list_sum_sizes,
 )
 from roost.coordinator.core.experiment.start_requests import (
     ExperimentChange,
@@ -94,10 +95,13 @@ def fail_before_differencing(
     experiment: Experiment, invited: Collection[str], removed: Container[str]
 ) -> ExperimentChange | None:
     """Fail an experiment whose next sum could reveal a removed device's data, or return None."""
-    exposure = find_exposure(experiment, invited) if invited else None  # Empty means all.
+    sizes = list_sum_sizes(experiment.request, len(invited))
+    exposure = find_exposure(experiment, invited, sizes) if invited else None  # Empty means all.
     if exposure is None or not (lost := tuple(n for n in exposure.exposed if n in removed)):
         return None
-    return _strand(experiment, lost, advise_on_exposure(experiment.request, exposure, removed))
+    safe = () if find_exposure(experiment, invited) else sorted(invited)
+    advice = advise_on_exposure(experiment.request, exposure, removed, safe)
+    return _strand(experiment, lost, advice)
 
 
 def _strand(

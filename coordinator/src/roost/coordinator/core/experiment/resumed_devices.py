@@ -101,7 +101,7 @@ def _check_differencing(
     possible = find_exposure(experiment, devices, list_sum_sizes(request, len(devices)))
     if certain and (is_changed or not fleet.removed.isdisjoint(certain.exposed)):
         raise ResumeError(advise_on_exposure(request, certain, fleet.removed))
-    if possible and (sets_quorum or is_changed):
+    if possible and (sets_quorum or is_changed or not fleet.removed.isdisjoint(possible.exposed)):
         safe = () if certain else devices
         raise ResumeError(advise_on_exposure(request, possible, fleet.removed, safe))
     exposure = certain or possible
