@@ -226,7 +226,8 @@ def test_roles_of_other_kinds_of_import_stay(roost, device, kind):
     ],
     ids=["the file lacks it", "the dictionary lacks it", "both lack it"],
 )
-def test_a_column_stays_withheld_after_an_import_that_lacks_it(roost, device, imports):
+@pytest.mark.parametrize("role", ["--leave-out", "--analysis-only"])
+def test_a_column_stays_withheld_after_an_import_that_lacks_it(roost, device, imports, role):
     """OWNER-020."""
     rows = [f"{n * 7 % 11},{n % 2}" for n in range(60)]
     fields = [{"name": name, "type": "number"} for name in ("age", "ill", "salary")]
@@ -237,14 +238,16 @@ def test_a_column_stays_withheld_after_an_import_that_lacks_it(roost, device, im
         "full.json": json.dumps({"fields": fields}),
         "fewer.json": json.dumps({"fields": fields[:2]}),
     }
-    folder, options = write_files(device.root / "in", files), ("--leave-out", "salary")
+    folder, options = write_files(device.root / "in", files), (role, "salary")
     for table, dictionary in [*imports, ("all.csv", None)]:
         options += ("--dictionary", folder / dictionary, "--yes") if dictionary else ()
         load = ("data", "import", folder / table, "--dataset", "cohort", "--on", "clinic")
         done = roost(*load, "--label", "ill", *options)
         assert done.code == 0, done.err
         stored = b"".join(f.read_bytes() for f in (device.root / "device/data/cohort").iterdir())
-        assert (b'"ill"' in stored, b"salary" in stored) == (True, False)
+        assert b'"ill"' in stored
+        assert b"salary" not in stored or role == "--analysis-only"
+        assert "with 1 feature " in done.out
         if dictionary == "fewer.json":  # Otherwise, the next import would reuse the dictionary.
             assert roost(*REMOVE).code == 0
         options = ("--replace",)

@@ -117,6 +117,9 @@ def import_with_dictionary(
             source, form, predict=prediction_type(table), keep_totals=keep_totals
         )
         mapping.options = {key: recorded[key] for key in recorded if key not in _COLUMN_OPTIONS}
+        mapped = {*mapping.columns, *(rules.source for rules in mapping.columns.values())}
+        unmapped = set(stored.options.get("analysis_only") or ()) - mapped  # These may return.
+        mapping.options["analysis_only"] = sorted({*mapping.options["analysis_only"], *unmapped})
         notes = [
             *source.notes(form),
             *mapper.report.notes,
