@@ -21,7 +21,12 @@ from roost.client.requests.defaults import select_trainers
 from roost.client.requests.draft import Draft
 from roost.client.requests.readiness_rule import AMONG_FIELD
 from roost.client.requests.recipe import find_refit
-from roost.client.state.queries import experiment_states, model_index, online_proplets
+from roost.client.state.queries import (
+    experiment_states,
+    list_labeled_presences,
+    model_index,
+    online_proplets,
+)
 from roost.client.state.service_faults import Notify, noop_notify
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
 from roost.client.tabular.dictionary_check import fetch_common_dictionary, warn_missing_categories
@@ -35,7 +40,7 @@ from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.publish_ids import EXTEND
 from roost.protocol.round.refit import find_incumbent
 from roost.protocol.round.topics import model_name, unquantized_topic
-from roost.protocol.task.presence import Presence
+from roost.protocol.task.presence import Presence, matches_labels
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema, TableError, schema_from_json
 from roost.tables.model_extension import (
@@ -153,9 +158,14 @@ def survey_tables(draft: Draft, mount: str) -> None:
 
 def _lacks_holders(draft: Draft, mount: str, asked: Sequence[str]) -> bool:
     """Return whether a device that may train later, such as an offline one, was not asked."""
-    named = draft.fields.get("participants")
-    presences = list_retained(draft.context.wire, PRESENCE, Presence)
-    holders = named or [device.proplet_id for device in presences if mount in device.mounts]
+    among, holders = draft.fields.get(AMONG_FIELD), draft.fields.get("participants")
+    if among is not None or not holders:  # With labels, the participants are the online matches.
+        holders = [
+            device.proplet_id
+            for device in list_labeled_presences(draft.context.wire)
+            if mount in device.mounts
+            and matches_labels((among or {}).get("labels") or {}, device.labels)
+        ]
     return not {*holders} <= {*asked, draft.fields.get("test_on")}
 
 
