@@ -40,6 +40,7 @@ def images(other, **request):
 
 def test_the_abilities_of_every_released_guest_are_declared():
     """Otherwise data that only this guest may read would be locked out."""
+    assert {*released_guests()} == {*released_guests()[0].parent.glob("*.wasm")}
     for path in released_guests():
         abilities, code = (
             GUEST_CAPABILITIES[path.stem.removeprefix("fl-client-")],

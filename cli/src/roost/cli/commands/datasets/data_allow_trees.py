@@ -164,7 +164,11 @@ def _allow_evaluation(
     if any(grant.admits(guest_digest()) for grant in allowed):
         return []
     if allowed:
-        mount_rules.extend_grants_to_images(rules_file, mount, images)
+        if not mount_rules.extend_grants_to_images(rules_file, mount, images):
+            raise UsageError(
+                f"cannot allow trees on {mount!r}: the entry for the training guest {images[0]}, "
+                f"which evaluates the model, has no topics; add {', '.join(topics)} in {rules_file}"
+            )
         return ["the terms for training now also cover this release's training guest"]
     mount_rules.add_grant(rules_file, mount, images, [*topics], **shared)
     note = (

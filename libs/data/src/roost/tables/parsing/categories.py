@@ -57,14 +57,20 @@ class CategoryLookup:
     Args:
         words: The categories.
         yes_no: The two categories that every other word for no and yes stands for, or none.
+        synonyms: The pairs of those other words.
     """
 
-    def __init__(self, words: Sequence[str], yes_no: Sequence[str] = ()) -> None:
+    def __init__(
+        self,
+        words: Sequence[str],
+        yes_no: Sequence[str] = (),
+        synonyms: Sequence[Sequence[str]] = SYNONYM_PAIRS,
+    ) -> None:
         self._places = {word: place for place, word in enumerate(words)}
         self._keys = {normalized_spelling_key(group[0]): group for group in group_spellings(words)}
         self._synonyms = {
             synonym: word
-            for pair in SYNONYM_PAIRS
+            for pair in synonyms
             for synonym, word in zip(pair, yes_no, strict=False)
             if synonym not in self._keys and _YES_NO.get(synonym) not in self._places
         }

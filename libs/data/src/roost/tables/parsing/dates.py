@@ -284,12 +284,15 @@ def _hours(hour: str, minute: str | None, second: str | None, half: str | None) 
 def find_dominant_date_order(dates: Collection[str]) -> DateOrder | None:
     """Return the field order of dates with one typing error, or None if it is in doubt.
 
-    Every other order must reject at least five dates. Two errors may come from rows in another
-    order, whose remaining dates would be misread.
+    Two errors may come from rows in another order, whose remaining dates would be misread. A date
+    that no order accepts, such as 31/02/2026, is no evidence.
     """
-    errors = {
-        order: sum(parse_date_as_epoch_days(text, order) is None for text in set(dates))
+    rejected = {
+        order: {text for text in dates if parse_date_as_epoch_days(text, order) is None}
         for order in DATE_ORDERS
     }
+    impossible = set.intersection(*rejected.values())
+    errors = {order: len(texts - impossible) for order, texts in rejected.items()}
     best, second, *_ = sorted(errors, key=errors.__getitem__)
-    return best if errors[best] <= 1 and errors[second] > 4 * errors[best] else None
+    is_dominant = errors[best] <= 1 and errors[second] > 4 * errors[best]
+    return best if is_dominant or impossible >= {*dates} else None

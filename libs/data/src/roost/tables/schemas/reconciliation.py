@@ -254,7 +254,7 @@ def _find_yes_no(words: Iterable[str]) -> tuple[str, str] | None:
 
 
 def _respell(words: Iterable[str], known: Sequence[str], yes_no: Sequence[str]) -> list[str]:
-    lookup = CategoryLookup(known, yes_no)
+    lookup = CategoryLookup(known, yes_no, YES_NO_PAIRS)  # The guest knows no others as words.
     return [word if (at := lookup.index_of(word)) is None else known[at] for word in words]
 
 

@@ -1,6 +1,7 @@
 """Fitting one model per group, with all groups advancing in the same secure sums."""
 
 import math
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, cast
@@ -219,7 +220,7 @@ def _blame_codings(study: Study, error: FitError) -> FitError:
         return error
     terms = cast("list[str]", error.details["terms"])
     for column in study.mixed_codings:
-        if any(column.name in term for term in terms):
+        if any(re.search(rf"(?<!\w){re.escape(column.name)}(?!\w)", term) for term in terms):
             message = f"the terms {list_terms(terms)} are collinear. {describe_codings(column)}"
             return FitError(message, **error.details)
     return error
