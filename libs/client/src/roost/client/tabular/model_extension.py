@@ -124,6 +124,7 @@ def survey_tables(draft: Draft, mount: str) -> None:
     holders = list_table_holders(wire, mount, draft.fields)
     devices, tell_once = [holder.proplet_id for holder in holders], cache(context.tell)
     rescales = takes_present_scales(draft)
+    is_incomplete = rescales and _lacks_holders(draft, mount, devices)
 
     def survey(schema: Schema, scope: SurveyScope, rules: ExtensionRules) -> Extension:
         text, inputs = schema_for_devices(schema), scope.extensible_inputs
@@ -145,8 +146,7 @@ def survey_tables(draft: Draft, mount: str) -> None:
             tables,
             is_scaled=rules.scales_inputs,
             rescales=rescales,
-            has_all_devices=len(surveys) == len(fitting)
-            and not _lacks_holders(draft, mount, devices),
+            has_all_devices=len(surveys) == len(fitting) and not is_incomplete,
         )
 
     _extend_base(draft, mount, survey)
