@@ -61,7 +61,10 @@ RELEASE_PARTS = (*_RELEASE_PATHS, "extended")
 #: A test function with this many cases is a matrix, whose cases are spread over the slices.
 _MATRIX_CASES = 10
 #: Files whose tests are spread in the same way, because each case takes minutes.
-_LONG_FILES = ("tests/system/install/test_live_upgrade.py",)
+_LONG_FILES = (
+    "tests/system/install/test_live_upgrade.py",
+    "tests/system/install/test_workload_upgrade.py",
+)
 
 
 class Slice(NamedTuple):

@@ -5,7 +5,7 @@ import os
 import re
 import shlex
 import subprocess
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -54,6 +54,7 @@ class Repository:
     def __init__(self, folder: Path, release: str = LAST_RELEASE) -> None:
         run("git", "clone", "--quiet", "--bare", "--shared", ROOT, folder)
         self._git = ("git", "--git-dir", folder, "-c", "user.name=t", "-c", "user.email=t@t.test")
+        self.release_version = RELEASES[release]
         self.url = f"file://localhost{folder}"
         run(*self._git, "read-tree", "HEAD")
         run(*self._git, "symbolic-ref", "HEAD", "refs/heads/published")
@@ -84,6 +85,19 @@ def rows(user: User, command: str) -> list[dict[str, Any]]:
     """Return the JSON results of a `roost` command."""
     lines = map(json.loads, user.run(f"roost {command} --json").splitlines())
     return [line for line in lines if set(line) != {"note"}]
+
+
+def failed_tasks(site: User) -> list[dict[str, Any]]:
+    """Return the tasks that failed or expired, and the services that report a fault."""
+    tasks = rows(site, "task list")
+    assert tasks
+    return [task for task in tasks if task["state"] in {"failed", "expired"} or task["fault"]]
+
+
+def enroll(site: User, device: User, name: str) -> AbstractContextManager[Path]:
+    """Invite a device, and return the context in which the device enrolls and runs."""
+    invitation = rows(site, f"proplet invite --name {name}")[-1]["line"]
+    return device.running(f"roost proplet join --run '{invitation}'", "broker.connected")
 
 
 def queue_gate(site: User, number: int) -> None:
@@ -224,9 +238,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
     up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port $PORT --proplets 1"
     with ExitStack() as device_process:
         with site.running(up, READY):
-            invitation = rows(site, "proplet invite --name attic")[-1]["line"]
-            join = f"roost proplet join --run '{invitation}'"
-            device_process.enter_context(device.running(join, "broker.connected"))
+            device_process.enter_context(enroll(site, device, "attic"))
             start_services(site, device)
             start_study(site, device)
             assert_services_answer(site, "before")
@@ -254,12 +266,15 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             assert "completed, 5 of 5 rounds" in site.run("roost experiment watch live")
             site.run("for n in 1 2 3 4 5; do roost round verify live:000$n; done")
             assert_preserved(site_before, site_records(site))
+            assert failed_tasks(site) == []
 
             device_process.close()
             device_process.enter_context(device.running("roost work --on-battery", "is waiting"))
             site.run_until("roost proplet list | grep '^attic *online'", version)
             assert_policies_apply(site, device, device_before["data budget"][0]["spent"])
             assert_bindings_apply(site)
+            # Only the request that exceeded the privacy budget may have failed.
+            assert [task for task in failed_tasks(site) if "budget" not in task["message"]] == []
 
 
 def assert_policies_apply(site: User, device: User, spent_before: float) -> None:

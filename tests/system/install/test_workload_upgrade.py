@@ -1,14 +1,18 @@
-"""A project, served models and a collection continue after `pip install --upgrade`."""
+"""A site's workloads and its owners' terms need no manual step after `pip install --upgrade`."""
 
 import json
 import shlex
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any
 
 import pytest
+from roost.client_wasm import guest_digest
 
 from tests.support.ports import free_port
 from tests.support.releases import RELEASES
+from tests.support.waiting import DEADLINE_S, wait_until
+from tests.upgrade.test_swift_apps import BUILT_IN
 
 from .test_install import READY, page
 from .test_live_upgrade import (
@@ -17,6 +21,8 @@ from .test_live_upgrade import (
     Repository,
     assert_preserved,
     await_device_update,
+    enroll,
+    failed_tasks,
     finish_round,
     new_user,
     queue_gate,
@@ -26,6 +32,8 @@ from .user import User
 
 pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.thorough]
 
+ADD_A_DEVICE = "docs/getting-started/add-a-device.md"
+RUN_LOCAL_BROKER = "PATH=$PATH:/usr/sbin; exec mosquitto -p $PORT"
 RUN_DEVICE = "set -a; . .roost/board/proplet.env; exec python -m roost.updater"
 TRAIN = "roost experiment start ./study --dataset fruit --participants attic,proplet-1"
 SCRIPT = """
@@ -47,6 +55,10 @@ stream = { topics = ["fruit/ask"], to = "outputs/proplet-2/answer" }
 """
 PRINT_ROUNDS = "import safetensors.numpy as s; print(s.load_file('study.safetensors')['rounds'])"
 BATCH = 40  # readings
+ORCHARD = "weight,height,kind\n" + "".join(
+    f"{100.5 + n},{2.5 + n % 7},{'pear' if n < 30 else 'apple'}\n" for n in range(60)
+)
+ORCHARD_DEVICES = "attic,shed,proplet-3"
 
 
 def start_project(site: User, device: User) -> None:
@@ -99,8 +111,8 @@ def request_prediction(user: User, topics: str, message: dict[str, float], expec
     return json.loads(user.run_until(request, expected))
 
 
-def start_streaming_inference(site: User) -> None:
-    """Serve a model with `roost model answer`, the only way to do so in 0.3.0."""
+def start_streaming_inference(site: User) -> Any:
+    """Serve a model with `roost model answer`, the only way in 0.3.0. Return its first answer."""
     site.run("""
         roost model init --table fruit.csv --label kind --name fruit
         roost program allow answer --network -- \\
@@ -109,6 +121,7 @@ def start_streaming_inference(site: User) -> None:
     site.run_until("roost proplet list | grep answer", "proplet-2")
     site.run("mkdir -p workloads; cat > workloads/answer.toml", stdin=INFERENCE_BINDING)
     site.run("roost workload reload")
+    return predict_fruit(site)
 
 
 def predict_fruit(site: User) -> Any:
@@ -149,38 +162,123 @@ def collect_and_serve(site: User, device: User) -> None:
     device.run_until("roost data collect --dataset pumps --json", '"collecting":true')
     publish_readings(device)
     await_readings(device, 1)
+    device.run("roost data allow --dataset pumps --training")
     site.run_until("roost proplet list | grep pumps", "attic")
     train_and_promote(site)
     site.run("roost model serve pumps --on attic --monitor 1")
+    predict_pump(device, 1)
 
 
-@pytest.mark.timeout(1800)  # Four pip installations and two projects download their packages.
-@pytest.mark.parametrize("release", ["800f087e", "30ccddfa"])
-def test_project_served_models_and_collection_continue_after_an_upgrade(public_dir, release):
-    """Round 2 of the project spans the site's upgrade, and round 3 the device's."""
+def retrain_and_predict(site: User, device: User, version: int) -> Any:
+    """Train a version on as many batches of readings, and return the served model's answer."""
+    await_readings(device, version)
+    train_and_promote(site)
+    return predict_pump(device, version)
+
+
+def share_orchard(site: User, *devices: User) -> None:
+    """Import a table on three devices, with terms for the installed release's two guests."""
+    for user, target in ((site, "--on proplet-3"), *((device, "") for device in devices)):
+        user.run("cat > orchard.csv", stdin=ORCHARD)
+        user.run(f"""
+            roost data import orchard.csv --label kind --dataset orchard {target}
+            roost data allow --dataset orchard --training {target}
+            roost stats allow --dataset orchard {target}
+        """)
+    site.run_until("roost proplet list | grep -c orchard", "3")
+
+
+def use_orchard(site: User) -> list[dict[str, Any]]:
+    """Train with secure aggregation on all three devices, and return the table's statistics."""
+    start = f"roost experiment start --dataset orchard --on {ORCHARD_DEVICES} --rounds 1"
+    assert "completed, 1 of 1 rounds" in site.run(f"{start} --sum-of 3")
+    results = rows(site, "stats describe weight --dataset orchard --quantiles ''")
+    # A newer client adds a note about the checks that an old guest lacks.
+    return [{name: row[name] for name in row if name != "notes"} for row in results]
+
+
+def start_nightly_training(site: User) -> None:
+    """Retrain and promote a model of each dataset, with one night per minute. Await the first."""
+    for dataset, devices in (("pumps", "attic"), ("orchard", ORCHARD_DEVICES)):
+        site.run(f"roost experiment start --id nightly-{dataset} --model nightly-{dataset} "
+                 f"--dataset {dataset} --on {devices} --promote --at '* * * * *' --zone UTC "
+                 "--rounds 365 --detach")  # fmt: skip
+    await_nights(site, dict.fromkeys(count_nights(site), 0), 1)
+
+
+def count_nights(site: User) -> dict[str, int]:
+    """Return the number of completed rounds of each nightly experiment, none of which may fail."""
+    nightly = [row for row in rows(site, "experiment list") if "nightly" in row["experiment"]]
+    assert [(row["state"], row.get("rounds_failed") or 0) for row in nightly] == [
+        ("running", 0)
+    ] * 2
+    return {row["experiment"]: row["rounds_completed"] for row in nightly}
+
+
+def await_nights(site: User, since: dict[str, int], nights: int) -> None:
+    """Wait until each nightly experiment has completed this many more rounds than in `since`."""
+    wait_until(
+        lambda: count_nights(site),
+        f"each nightly experiment has {nights} more rounds than {since}",
+        accept=lambda counts: all(counts[name] >= since[name] + nights for name in since),
+        details=lambda: site.run("roost experiment list; roost task list"),
+        deadline_s=2 * DEADLINE_S,
+        max_pause_s=5,
+    )
+
+
+def install(repository: Repository, folder: Path, package: str, *other_packages: str) -> User:
+    """Return a new user who has the repository's release, and a free port in `$PORT`."""
+    user = new_user(folder, *other_packages)
+    repository.pip(user, INSTALLATION if package == "roost" else ADD_A_DEVICE, package)
+    assert user.run("roost --version").startswith(f"roost, version {repository.release_version}")
+    user.settings["PORT"] = str(free_port())
+    return user
+
+
+def assert_terms_name_old_guest(release: str, *owners: User) -> None:
+    """Check that the upgrade did not allow the new training guest on any owner's behalf."""
+    for owner in owners:
+        terms = owner.run("roost data policy --json")
+        assert BUILT_IN[release] in terms
+        assert guest_digest() == BUILT_IN[release] or guest_digest() not in terms
+
+
+def assert_healthy(site: User, *devices: User) -> None:
+    """Check that no task has failed, and that no machine reports a problem."""
+    assert failed_tasks(site) == []
+    site.run("roost status")
+    for user in (site, *devices):
+        user.run("roost doctor")
+
+
+@pytest.mark.timeout(1800)  # Five pip installations and two projects download their packages.
+@pytest.mark.parametrize("release", ["800f087e", "30ccddfa", "f58996fd"])
+def test_workloads_continue_after_an_upgrade_and_no_task_fails(public_dir, release):
+    """Round 2 of the project spans the site's upgrade, and round 3 the upgrade of `attic`.
+
+    The device `shed` stays on the old release, and no owner allows the new guests.
+    """
     can_collect = release != "800f087e"  # 0.4.0 added `data collect` and `model serve`.
     public_dir /= release
     repository = Repository(public_dir / "upgrade.git", release)
-    site, device = new_user(public_dir / "site", "uv"), new_user(public_dir / "device")
-    repository.pip(site, INSTALLATION, "roost")
-    repository.pip(device, "docs/getting-started/add-a-device.md", "roost-board")
-    site.settings["PORT"] = str(free_port())
-    device.settings.update(PORT=str(free_port()), ROOST_SLOTS="3")
-    for user in (site, device):
-        assert user.run("roost --version").startswith(f"roost, version {RELEASES[release]}")
-    up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port $PORT --proplets 2"
-    local_broker = "PATH=$PATH:/usr/sbin; exec mosquitto -p $PORT"
-    with device.running(local_broker, " running"), ExitStack() as device_process:
+    site = install(repository, public_dir / "site", "roost", "uv")
+    device = install(repository, public_dir / "attic", "roost-board")
+    old_device = install(repository, public_dir / "shed", "roost-board")
+    device.settings["ROOST_SLOTS"] = "3"
+    up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port $PORT --proplets 3"
+    with ExitStack() as background, ExitStack() as device_process:
+        background.enter_context(device.running(RUN_LOCAL_BROKER, " running"))
         with site.running(up, READY):
-            invitation = rows(site, "proplet invite --name attic")[-1]["line"]
-            join = f"roost proplet join --run '{invitation}'"
-            device_process.enter_context(device.running(join, "broker.connected"))
+            device_process.enter_context(enroll(site, device, "attic"))
+            background.enter_context(enroll(site, old_device, "shed"))
             start_project(site, device)
-            start_streaming_inference(site)
-            fruit = predict_fruit(site)
+            fruit = start_streaming_inference(site)
             if can_collect:
                 collect_and_serve(site, device)
-                predict_pump(device, 1)
+                share_orchard(site, device, old_device)
+                statistics = use_orchard(site)
+                start_nightly_training(site)
 
         version = repository.publish_working_tree()
         repository.pip(site, UPGRADING, "roost")
@@ -189,10 +287,12 @@ def test_project_served_models_and_collection_continue_after_an_upgrade(public_d
             assert_preserved({"answer": fruit}, {"answer": predict_fruit(site)})
             finish_round(site, 2)
             if can_collect:
+                nights = count_nights(site)
                 publish_readings(device)
-                await_readings(device, 2)
-                train_and_promote(site)
-                pump = predict_pump(device, 2)
+                pump = retrain_and_predict(site, device, 2)
+                assert_preserved({"statistics": statistics}, {"statistics": use_orchard(site)})
+                await_nights(site, nights, 2)  # The first may have started before the upgrade.
+            assert_healthy(site, device, old_device)
 
             device_process.close()
             if can_collect:
@@ -200,11 +300,13 @@ def test_project_served_models_and_collection_continue_after_an_upgrade(public_d
             repository.pip(device, UPGRADING, "roost-board")
             device_process.enter_context(device.running(RUN_DEVICE, "broker.connected"))
             site.run_until("roost proplet list | grep '^attic *online'", version)
+            nights = count_nights(site) if can_collect else {}
             assert_project_completes(site)
             if can_collect:
                 assert_preserved({"answer": pump}, {"answer": predict_pump(device, 2)})
-                await_readings(device, 3)
-                train_and_promote(site)
-                predict_pump(device, 3)
-            for user in (site, device):
-                user.run("roost doctor")
+                retrain_and_predict(site, device, 3)
+                assert_preserved({"statistics": statistics}, {"statistics": use_orchard(site)})
+                await_nights(site, nights, 2)
+                assert_terms_name_old_guest(release, site, device, old_device)
+            site.run_until("roost proplet list | grep '^shed *online'", RELEASES[release])
+            assert_healthy(site, device, old_device)
