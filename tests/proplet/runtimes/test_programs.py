@@ -60,6 +60,13 @@ def test_nothing_is_allowed_by_default(tmp_path: Path) -> None:
         programs.find("program:x", 1.0)
 
 
+def test_a_device_without_remote_upgrades_does_not_advise_allowing_them(tmp_path: Path) -> None:
+    """A rollout still names a device whose owner has since switched to `roost work`."""
+    with pytest.raises(ImageRefusedError, match="does not accept remote upgrades") as refused:
+        runtime(tmp_path).find("program:roost-update", 1.0)
+    assert "roost program allow" not in str(refused.value)
+
+
 def test_task_args_and_env_reach_a_program_only_in_the_task_file(tmp_path: Path) -> None:
     """PROG-002."""
     code = """

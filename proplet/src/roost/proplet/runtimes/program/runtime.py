@@ -3,7 +3,7 @@
 import os
 import stat
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -63,6 +63,7 @@ from roost.proplet.runtimes.program.wrapped_job import WrappedJob, Wrapper
 from roost.proplet.runtimes.signatures import verify_with_current_ca
 from roost.protocol.task.owner_policy import POLICY_VARIABLE
 from roost.protocol.task.projects import SHORT_DIGITS, format_project, project_digest
+from roost.protocol.task.release import UPDATE
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, PROGRAM, PROGRAM_SCHEME
 from roost.wire.ids import DERIVED_SEPARATOR
@@ -172,17 +173,8 @@ class ProgramRuntime:
                 f"{allowed.broken}"
             )
         entry = allowed.entries.get(name)
-        if entry is None and project_digest(reference):
-            raise ImageRefusedError(
-                f"project {name[:SHORT_DIGITS]} is not approved and installed on this device; its "
-                "owner can see why with `roost program list`"
-            )
         if entry is None:
-            names = ", ".join(allowed.entries) or "none"
-            raise ImageRefusedError(
-                f"program '{name}' is not allowed on this device; allowed: {names}. To allow it, "
-                f"run on the device: roost program allow {name} -- COMMAND"
-            )
+            raise ImageRefusedError(_explain_not_allowed(reference, allowed.entries))
         for path in (entry.folder, entry.command[0]):
             if not os.path.exists(path):  # noqa: PTH110 - the paths are strings
                 raise ImageUnavailableError(
@@ -578,3 +570,23 @@ def _platform_env(first: Path) -> dict[str, str]:
         "LANG": "en_US.UTF-8",
         "PYTHONUTF8": "1",  # otherwise Windows fails on characters outside its code page
     }
+
+
+def _explain_not_allowed(reference: str, allowed_names: Iterable[str]) -> str:
+    """Explain why the device refuses a program that is not listed, and what its owner can do."""
+    name = reference.removeprefix(PROGRAM_SCHEME)
+    if project_digest(reference):
+        return (
+            f"project {name[:SHORT_DIGITS]} is not approved and installed on this device; its "
+            "owner can see why with `roost program list`"
+        )
+    if name == UPDATE:
+        return (
+            "this device does not accept remote upgrades, for example because it runs "
+            "`roost work`; upgrade Roost on the device with pip"
+        )
+    names = ", ".join(allowed_names) or "none"
+    return (
+        f"program '{name}' is not allowed on this device; allowed: {names}. To allow it, "
+        f"run on the device: roost program allow {name} -- COMMAND"
+    )
