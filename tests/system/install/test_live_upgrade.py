@@ -273,8 +273,9 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             site.run_until("roost proplet list | grep '^attic *online'", version)
             assert_policies_apply(site, device, device_before["data budget"][0]["spent"])
             assert_bindings_apply(site)
-            # Only the request that exceeded the privacy budget may have failed.
-            assert [task for task in failed_tasks(site) if "budget" not in task["message"]] == []
+            # One request exceeded the privacy budget, and `roost work` refuses the rollout.
+            for task in failed_tasks(site):
+                assert "budget" in str(task["message"]) or "roost-update" in task["task"], task
 
 
 def assert_policies_apply(site: User, device: User, spent_before: float) -> None:
@@ -296,4 +297,4 @@ def test_demo_runs_after_installation_from_a_local_git_url(public_dir):
     repository.pip(user, INSTALLATION, "roost")
     output = user.run(f"roost --version; roost examples; roost demo --port {free_port()}")
     assert version in output
-    assert "the target was 95%: done" in output
+    assert "the target was 0.95: done" in output

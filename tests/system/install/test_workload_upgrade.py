@@ -260,11 +260,11 @@ def test_workloads_continue_after_an_upgrade_and_no_task_fails(public_dir, relea
     The device `shed` stays on the old release, and no owner allows the new guests.
     """
     can_collect = release != "800f087e"  # 0.4.0 added `data collect` and `model serve`.
-    public_dir /= release
-    repository = Repository(public_dir / "upgrade.git", release)
-    site = install(repository, public_dir / "site", "roost", "uv")
-    device = install(repository, public_dir / "attic", "roost-board")
-    old_device = install(repository, public_dir / "shed", "roost-board")
+    repository = Repository(public_dir / release / "upgrade.git", release)
+    site = install(repository, public_dir / release / "site", "roost", "uv")
+    device = install(repository, public_dir / release / "attic", "roost-board")
+    old_device = install(repository, public_dir / release / "shed", "roost-board")
+    site.settings["ROOST_KEEP_UPDATES"] = "200"  # Nightly rounds would evict the project's updates.
     device.settings["ROOST_SLOTS"] = "3"
     up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port $PORT --proplets 3"
     with ExitStack() as background, ExitStack() as device_process:
