@@ -19,7 +19,7 @@ from roost.client.requests.guest_compatibility import (
     table_query_images,
 )
 from roost.client.state.table_queries import TABLE_QUERY_PREFIX
-from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM
+from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM, select_surveying_images
 from roost.protocol.round.topics import TABLE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED
@@ -74,6 +74,11 @@ class TableQuery(StrEnum):
         """Whether the query is used with secure aggregation or differential privacy."""
         return self not in (TableQuery.DESCRIBE, TableQuery.CHECK)
 
+    @property
+    def is_survey(self) -> bool:
+        """Whether the query needs a training guest of 0.5.0 or later (TABLE-080)."""
+        return self in (TableQuery.CLASSES, TableQuery.CATEGORIES, TableQuery.SURVEY)
+
 
 @dataclass
 class TableQueryReplies:
@@ -124,6 +129,10 @@ def query_devices(
     replies = TableQueryReplies()
     if query.is_private:
         replies.problems |= {name: _NO_SITES for name in devices if name in sites}
+    if query.is_survey:  # The task would only fail on these devices.
+        forbidding = {card.proplet_id for card in cards if _forbids(card, mount, query)}
+        replies.refused |= forbidding.intersection(devices)
+        replies.problems |= dict.fromkeys(replies.refused, _REFUSED)
     asked = [name for name in dict.fromkeys(devices) if name not in replies.problems]
     if not asked:
         return replies
@@ -202,13 +211,19 @@ def _images(query: TableQuery) -> str:
     """Return the guest images that may answer a table query."""
     feature = GuestFeature.TABLES if query is TableQuery.DESCRIBE else GuestFeature.PRIVATE_QUERIES
     guests = table_query_images(feature)
+    if query.is_survey:
+        return " ".join(select_surveying_images(guests))
     return guests if query.is_private else f"{SITE_IMAGE} {guests}"
+
+
+def _forbids(card: Presence, mount: str, query: TableQuery) -> bool:
+    """Return whether a device is known to allow none of the guests that answer a query."""
+    return all(card.may_read(mount, image) is False for image in _images(query).split(" "))
 
 
 def _forbids_queries(card: Presence, mount: str) -> bool:
     """Return whether a device allows no guest that knows other queries than `describe`."""
-    images = table_query_images(GuestFeature.PRIVATE_QUERIES).split(" ")
-    return all(card.may_read(mount, image) is False for image in images)
+    return _forbids(card, mount, TableQuery.PRIVATE_CHECK)
 
 
 def _environment(mount: str, timeout_s: float) -> dict[str, str]:
