@@ -56,7 +56,7 @@ stream = { topics = ["fruit/ask"], to = "outputs/proplet-2/answer" }
 PRINT_ROUNDS = "import safetensors.numpy as s; print(s.load_file('study.safetensors')['rounds'])"
 BATCH = 40  # readings
 ORCHARD = "weight,height,kind\n" + "".join(
-    f"{100.5 + n},{2.5 + n % 7},{'pear' if n < 30 else 'apple'}\n" for n in range(60)
+    f"{100.5 + n},{2.5 + n % 7},{'pear' if n % 2 else 'apple'}\n" for n in range(300)
 )
 ORCHARD_DEVICES = "attic,shed,proplet-3"
 
@@ -202,7 +202,7 @@ def start_nightly_training(site: User) -> None:
     for dataset, devices in (("pumps", "attic"), ("orchard", ORCHARD_DEVICES)):
         site.run(f"roost experiment start --id nightly-{dataset} --model nightly-{dataset} "
                  f"--dataset {dataset} --on {devices} --promote --at '* * * * *' --zone UTC "
-                 "--rounds 365 --detach")  # fmt: skip
+                 """--hyperparams '{"holdout": 0.25}' --rounds 365 --detach""")  # fmt: skip
     await_nights(site, dict.fromkeys(count_nights(site), 0), 1)
 
 
@@ -246,7 +246,7 @@ def assert_terms_name_old_guest(release: str, *owners: User) -> None:
 
 def assert_healthy(site: User, *devices: User) -> None:
     """Check that no task has failed, and that no machine reports a problem."""
-    assert failed_tasks(site) == []
+    assert not (failed := failed_tasks(site)), json.dumps(failed, indent=1)
     site.run("roost status")
     for user in (site, *devices):
         user.run("roost doctor")
