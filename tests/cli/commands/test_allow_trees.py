@@ -216,3 +216,12 @@ def test_renewing_statistics_keeps_the_terms_of_a_handwritten_entry(owner, file)
     assert max(grant.sum_of for grant in renewed) == 7
     written = file.read_bytes()
     assert (owner("stats allow --dataset t").code, file.read_bytes()) == (0, written)
+
+
+def test_renewing_trees_keeps_the_guest_of_a_running_fit(owner, file):
+    """STAT-097."""
+    released = next(iter(released_stats_guests()))
+    write_entry(file, released, 'sum_of = 4\nsettings = { analyses = ["trees"] }')
+    assert owner("data allow --dataset t --trees").code == 0
+    (trees,) = (grant for grant in mount_rules.read_rules(file) if grant.settings)
+    assert (trees.images, trees.sum_of) == ({released, stats_guest_digest()}, 4)

@@ -93,8 +93,11 @@ def allow_trees(
         settings |= {} if binding else {"min_subset": DEFAULT_MIN_SUBSET}
         for earlier in filter(is_trees_grant, existing):
             settings |= earlier.settings or {}
+    # A running fit may still use an earlier guest.
+    allowed = {image for grant in filter(is_trees_grant, existing) for image in grant.images}
+    guests = [stats_guest_digest(), *filter(allowed.__contains__, released_stats_guests())]
     entry = mount_rules.add_grant(
-        rules_file, mount, [f"sha256:{stats_guest_digest()}"], [*_HISTOGRAM_TOPICS], **shared,
+        rules_file, mount, [*map(format_image, guests)], [*_HISTOGRAM_TOPICS], **shared,
         settings=settings, replaces=lambda other: other.mount == mount and is_trees_grant(other),
     )  # fmt: skip
     if not existing:
