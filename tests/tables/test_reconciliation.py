@@ -196,6 +196,21 @@ def test_the_categories_0_and_1_merge_with_no_and_yes():
     assert "numeric codes on a" in warnings_for(tables, {"a"})[0]
 
 
+def test_an_input_stays_yes_no_if_another_device_writes_0_and_1():
+    """A served model accepts the words only for that type."""
+    schema, _ = merge_schemas(sites({}, YES_NO, YES_NO))
+    assert schema.inputs[1].kind == "yes/no"
+    encoded = [encode_record({"x": 1, "z": cell}, schema) for cell in ("yes", True, 1, 1.0)]
+    assert encoded == encoded[:1] * 4
+
+
+def test_other_numbers_beside_yes_no_get_a_warning():
+    tables = sites(ONE_TWO, YES_NO, YES_NO)
+    assert merge_schemas(tables)[0].inputs[1].kind == "number"
+    [text] = warnings_for(tables)
+    assert text.startswith("'z' has numbers other than 0 and 1 on a, but no and yes")
+
+
 def test_a_device_that_shares_no_category_gets_a_warning():
     """TABLE-021."""
     usual = words("female", "male")

@@ -144,7 +144,7 @@ def test_site_combines_its_table_summaries() -> None:
     found = combine_table_summaries({"a": {**wide, "empty": ["z", "x"]}, "b": yes, "c": plain("q")})
     assert found["inputs"] == [
         {"name": "x", "kind": "number", "unit": "kg", "sum": 2.0, "squares": 2.0, "count": 4},
-        {"name": "y", "kind": "number", "sum": 2.0, "squares": 2.0, "count": 4},
+        {"name": "y", "kind": "yes/no", "sum": 2.0, "squares": 2.0, "count": 4},
     ]
     assert found["output"] == {
         "name": "k",

@@ -71,7 +71,8 @@ def describe_disagreements(
             f"phone, a child site or an earlier guest cannot adapt: {abbreviate_names(dropped)}. "
             "To use them, import them alike everywhere, or upgrade Roost there and run "
             f"`roost data allow --dataset {dataset} --renew` (for trees, `--trees`); then train "
-            "with a new --model"
+            "with a new --model",
+            code=NoticeCode.EMPTY_COLUMN,
         )
     for gap in reconciled.gaps:
         by_cause: dict[str, list[str]] = {}
@@ -122,6 +123,12 @@ def _describe_codings(
         text = (
             f"{name!r} has numeric codes on {show(devices)} and words on the other devices, so the "
             f"model treats them as different categories. If they mean the same, {_RECODE}"
+        )
+        yield text, devices
+    for name, devices in reconciled.not_binary.items():
+        text = (
+            f"{name!r} has numbers other than 0 and 1 on {show(devices)}, but no and yes on other "
+            f"devices, which the model reads as 0 and 1. If the numbers are codes, {_RECODE}"
         )
         yield text, devices
     for name, columns in sorted(_group_columns(reconciled.tables).items()):

@@ -82,6 +82,7 @@ class Reconciliation:
         zero_one: The inputs in which the numbers 0 and 1 stand for no and yes.
         assumed: For such an input, the devices whose summaries cannot confirm that coding.
         coded: For a categorical input, the devices that have numeric codes where others have words.
+        not_binary: For a yes/no input, the devices that have numbers other than 0 and 1.
         gaps: The model's inputs that are empty on some devices.
         unused: The devices with each column that too few devices have.
         dropped: The devices with an earlier guest that could not read each other unused column.
@@ -94,6 +95,7 @@ class Reconciliation:
     zero_one: set[str] = field(default_factory=set)
     assumed: dict[str, list[str]] = field(default_factory=dict)
     coded: dict[str, list[str]] = field(default_factory=dict)
+    not_binary: dict[str, list[str]] = field(default_factory=dict)
     gaps: list[ColumnGap] = field(default_factory=list)
     unused: dict[str, list[str]] = field(default_factory=dict)
     # Compatibility: 0.5.0
@@ -397,7 +399,7 @@ def _reconcile_inputs(
         ]:
             result.dropped[name] = unable
             continue
-        for device, column in fitting.items():
+        for device, column in _merge_flags(name, fitting, evidence, result).items():
             inputs[device].append(column)
         if gaps:
             result.gaps.append(ColumnGap(name, expected, gaps))
@@ -413,6 +415,22 @@ def _reconcile_inputs(
         for device, table in tables.items()
     }
     return any(inputs.values())
+
+
+def _merge_flags(
+    name: str,
+    columns: Mapping[str, Summary],
+    evidence: Mapping[str, _BinaryEvidence],
+    result: Reconciliation,
+) -> Mapping[str, Summary]:
+    """Make an input yes/no if some devices have that type and the others have only 0 and 1."""
+    if not any(column["kind"] == "yes/no" for column in columns.values()):
+        return columns
+    if others := [device for device in columns if evidence[device] is _BinaryEvidence.REFUTED]:
+        result.not_binary[name] = others
+    if others or any(evidence[device] is _BinaryEvidence.NO_STATISTICS for device in columns):
+        return columns
+    return {device: {**column, "kind": "yes/no"} for device, column in columns.items()}
 
 
 def _record_codings(

@@ -103,7 +103,8 @@ def _number(wanted: InputColumn, value: object) -> float:
 def _readings(wanted: InputColumn, text: str) -> list[float | None]:
     """Return every possible numeric reading of a cell, as one record may not show its notation."""
     if wanted.kind == "yes/no":
-        return [YES_NO.get(text.lower())]
+        number = parse_number(text, ".")
+        return [YES_NO.get(text.lower(), number if number in (0, 1) else None)]
     if wanted.kind == "date":
         if "-" in text and (value := parse_date_as_epoch_days(text, "year")) is not None:
             return [value]
