@@ -73,3 +73,28 @@ def test_a_forecast_takes_the_present_scales_and_is_fitted_to_all_rows(site):
     assert "was promoted" in retrain(site, "air")
     inputs = schema_from_json(served(site, "air").metadata["schema"]).inputs
     assert next(c.scale for c in inputs if c.name == "voltage") == pytest.approx(128, rel=0.1)
+
+
+def test_retraining_names_a_new_category_and_the_model_serves_yes_and_no(site):
+    """TABLE-078. One site writes 1 and 0 where the others write yes and no."""
+
+    def tables(wards):
+        return [
+            pd.DataFrame(
+                {"ward": wards[n % len(wards)], "smoker": words[n % 5 < 2], "ill": "ab"[n % 7 < 3]}
+                for n in range(60)
+            )
+            for words in (("no", "yes"), ("no", "yes"), (0, 1))
+        ]
+
+    site.import_tables("wards", tables(["east", "west"]), "--label", "ill")
+    retrain(site, "wards", "--id", "first")
+    assert "lacks the categories" not in site.roost("experiment", "show", "first")
+    site.import_tables("wards", tables(["East", "north"]), "--append")
+    retrain(site, "wards", "--id", "second")
+    assert "lacks the categories 'north' of 'ward'" in site.roost("experiment", "show", "second")
+    site.roost("model", "pull", "wards", "-o", "wards.safetensors")
+    model = parse_model((site.folder / "wards.safetensors").read_bytes())
+    answers = serve(model, [{"ward": "east", "smoker": cell} for cell in ("yes", True, 1)])
+    assert "error" not in answers[0]
+    assert answers == answers[:1] * 3

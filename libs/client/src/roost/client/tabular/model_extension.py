@@ -18,7 +18,7 @@ from roost.client.models import (
 )
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import select_trainers
-from roost.client.requests.draft import Draft
+from roost.client.requests.draft import Draft, QueryContext
 from roost.client.requests.readiness_rule import AMONG_FIELD
 from roost.client.requests.recipe import find_refit
 from roost.client.state.queries import (
@@ -35,6 +35,7 @@ from roost.protocol.round.messages import ModelIndex, ModelVersion
 from roost.protocol.round.model_types.base import ExtensionRules, Fields
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.model_types.survey import describe_unreported_categories, may_survey
+from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.planning.base_version import follow_extensions, select_base_topic
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.publish_ids import EXTEND
@@ -56,6 +57,7 @@ from roost.tables.model_extension import (
     require_two_classes,
 )
 from roost.tables.schemas.column_statistics import schema_for_devices
+from roost.wire.name_lists import abbreviate_names
 
 _MAX_AUC: Final = f"max:{AUC}"
 
@@ -140,6 +142,8 @@ def survey_tables(draft: Draft, mount: str) -> None:
         if inputs and len(surveys) < len(fitting):
             name = model_name(unquantized_topic(draft.model)) if "/" in draft.model else draft.model
             tell_once(describe_unreported_categories(name))
+        if not rules.gains_categories:
+            _warn_unknown_categories(context, mount, sorted(surveys), schema)
         tables = (surveys[name] for name in sorted(surveys))
         return plan_extension(
             schema,
@@ -154,6 +158,23 @@ def survey_tables(draft: Draft, mount: str) -> None:
     if base and (rules := type_of_version(base).extension) and rules.gains_categories:
         schema = schema_from_json(draft.read_metadata(base)["schema"])
         warn_missing_categories(context, holders, mount, schema)
+
+
+def _warn_unknown_categories(
+    context: QueryContext, mount: str, devices: Sequence[str], schema: Schema
+) -> None:
+    """Warn of the devices' categories that a model lacks and cannot gain (TABLE-078)."""
+    if not (inputs := categorical_inputs(schema)):
+        return
+    query, timeout_s = TableQuery.CATEGORIES, context.timeout_s
+    replies = query_devices(context.wire, query, mount, devices, timeout_s, inputs=inputs)
+    unknown = plan_extension(schema, replies.answers.values(), is_scaled=False).categories
+    for name, categories in unknown.items():
+        NoticeReporter.of(context.tell).warn(
+            f"the model lacks the categories {abbreviate_names([*map(repr, categories)])} of "
+            f"{name!r}, and treats them as missing values; to use them, train with a new --model",
+            code=NoticeCode.EMPTY_COLUMN,
+        )
 
 
 def _lacks_holders(draft: Draft, mount: str, asked: Sequence[str]) -> bool:
