@@ -420,6 +420,7 @@ def test_each_scheduled_run_is_a_fresh_fit_on_the_devices_that_support_trees(fle
     fleet.advance_time(60)
     fleet.run_sums(COUNT_SUMS).report("a", TaskStatus.FAILED, "data_refused")
     assert fleet.states.all("fit") == {}
+    assert fleet.outcome("e:0001").message.endswith("the next scheduled run starts a new fit.")
     fleet.advance_time(3600)
     assert fleet.finish("e:0002") == EXPECTED_DIGEST
 

@@ -10,6 +10,7 @@ from roost.coordinator.core.model import deletion, ownership, versioning
 from roost.coordinator.core.round import secure_aggregation_limits
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.fit.state import FIT
+from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.reports import (
     absence_reasons,
     base_evaluation,
@@ -47,6 +48,7 @@ INDEX_WAIT_S: Final = 10.0
 GRACE_S: Final = 2.0
 REJECTION_GRACE_S: Final = 3.0
 _MAX_NAMES_SHOWN: Final = 20
+_NEXT_FIT: Final = "After a fix, the next scheduled run starts a new fit."
 _MAX_PROBLEMS_SHOWN: Final = 3
 
 
@@ -261,10 +263,19 @@ def _summarize_problems(problems: Mapping[str, str]) -> list[str]:
     return [*lines, f"and {omitted} more"] if omitted else lines
 
 
+def _has_next_run(context: RoundContext) -> bool:
+    """Return whether a schedule outlasts this round's failure, so that it cannot be resumed."""
+    experiment = experiment_of(context)
+    if experiment is None or experiment.schedule is None or experiment.is_stopping:
+        return False
+    return experiment.rounds_ended + 1 < experiment.rounds
+
+
 def _guard_open(context: RoundContext) -> Transition | None:
     if (fit := context.changes.get(FIT, context.round.round_id)) is not None:
         if fit.failure is not None:
-            return Transition(TransitionTrigger.NO_FIT, FIT_FAILED, fit.failure)
+            advice = _NEXT_FIT if _has_next_run(context) else None
+            return Transition(TransitionTrigger.NO_FIT, FIT_FAILED, fit.failure, advice=advice)
         return Transition(TransitionTrigger.QUORUM) if fit.is_done else None
     if context.round.policy.is_summed:
         return _guard_secure_aggregation(context)
