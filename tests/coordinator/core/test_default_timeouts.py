@@ -1,6 +1,7 @@
 """Default timeouts follow the work: whom a round waits for, how long, and what it reports."""
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -285,15 +286,77 @@ def test_status_names_the_awaited_devices_after_five_minutes() -> None:
     start_experiment(world)
     open_requested_round(world)
     world.send_update("a", "e:0001")
-    go_offline(world, "c")
     world.advance_time(299)
     assert world.experiment("e").message is None
+    go_offline(world, "c")
     world.advance_time(1)
     expected = "waiting for b (running), c (offline) since 1970-01-01 00:16 UTC"
     assert world.state("e:0001").message == world.experiment("e").message == expected
     world.send_update("b", "e:0001")
     world.send_update("c", "e:0001")
     assert (world.experiment("e").rounds_completed, world.experiment("e").message) == (1, None)
+
+
+def in_second_round(**fields: Any) -> World:
+    """Return an experiment that has a time estimate, and an update from `a` in its second round."""
+    world = connected()
+    start_experiment(world, **fields)
+    open_requested_round(world)
+    world.advance_time(100)
+    for name in DEVICES[: fields.get("k_of_n", 3)]:
+        world.send_update(name, "e:0001")
+    open_requested_round(world)
+    send_second_update(world, "a")
+    return world
+
+
+def send_second_update(world: World, name: str) -> None:
+    base = world.round("e:0002").model_uri
+    world.deliver_update(replace(world.make_update(name, "e:0002"), base_model_uri=base))
+
+
+def test_status_names_a_needed_offline_device_and_has_no_estimate_until_it_returns() -> None:
+    """ROUND-145. Regression: the experiment had "about 15 seconds left" for five minutes."""
+    world = in_second_round()
+    send_second_update(world, "b")
+    go_offline(world, "c")
+    world.advance_time(45)
+    state = world.experiment("e")
+    assert (state.message or "").startswith("waiting for c (offline) since")
+    assert state.time_left_s is None
+    world.announce("c")
+    world.advance_time(30)
+    state = world.experiment("e")
+    assert (state.message, state.time_left_s) == (None, 100)
+
+
+@pytest.mark.parametrize(
+    ("fields", "offline_s"), [({}, 14), ({"k_of_n": 2}, 60), ({"at_least": 2}, 60)]
+)
+def test_status_ignores_a_reconnect_and_a_device_that_is_not_needed(
+    fields: dict[str, Any], offline_s: float
+) -> None:
+    """ROUND-145."""
+    world = in_second_round(**fields)
+    go_offline(world, "c")
+    world.advance_time(offline_s)
+    world.announce("c")
+    world.advance_time(60)
+    assert world.published_on("fl/experiments/e/state")
+    assert not any(
+        b"waiting for" in state for state in world.published_on("fl/experiments/e/state")
+    )
+    assert world.experiment("e").time_left_s == 100
+
+
+def test_status_names_the_offline_devices_that_a_committee_needs() -> None:
+    """ROUND-145."""
+    world = training(update_type="sum")
+    for name in DEVICES:
+        world.task(name, TaskStatus.SUCCEEDED)
+    go_offline(world, "a")
+    world.advance_time(45)
+    assert "committee (a offline) since" in (world.state().message or "")
 
 
 def test_status_of_an_experiment_ignores_a_round_that_only_shares_its_prefix() -> None:

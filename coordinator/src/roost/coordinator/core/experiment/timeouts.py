@@ -7,7 +7,7 @@ from roost.coordinator.core.events import ExperimentRequested
 from roost.coordinator.core.experiment.published_state import state_message
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.waiting import outlasts_recent_rounds
+from roost.coordinator.core.round.waiting import needs_offline_device, outlasts_recent_rounds
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ExperimentState, UpdateType
 from roost.protocol.round.publish_ids import experiment_id_of
@@ -47,6 +47,7 @@ def publish_wait_status(context: RoundContext) -> None:
     state = ExperimentState.decode(message.payload)
     if state.current_round == round_.round_id:
         text = "; ".join(filter(None, (state.message, round_.timing.wait_status)))
-        left_s = None if outlasts_recent_rounds(context) else state.time_left_s
-        state = state.model_copy(update={"message": text, "time_left_s": left_s})
+        is_stalled = outlasts_recent_rounds(context) or needs_offline_device(context)
+        left_s = None if is_stalled else state.time_left_s
+        state = state.model_copy(update={"message": text or None, "time_left_s": left_s})
         changes.emit(replace(message, payload=state.encode()))

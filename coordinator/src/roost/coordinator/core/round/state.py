@@ -162,7 +162,7 @@ class RoundTiming:
     Attributes:
         extension_s: The seconds that transfers, or a wait that has ended, added to the timeout.
         is_overtime: Whether the round has waited for participants beyond its default timeout.
-        wait_status: Whom the round waits for and since when, or None in its first five minutes.
+        wait_status: Whom the round waits for and since when, or None if the wait is not notable.
         checks: The number of times that missing task states and updates were requested.
         check_at: When they are requested next.
     """

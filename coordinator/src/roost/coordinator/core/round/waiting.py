@@ -6,11 +6,12 @@ periodic check reviews whether the wait is still useful, and otherwise moves the
 
 from dataclasses import replace
 from statistics import median
-from typing import Final
+from typing import Final, NamedTuple
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.planning.device_readiness import has_all_device_states, is_available
 from roost.coordinator.core.round.context import RoundContext
+from roost.coordinator.core.round.dropouts import DROPOUT_AFTER_S
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.reports import (
     count_needed_updates,
@@ -28,10 +29,17 @@ from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.name_lists import abbreviate_names
 
 REPORT_AFTER_S: Final = 300.0
-"""How long a round runs before its status names the participants that it waits for."""
+"""How long a round runs before its status names whom it waits for, even if they are online."""
 SCHEDULE_MARGIN_S: Final = 90.0
 """How long before its next time a scheduled round stops waiting. It covers unmasking a sum."""
 _MAX_NAMES_SHOWN: Final = 5
+
+
+class _Progress(NamedTuple):
+    """The participants that can still send an update, and the number of updates, masked or not."""
+
+    pending: list[str]
+    delivered: int
 
 
 def limit_to_schedule(context: RoundContext) -> None:
@@ -54,19 +62,43 @@ def review(context: RoundContext) -> None:
     if round_.status is not RoundStatus.OPEN or not has_all_device_states(context.changes):
         return
     is_due = round_.policy.waits and round_.timeout_at <= context.at < round_.deadline
-    is_reported = context.at >= round_.started_at + REPORT_AFTER_S
-    if not (is_due or is_reported):
+    is_long = context.at >= round_.started_at + REPORT_AFTER_S
+    is_reported = is_long or needs_offline_device(context, DROPOUT_AFTER_S)
+    if not (is_due or is_reported or round_.timing.wait_status):
         return
+    pending, delivered = _read_progress(context)
+    status = _describe_wait(context, pending) if is_reported else None
+    context.update_group("timing", wait_status=status)
+    if is_due:
+        _continue_or_stop(context, pending, delivered)
+
+
+def needs_offline_device(context: RoundContext, min_offline_s: float = 0.0) -> bool:
+    """Return whether a round cannot close without a device that has been offline that long."""
+    round_, policy = context.round, context.round.policy
+    offline = {
+        name
+        for name in context.invited
+        if (info := context.changes.get(kinds.PROPLET, name)) and info.offline
+        if context.at - (info.unavailable_since or 0.0) >= min_offline_s
+    }
+    if not offline:
+        return False
+    pending, delivered = _read_progress(context)
+    if policy.is_summed and not pending:
+        return round_.tally.invited - len(offline) < fewest_helpers(context)
+    needed = min(round_.quorum, policy.target_update_count)
+    return not offline.isdisjoint(pending) and delivered + len(set(pending) - offline) < needed
+
+
+def _read_progress(context: RoundContext) -> _Progress:
     masked = frozenset(participants_with_masked_updates(context))
     pending = [
         name
         for name, participant in context.participants_without_update()
         if not participant.cannot_contribute and name not in masked
     ]
-    if is_reported:
-        context.update_group("timing", wait_status=_describe_wait(context, pending))
-    if is_due:
-        _continue_or_stop(context, pending, round_.tally.updates + len(masked))
+    return _Progress(pending, context.round.tally.updates + len(masked))
 
 
 def _continue_or_stop(context: RoundContext, pending: list[str], delivered: int) -> None:
