@@ -199,7 +199,7 @@ def test_a_better_version_is_mentioned():
     index = ModelIndex(models={"m": ModelLine(latest=2, versions=(best, latest))})
     (note,) = advise_on_version(index, latest, classifier())
     assert note.startswith("fl/models/m_v1 has a better loss than fl/models/m_v2 (0.08 against")
-    assert note.endswith("(--model m@best)")
+    assert note.endswith("to use it, pass --model m@1")
     assert not list(advise_on_version(index, best, classifier()))
     assert not list(advise_on_version(index, scored(2, 0.081), classifier())), "within the noise"
     on_more_rows = scored(2, evaluation={**latest.evaluation, "num_samples": 600})

@@ -1,5 +1,6 @@
 """The index and retention follow the coordinator's verdicts."""
 
+import pytest
 from roost.model_server.core.events import ExperimentStateReceived, RoundStateReceived
 from roost.protocol.round.messages import MeasureOn
 from roost.protocol.round.objective import BestScore, ExperimentResult, Population
@@ -85,4 +86,82 @@ def test_source_that_was_tested_after_it_was_configured_can_be_the_best_version(
         core.handle(
             RoundStateReceived(0.0, f"test{number}", TOPIC(number), MeasureOn.ALL, measured)
         )
+    assert best(core) == 1
+
+
+def evaluate(core, round_id, number, mse, samples):
+    measured = {"mse": mse, "num_samples": samples}
+    core.handle(RoundStateReceived(0.0, round_id, TOPIC(number), MeasureOn.HELD_OUT, measured))
+
+
+def run_experiment(core, experiment, mse, counts, devices=2):
+    """Publish and evaluate one version for each sample count. The first version is the best."""
+    first = core.numbers()[-1] + 1
+    for number, samples in enumerate(counts, start=first):
+        round_id = f"{experiment}:{number:04d}"
+        core.submit(number, f"{number:064x}", round_id)
+        evaluate(core, f"{round_id}.evaluation", number, mse + number - first, samples)
+    announce(core, experiment, first, core.numbers()[-1], devices)
+
+
+def after_first_month():
+    core = CoreHarness()
+    core.fill(1)
+    run_experiment(core, "january", 1, [360])
+    return core
+
+
+@pytest.mark.parametrize(
+    ("counts", "expected"),
+    [
+        pytest.param([629], 2, id="appended rows"),
+        pytest.param([361, 361], 2, id="one more row"),
+        pytest.param([300, 300], 2, id="replaced rows"),
+        pytest.param([629, 300, 629], 2, id="appended rows and a straggler"),
+        pytest.param([620, 641, 633], 2, id="appended rows and noisy counts"),
+        pytest.param([360, 360], 1, id="same rows"),
+        pytest.param([200, 360, 200], 1, id="same rows and a straggler"),
+        pytest.param([351, 372, 364], 1, id="same rows and noisy counts"),
+        pytest.param([20], 1, id="too few rows"),
+    ],
+)
+def test_earlier_experiment_competes_only_on_the_same_rows(counts, expected):
+    """MODEL-022. Regression: a score on the first month's rows beat the retrained model."""
+    core = after_first_month()
+    run_experiment(core, "february", 5, counts)
+    assert best(core) == expected
+
+
+def test_experiment_whose_rows_grew_outdates_a_score_on_its_first_rows():
+    """MODEL-022."""
+    core = after_first_month()
+    run_experiment(core, "nightly", 5, [360, 500, 629])
+    announce(core, "nightly", 4, 4)
+    assert best(core) == 4
+
+
+def test_copies_and_later_evaluations_do_not_revive_an_outdated_score():
+    """A copy is as old as its source, and an evaluated version keeps its experiment (MODEL-022)."""
+    core = after_first_month()
+    run_experiment(core, "february", 5, [629])
+    core.submit(3, f"{1:064x}", "restored", parent=1)
+    assert best(core) == 2
+    evaluate(core, "later", 2, 5, 640)
+    assert best(core) == 2
+    core.submit(4, f"{2:064x}", "configure-a", parent=2)
+    assert best(core) == 4
+
+
+def test_earlier_version_competes_again_once_it_is_evaluated_on_the_new_rows():
+    """MODEL-022."""
+    core = after_first_month()
+    run_experiment(core, "february", 5, [629])
+    evaluate(core, "again", 1, 4, 629)
+    assert best(core) == 1
+
+
+def test_trial_on_fewer_devices_does_not_outdate_a_score():
+    """MODEL-022."""
+    core = after_first_month()
+    run_experiment(core, "alone", 0.1, [200], devices=1)
     assert best(core) == 1

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 from roost.coordinator.core.events import EvaluationArrived
+from roost.coordinator.core.experiment.results import _rank
 from roost.coordinator.core.experiment.start_requests import build_start_payload
 from roost.coordinator.core.experiment.state import Patience
 from roost.coordinator.core.model.scores import Results, Score, improvement
@@ -126,6 +127,16 @@ def test_incomparable_scores_count_only_as_the_majority(large_site, best, skippe
     state = run(scores, samples={"b": 10_000}, until={"patience": 2})
     assert (state.rounds_completed, state.result.best.round) == (4, best)
     assert state.result.note.endswith(skipped)
+
+
+@pytest.mark.parametrize(("samples", "expected"), [(360, "v1"), (629, "v2")])
+def test_secure_sum_of_other_rows_replaces_the_leader_of_a_schedule(samples, expected):
+    """EXP-026."""
+    metrics = {"loss": 1, "num_samples": 360}
+    old = Score("v1", "min:loss", Split.HELD_OUT, metrics, contributors=tuple("abc"))
+    new = replace(old, topic="v2", metrics={"loss": 2, "num_samples": samples})
+    assert _rank(Results(best=old), new, follows_rows=True).best.topic == expected
+    assert _rank(Results(best=old), new, follows_rows=False).best == old
 
 
 def test_secure_sum_without_a_site_is_not_ranked():

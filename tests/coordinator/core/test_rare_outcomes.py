@@ -117,6 +117,7 @@ def test_a_model_that_predicts_only_the_majority_class_gets_advice():
     """The notice suggests a threshold if it has probabilities, and cites the AUC (NOTICE-007)."""
     (text,) = advice(finish(0.02, extra={"mean_probability": 0.02}))
     assert "only the majority class (0.98)" in text
+    assert "`roost model configure global_model@2 --positive" in text
     assert "--positive CLASS --threshold 0.02`, where CLASS is the rarer class" in text
     (text,) = advice(finish(0.02, extra={"mean_probability": 0.02, "auc": 0.8}))
     assert "rank the samples: its AUC is 0.8." in text

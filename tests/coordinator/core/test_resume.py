@@ -137,6 +137,19 @@ def test_best_version_of_a_large_fleet_keeps_its_score_when_the_sample_count_cha
     assert (best.topic, best.value) == (fleet.versions[1].topic, pytest.approx(0.8))
 
 
+@pytest.mark.parametrize(
+    ("samples", "accuracy", "expected"), [(100, 0.8, 1), (120, 0.8, 2), (120, 0.1, 1)]
+)
+def test_resumed_experiment_restarts_its_ranking_on_new_rows(samples, accuracy, expected):
+    """A score on earlier rows loses to any version that is not much worse (EXP-026)."""
+    fleet = play(started(rounds=2))
+    play(fleet, evaluation={"accuracy": 0.9, "num_samples": 100})
+    evaluate(fleet)
+    assert resume(fleet, rounds=4) is None
+    play(fleet, evaluation={"accuracy": accuracy, "num_samples": samples})
+    assert fleet.experiment("e").result.best.round == expected
+
+
 def test_completed_experiment_needs_a_larger_total():
     """A resume is accepted only with more rounds than have been completed (EXP-081, EXP-082)."""
     fleet = play(started(), 3)

@@ -132,7 +132,7 @@ def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model
         if is_comparable and standardized_gain(scores, best_scores, line.objective) >= _MIN_GAIN:
             yield (
                 f"{best.topic} has a better {metric} than {used.topic} ({other:.4g} against "
-                f"{own:.4g}); to use it, select the version `best` (--model {name}@best)"
+                f"{own:.4g}); to use it, pass --model {name}@{best.version}"
             )
     newer = [v for v in line.versions if v.version > used.version] if line else []
     configured = [v.topic for v in newer if is_configure_publish_id(v.publish_id)]

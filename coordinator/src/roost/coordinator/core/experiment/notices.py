@@ -23,7 +23,7 @@ from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, 
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.promotion import PromotionOutcome
 from roost.protocol.round.refusals import LATE
-from roost.protocol.round.topics import model_name
+from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.round.unread_settings import describe_unread
 from roost.protocol.task.state import TaskStatus
 from roost.wire.name_lists import abbreviate_names
@@ -169,10 +169,11 @@ def _majority_class_notice(best: Score) -> Notice:
             if AUC in best.metrics
             else "judge it with --objective max:auc or `roost stats roc`"
         )
+        version = "{name}@{version}".format(**MODEL.match(unquantized_topic(best.topic)) or {})
         advice = (
             "That is usual for a rare outcome, and its probabilities can still rank the samples: "
             f"{check}. A table model flags rows once "
-            f"it has a threshold: `roost model configure {model_name(best.topic)}@best "
+            f"it has a threshold: `roost model configure {version} "
             f"--positive CLASS --threshold {max(1 - best.metrics[BASELINE], _MIN_THRESHOLD):.2g}`, "
             "where CLASS is the rarer class"
         )

@@ -1,6 +1,7 @@
 """An experiment's results: its objective, the scores of its versions and the verdict (EXP-025)."""
 
 import hashlib
+import math
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
@@ -86,7 +87,8 @@ def record_round(
             last_version=max(results.last_version, version),
         )
         if score := _score(experiment, context, objective, evaluation):
-            results = _rank(results, replace(score, round=number or 0))
+            score = replace(score, round=number or 0)
+            results = _rank(results, score, follows_rows=_follows_rows(experiment, context))
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
@@ -104,13 +106,40 @@ def _forget_best(experiment: Experiment) -> Experiment:
     return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
-def _rank(results: Results, score: Score) -> Results:
+def _follows_rows(experiment: Experiment, context: RoundContext) -> bool:
+    """Return whether a round's score replaces the leading score if the devices' rows have changed.
+
+    That applies where data arrives between the rounds. A private count is noisy, so it shows no
+    change, and a much worse version must not lead merely because it is newer.
+    """
+    request = experiment.request
+    has_pauses = request.cron is not None or experiment.last_resume is not None
+    is_worse = context.round.outcome.worse_than is not None
+    return has_pauses and DP_SGD not in request.hyperparams and not is_worse
+
+
+def _has_other_rows(old: Score, new: Score) -> bool:
+    """Return whether a device, or the same secure sum, evaluated another number of samples."""
+    if new.contributors and old.contributors == new.contributors:
+        return old.metrics.get(NUM_SAMPLES) != new.metrics.get(NUM_SAMPLES)
+    shared = old.devices.keys() & new.devices.keys()
+    return any(old.devices[name].samples != new.devices[name].samples for name in shared)
+
+
+def _rank(results: Results, score: Score, *, follows_rows: bool) -> Results:
     """Make a version the best one if it is at least as good.
 
     Once most scores are incomparable, as after a site has left a secure sum, the ranking restarts.
     """
     gain = improvement(results.best, score)
-    if gain is not None and results.best and _is_outdated(results.best, score):
+    if (
+        gain is not None
+        and results.best
+        and (
+            _is_outdated(results.best, score)
+            or (follows_rows and gain > -math.inf and _has_other_rows(results.best, score))
+        )
+    ):
         return replace(results, best=score, majority=results.majority + 1)
     if gain is None and results.best and results.best.precedence == score.precedence:
         if results.majority:

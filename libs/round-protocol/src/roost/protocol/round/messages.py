@@ -15,7 +15,7 @@ from pydantic import (
     model_validator,
 )
 from roost.protocol.round.fit_progress import FitStatus
-from roost.protocol.round.model_ranking import Candidate, select_best
+from roost.protocol.round.model_ranking import Candidate, Origin, select_best
 from roost.protocol.round.notices import DeviceFailure, Notice
 from roost.protocol.round.objective import ExperimentResult, Objective, VersionRank
 from roost.protocol.round.preparation import Waiting
@@ -689,14 +689,15 @@ class ModelLine(MessagePart):
         digests = {version.version: version.digest for version in self.versions}
         objective = None
         for v in self.versions:
-            rank = v.rank
+            rank, origin = v.rank, Origin(v.version, v.rank) if v.rank else None
             if rank is not None:
                 objective, prefix = rank.objective, rank.experiment_id + DERIVED_SEPARATOR
                 if v.measured_by and not v.measured_by[-1].startswith(prefix):
                     rank = None  # A later evaluation replaced the score behind the verdict.
             elif (parent := candidates.get(v.parent)) and digests[parent.version] == v.digest:
-                rank = parent.rank  # A rollback has the scores of the version that it restored.
-            candidates[v.version] = Candidate(v.version, v.evaluation, v.test, rank)
+                # A rollback has the scores of the version that it restored.
+                rank, origin = parent.rank, parent.origin
+            candidates[v.version] = Candidate(v.version, v.evaluation, v.test, rank, origin)
         copies = (v for v in self.versions if is_configure_publish_id(v.publish_id))
         tested = {v.version for v in self.versions if v.test}
         replaced = {c.parent for c in copies if c.test or (c.evaluation and c.parent not in tested)}
