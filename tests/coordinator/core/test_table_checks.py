@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass, field, replace
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 from roost.chassis.effects import Publish
@@ -17,7 +17,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import promotion_scoring
 from roost.coordinator.core.experiment.promotion_scoring import is_single_class
-from roost.coordinator.core.experiment.table_checks import STEP_TIMEOUT_S
+from roost.coordinator.core.experiment.table_checks import MAX_REPEATS, STEP_TIMEOUT_S
 from roost.coordinator.core.model.new_classes import NewClasses
 from roost.coordinator.core.problems import find_faults
 from roost.coordinator.core.state_changes import StateChanges
@@ -361,6 +361,52 @@ def test_a_restart_repeats_the_survey_and_late_events_change_nothing():
     site.handle(TableSurveyAnswered(site.now, first, "a", "{}"))
     site.pass_check(extends=True)
     assert (len(site.surveys), site.base_of(1)) == (2, 1)
+
+
+@pytest.mark.parametrize("interruption", ["restart", "disconnect"])
+@pytest.mark.parametrize("step", ["reading", "surveying"])
+def test_an_outage_repeats_the_check(interruption, step):
+    """TABLE-073. Neither the length of the outage nor the failures that it causes end the check."""
+    site = start()
+    site.await_check()
+    if step == "surveying":
+        site.read()
+    getattr(site, interruption)()
+    site.advance_time(2 * STEP_TIMEOUT_S)
+    site.read(problem="It could not be read: no broker")
+    site.reply(a=None, b=None)
+    site.connect_and_sync("a", "b")
+    site.advance_time(5)
+    site.pass_check(extends=True)
+    assert (site.base_of(1), "was not extended" in site.notices()) == (1, False)
+
+
+def test_the_round_waits_for_an_extension_that_an_outage_delays():
+    """TABLE-073."""
+    site = start()
+    site.read()
+    site.reply(a="{}", b="{}")
+    with patch.object(site, "index"):
+        site.conclude(digest=sha("extended"), summary="adds jam", is_extended=True)
+        site.disconnect()
+        site.advance_time(2 * STEP_TIMEOUT_S)
+        site.connect_and_sync("a", "b")
+        site.advance_time(STEP_TIMEOUT_S + 5)
+    assert (site.check.name, site.check.repeats) == ("publishing", 1)
+    site.index()
+    assert (site.base_of(1), "was not extended" in site.notices()) == (1, False)
+
+
+def test_an_unstable_connection_cannot_block_the_round():
+    """TABLE-073."""
+    site = start()
+    site.await_check()
+    for _ in range(MAX_REPEATS + 1):
+        site.advance_time(STEP_TIMEOUT_S / 2)
+        site.disconnect()
+        site.connect_and_sync("a", "b")
+    site.advance_time(STEP_TIMEOUT_S / 2 + 10)
+    assert (site.base_of(1), "timed out while reading" in site.notices()) == (0, True)
 
 
 def test_a_rollback_during_the_check_is_checked_again():

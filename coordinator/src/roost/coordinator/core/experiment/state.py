@@ -85,6 +85,7 @@ class TableCheck:
         deadline: When that phase times out, in epoch seconds.
         summary: What the extended version changes, once that is known.
         is_extended: Whether the version that it checks or publishes has gained a class.
+        repeats: How often it was repeated because of a restart or a lost connection.
     """
 
     training: Training
@@ -94,6 +95,7 @@ class TableCheck:
     deadline: float = 0.0
     summary: str = ""
     is_extended: bool = False
+    repeats: int = 0
 
 
 @dataclass(frozen=True, slots=True)

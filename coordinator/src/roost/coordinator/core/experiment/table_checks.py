@@ -2,7 +2,8 @@
 
 The coordinator reads the model and derives the plan. If a survey or the devices' dictionary shows a
 new class, category or scale, it publishes an extended version, from which the round starts.
-A check that fails or times out never prevents the round.
+A check that fails or times out never prevents the round. A check that an outage interrupts is
+repeated, because its failure would reveal nothing about the model or the devices.
 """
 
 import hashlib
@@ -46,6 +47,8 @@ from roost.protocol.task.runtimes import can_run_image
 from roost.wire.requester import analyst_name, attributed_topic, sender_properties
 
 STEP_TIMEOUT_S: Final = 120.0
+MAX_REPEATS: Final = 3
+"""The limit for repeating an interrupted check, so that an unstable link cannot block the round."""
 CHECK_PREFIX: Final = f"{EXTEND}-"
 """The start of a check's id, which is also that of its survey and of the version it publishes."""
 _SURVEY_HYPERPARAM: Final = "roost.survey"
@@ -104,14 +107,38 @@ def _begin(changes: StateChanges, experiment: Experiment, at: float) -> Experime
         return _start_round(changes, experiment, at)
     identity = f"{experiment.current_round} {base.topic} {at}".encode()
     check_id = CHECK_PREFIX + hashlib.sha256(identity).hexdigest()[:16]
-    check = TableCheck(_check_of(experiment).training, check_id, base)
+    check = replace(_check_of(experiment), check_id=check_id, base=base)
     effect = ExtendModel(check_id, base.topic, base.digest, base.sha256)
     return _step(experiment, check, at, effect)
 
 
 def _begin_again(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
-    check = TableCheck(_check_of(experiment).training)
+    earlier = _check_of(experiment)
+    check = TableCheck(earlier.training, repeats=earlier.repeats)
     return _begin(changes, phases.enter(phases.leave_table_check(experiment), check), at)
+
+
+def _is_interrupted(changes: StateChanges, experiment: Experiment) -> bool:
+    """Return whether a check must be repeated, because the connection ended during its step."""
+    check, connection = _check_of(experiment), changes.get(kinds.CONNECTION, "")
+    is_lost = check.name == "surveying" and changes.get(SURVEY, experiment.experiment_id) is None
+    was_cut = connection is None or connection.connected_at + STEP_TIMEOUT_S > check.deadline
+    return (is_lost or was_cut) and check.repeats < MAX_REPEATS
+
+
+def _repeat(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
+    """Repeat an interrupted check, once the coordinator knows the models and the devices again."""
+    check, connection = _check_of(experiment), changes.get(kinds.CONNECTION, "")
+    has_index = changes.get(kinds.MODEL_INDEX, "") is not None
+    is_ready = connection is not None and (
+        (connection.settled and has_index) or at >= connection.connected_at + STEP_TIMEOUT_S
+    )
+    if not is_ready:
+        return experiment, (retry_timer(experiment, at),)
+    check = replace(check, repeats=check.repeats + 1)
+    if check.name == "publishing":  # The version is sent again until the index lists it.
+        return _step(experiment, check, at)
+    return _begin_again(changes, phases.update(experiment, check), at)
 
 
 def _step(
@@ -160,9 +187,11 @@ def _adopt_extension(changes: StateChanges, experiment: Experiment, at: float) -
 def on_model_checked(
     changes: StateChanges, experiment: Experiment, event: TableModelChecked
 ) -> ExperimentChange | None:
-    """Survey the devices, publish the extended model, or start the round. None for a repeat."""
+    """Survey the devices, publish the extended model, or start the round. None if ignored."""
     check, at = _check_of(experiment), event.at
     if check.name != ("extending" if event.had_surveys else "reading"):
+        return None
+    if _is_interrupted(changes, experiment):
         return None
     assert check.base is not None
     if event.digest is not None:
@@ -300,6 +329,8 @@ def on_survey_answered(
     is_surveying = _check_of(experiment).name == "surveying"
     if not is_surveying or survey is None or event.device not in survey.pending:
         return None
+    if _is_interrupted(changes, experiment):
+        return None
     reply = () if event.reply is None else ((event.device, event.reply),)
     survey = Survey(survey.launch, survey.pending - {event.device}, (*survey.replies, *reply))
     changes.put(SURVEY, experiment.experiment_id, survey)
@@ -371,11 +402,10 @@ def on_index_read(
 
 
 def on_timer_fired(changes: StateChanges, experiment: Experiment, at: float) -> ExperimentChange:
-    """Repeat a survey that a restart interrupted, and give up on a step after its deadline."""
+    """Repeat a check that was interrupted, and give up on a step after its deadline."""
     check, survey = _check_of(experiment), changes.get(SURVEY, experiment.experiment_id)
-    has_index = changes.get(kinds.MODEL_INDEX, "") is not None
-    if check.name == "surveying" and survey is None and has_index:
-        return _begin_again(changes, experiment, at)
+    if _is_interrupted(changes, experiment):
+        return _repeat(changes, experiment, at)
     if at < check.deadline:
         is_connected = changes.get(kinds.CONNECTION, "") is not None
         may_be_lost = check.name == "surveying" and survey and not survey.replies and is_connected
