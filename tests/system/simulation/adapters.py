@@ -31,6 +31,7 @@ from roost.protocol.round.formats.model import (
     digest,
     encode_model,
     encode_safetensors,
+    is_json,
     parse_model,
     parse_safetensors,
 )
@@ -140,7 +141,7 @@ class MemoryModels:
         return sha256 in (None, hashlib.sha256(self.path(model_digest).read_bytes()).hexdigest())
 
     def untrained_categories(self, _base: str, _result: str) -> tuple[()]:
-        """Return none, because simulated models have no table schema."""
+        """Return none, because simulated models have no categorical inputs."""
         return ()
 
     def add_fetched_file(self, path: MemoryPath, model_digest: str) -> None:
@@ -160,9 +161,11 @@ class MemoryModels:
         return ModelDescription.of(self.layout(model_digest))
 
     def layout(self, model_digest: str) -> SafetensorsLayout:
-        """Return the names and shapes of a model's tensors."""
-        tensors = parse_model(self.path(model_digest).read_bytes()).tensors
-        return read_layout(encode_safetensors(tensors, {}))
+        """Return the names and shapes of a model's tensors, and a safetensors file's metadata."""
+        content = self.path(model_digest).read_bytes()
+        if is_json(content):
+            content = encode_safetensors(parse_model(content).tensors, {})
+        return read_layout(content)
 
     def aggregate(
         self,

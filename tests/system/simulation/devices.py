@@ -21,7 +21,10 @@ from .scenario import BAD
 from .sums import READINGS, Member
 
 Guest = Callable[[str, str, bytes], bytes]
-"""What a proplet's guest makes of a round's id, its base's topic, and the model."""
+"""What a proplet's guest makes of a round's id, its base's topic, and the model.
+
+A survey of the device's table has an empty round id and an empty model.
+"""
 
 
 class GuestError(Exception):
@@ -111,8 +114,8 @@ class SimExecutor:
         spec, folder = effect.spec, f"tasks/{effect.task_id}/{effect.attempt}"
         try:
             for output in spec.outputs:
-                if "ROUND_ID" in spec.env:
-                    made = self._guest(spec.env["ROUND_ID"], spec.env["MODEL_URI"], model)
+                if "MODEL_URI" in spec.env:
+                    made = self._guest(spec.env.get("ROUND_ID", ""), spec.env["MODEL_URI"], model)
                 else:
                     made = READINGS[self._name]
                 self._disk.write(f"{folder}/{output.file}", made)

@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -56,7 +56,7 @@ class LongExperiment:
         rng = self._rng = Random(seed)
         self._is_summed = is_summed
         self._hub = Scheduler()
-        self._broker = SimBroker(self._hub, Random(rng.getrandbits(64)), _ignore)
+        self._broker = SimBroker(self._hub, Random(rng.getrandbits(64)), ignore)
         self._broker.watchers.append(self._observe)
         self._planned: dict[str, list[str]] = {}
         for kind in DISTURBANCES * repeats:
@@ -73,7 +73,7 @@ class LongExperiment:
 
     def _build_processes(self, folder: Path) -> dict[str, Process]:
         rng = Random(self._rng.getrandbits(64))
-        machine = Machine(self._hub, self._broker, rng, _ignore, _ignore, _ignore, lambda: 64)
+        machine = Machine(self._hub, self._broker, rng, ignore, ignore, ignore, lambda: 64)
         builders: dict[str, Any] = {
             "model-server": services.model_server_factory(50),
             "coordinator": services.build_coordinator,
@@ -176,14 +176,10 @@ class LongExperiment:
         self._hub.after(OUTAGE_S, partial(self._broker.unreachable_from.discard, name))
 
     def _restart_server(self) -> None:
-        if not self._broker.up:
-            return
-        down_s = self._rng.choice((5.0, 120.0, 600.0))
-        self._broker.save()
-        self._broker.kill(forget=False)
-        self._hub.after(down_s, self._broker.start)
-        for name in SERVER:
-            self._processes[name].die(down_s + self._rng.uniform(0.0, 5.0))
+        if self._broker.up:
+            down_s = self._rng.choice((5.0, 120.0, 600.0))
+            processes = [self._processes[name] for name in SERVER]
+            restart_server(self._hub, self._broker, processes, down_s, self._rng)
 
     def _run_script(self, name: str, round_id: str, base: str, model: bytes) -> bytes:
         """Return a device's update or evaluation, which depends on the model that it received."""
@@ -208,5 +204,16 @@ class LongExperiment:
         return scenario.update(round_id, base, samples, trained, extra)
 
 
-def _ignore(*_arguments: object) -> None:
+def restart_server(
+    hub: Scheduler, broker: SimBroker, processes: Iterable[Process], down_s: float, rng: Random
+) -> None:
+    """Kill the broker and the server's processes, and start them again after about `down_s`."""
+    broker.save()
+    broker.kill(forget=False)
+    hub.after(down_s, broker.start)
+    for process in processes:
+        process.die(down_s + rng.uniform(0.0, 5.0))
+
+
+def ignore(*_arguments: object) -> None:
     """Do nothing."""

@@ -10,6 +10,7 @@ from typing import Any
 from roost.chassis.clock import SteadyClock
 from roost.chassis.effects import Publish
 from roost.chassis.metrics import Metrics
+from roost.chassis.problems.reporting_core import ProblemReportingCore
 from roost.chassis.runner import Runner
 from roost.chassis.service import ServiceComponents
 from roost.chassis.storage.disk_faults import RETRY_S
@@ -115,6 +116,7 @@ class Machine:
         committed: Told what each commit changed.
         said: A callback for each line of the trace: source and text.
         group: Most items of a turn.
+        tracks_problems: Whether the services run their problem trackers, as in production.
     """
 
     hub: Scheduler
@@ -124,6 +126,7 @@ class Machine:
     committed: Callable[[str, list[Any], list[Publish]], None]
     said: Callable[[str, str], None]
     group: Callable[[], int]
+    tracks_problems: bool = False
 
 
 class Process:
@@ -208,9 +211,12 @@ class Process:
         self.lanes = SimLanes(self)
         self._begin_clock()
         wiring = self._build(self)
-        self.store = SimStore(self.disk, wiring.core, self._committed)
+        core = wiring.core
+        if self.machine.tracks_problems and wiring.problems is not None:
+            core = ProblemReportingCore(core, wiring.problems)
+        self.store = SimStore(self.disk, core, self._committed)
         self.runner = Runner(
-            wiring.core,
+            core,
             self.store,
             self.sessions[0],
             wiring.decode,

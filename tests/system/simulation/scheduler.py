@@ -43,9 +43,13 @@ class Scheduler:
         events = self._events
         while events and events[0][0] <= until:
             moment, _, call = heapq.heappop(events)
-            self.now = moment
+            self.now = max(self.now, moment)
             call()
         self.now = max(self.now, until)
+
+    def skip_to(self, moment: float) -> None:
+        """Advance the clock as if all machines were suspended. Overdue calls then run late."""
+        self.now = max(self.now, moment)
 
     def spawn(self, work: Callable[[], None]) -> "Task":
         """Begin a task now; it runs until it waits for the first time."""

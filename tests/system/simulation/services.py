@@ -108,9 +108,9 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Serv
     return ServiceContext(**{field.name: known[field.name] for field in fields(ServiceContext)})
 
 
-def build_coordinator(process: Process) -> ServiceComponents:
-    """Put the coordinator together."""
-    settings = _COORDINATOR.model_copy(update={"state_dir": process.disk.path("")})
+def build_coordinator(process: Process, **changes: Any) -> ServiceComponents:
+    """Build the coordinator, with `changes` to its default settings."""
+    settings = _COORDINATOR.model_copy(update={"state_dir": process.disk.path(""), **changes})
     return coordinator.build(settings, context_of(process, "coordinator"))
 
 
