@@ -21,7 +21,7 @@ from .scenario import BAD
 from .sums import READINGS, Member
 
 Guest = Callable[[str, str, bytes], bytes]
-"""What a proplet's guest makes of a round's id, its base's topic, and the model.
+"""A guest, which computes its output from a round's id, its base model's topic and that model.
 
 A survey of the device's table has an empty round id and an empty model.
 """

@@ -49,7 +49,7 @@ SERVER: Final = ("model-server", "coordinator", "manager")
 CLASSES, NEW_CLASS = ("ok", "worn"), "jam"
 OPENED, CLOSED = "opened", "closed"
 RESTARTS: Final = ("server", *SERVER, "broker", "device")
-"""What can restart: the server's whole machine, one of its programs, or a device."""
+"""The kinds of restart: of the server's whole machine, one of its programs, or a device."""
 _FIRST_DAY: Final = datetime.fromtimestamp(EPOCH, ZONE).date()
 _AWAKE_S: Final = 130.0
 """Long enough for two of the manager's checks for silent devices."""
