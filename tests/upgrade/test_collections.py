@@ -10,6 +10,7 @@ from pathlib import Path
 from roost.site.collection.declaration import CollectionDeclaration, CollectionFiles
 from roost.site.collection.intake import Intake
 from roost.site.collection.sync import create_collector
+from roost.tables.collecting.feed_watch import FeedWatch
 from roost.tables.collecting.inbox import Inbox
 from roost.tables.collecting.message_values import Message
 from roost.tables.collecting.sample_feed import SampleFeed
@@ -17,6 +18,13 @@ from roost.tables.collecting.sample_feed import SampleFeed
 DECLARATION = """{"package": "roost.site.collection", "session": "0123456789abcdef",
 "topic": "pumps/labeled", "label": "state", "predict": null, "leave_out": [],
 "ranges": {"heat": [0.0, 50.0]}, "max_rows": null, "interval_s": 60.0}"""
+WITH_INPUTS = """{"package": "roost.site.collection", "session": "0123456789abcdef",
+"topic": "room/#", "label": "state", "predict": null, "leave_out": [], "ranges": {},
+"max_rows": null, "inputs": ["co2", "heat"]}"""
+CONTESTED_WATCH = """{
+"sensors": {"input co2": {"room/a/co2": 1800000060, "room/b/co2": 1800000000}},
+"contested": ["input co2"], "values": {}, "texts": [], "readings": 3, "labeled": 0.0,
+"unlabeled": 0.0}"""
 INBOX = """
 CREATE TABLE pending (id INTEGER PRIMARY KEY AUTOINCREMENT, payload BLOB);
 CREATE TABLE rejected (id INTEGER PRIMARY KEY, payload BLOB, reason TEXT, class TEXT);
@@ -91,3 +99,17 @@ def test_waiting_samples_and_held_values_resume(tmp_path):
         rows = [*map(json.loads, inbox.read(9).values())]
     assert intake.problem == ""
     assert rows == [{"door": "ON", "heat": heat, "state": "worn"} for heat in (20, 21, 22)]
+
+
+def test_a_stopped_collection_keeps_its_chosen_inputs(tmp_path):
+    """A running collection's sidecar file has the same format."""
+    (tmp_path / ".room.collection").mkdir()
+    for name in (".room.collection/stopped.json", "room.sidecar.json"):
+        (tmp_path / name).write_text(WITH_INPUTS)
+    files = CollectionFiles(tmp_path / "room")
+    assert files.read_stopped().inputs == files.read_declaration().inputs == ("co2", "heat")
+
+
+def test_a_contested_sensor_is_not_replaced_after_a_long_silence():
+    watch = FeedWatch(**json.loads(CONTESTED_WATCH))
+    assert not watch.record_sensor("input co2", "room/b/co2", 1_900_000_000.0, 0.0)

@@ -64,6 +64,11 @@ def test_only_plain_fedavg_without_explicit_settings_gets_the_stored_scaffold(fi
     assert complete_hyperparams(fields, metadata)["hyperparams"] == expected
 
 
+def test_a_model_with_the_recorded_marker_trains_with_the_recipe():
+    """Never change this record."""
+    assert find_recipe({}, {"architecture": "mlp", "recipe": "1"})
+
+
 def test_a_recorded_round_of_the_recipe_keeps_its_settings():
     """Never change this record."""
     record = '{"default_steps":67,"recipe_hyperparams":{"lr":0.15},"name":"training"}'
