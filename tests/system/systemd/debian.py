@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import psutil
+from roost.site.fleet.release_builder import ALERT_DEPENDENCY
 
 from tests.support.processes import Process
 from tests.support.uv import ROOT
@@ -29,6 +30,7 @@ _PACKAGES = (
 )
 _UV = Path(sys.executable).with_name("uv")
 _LOCKED = ("--frozen", "--no-default-groups", "--package", "roost-cli")
+_UNLOCKED = ("hatchling", ALERT_DEPENDENCY)
 _INDEX = "http://127.0.0.1:3141"
 _FILES = {
     "etc/hosts": "127.0.0.1 localhost roost.example debian\n",
@@ -75,7 +77,7 @@ def _download_packages(folder: Path) -> None:
     systems = ("manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, 29)))
     target = [f"--platform={system}_{platform.machine()}" for system in systems]
     target += ["--python-version=3.11", "--only-binary=:all:", "--dest", str(wheels)]
-    _call(sys.executable, "-m", "pip", "download", "-q", *target, "-r", listed, "hatchling")
+    _call(sys.executable, "-m", "pip", "download", "-q", *target, "-r", listed, *_UNLOCKED)
     for wheel in wheels.iterdir():
         project = folder / "index" / re.sub(r"[_.]+", "-", wheel.name.partition("-")[0]).lower()
         project.mkdir(parents=True, exist_ok=True)
@@ -91,7 +93,8 @@ class Debian:
     def __init__(self, folder: Path) -> None:
         self.root, self._console = folder / "root", folder / "console.log"
         self._container: Process[bytes] | None = None
-        packages = _cached("packages", (ROOT / "uv.lock").read_bytes(), _download_packages)
+        wanted = (ROOT / "uv.lock").read_bytes() + " ".join(_UNLOCKED).encode()
+        packages = _cached("packages", wanted, _download_packages)
         _call("cp", "-a", _cached("debian", _PACKAGES.encode(), _bootstrap), self.root)
         _call("cp", "-a", packages / "wheels", packages / "index", self.path("/srv"))
         self.path("/root/.cache").mkdir(exist_ok=True)
