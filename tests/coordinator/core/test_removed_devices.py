@@ -424,6 +424,15 @@ def test_devices_that_join_by_label_must_all_be_in_the_next_sum(is_scheduled):
         assert "--on a,b,c,x,y -k 5 --at-least 5" in resume(fleet)
 
 
+def test_a_newer_sum_does_not_hide_the_exposure_of_a_removed_device():
+    """EXP-088."""
+    fleet = started("abcdefg", update_type="sum", at_least=3, k_of_n=3)
+    running = fleet.states.get("experiment", "e")
+    history = replace(running.devices, unmasked_sums=(tuple("abc"), tuple("abcdefg")))
+    experiment, _ = fail_before_differencing(replace(running, devices=history), "abcefg", "d")
+    assert experiment.devices.needed == ("d",)
+
+
 def test_command_after_a_removal_is_not_one_that_would_be_refused():
     """The suggested resume respects an earlier unmasked sum (EXP-087, EXP-088)."""
     fleet = fail_after_unmasking(started("abcdef", update_type="sum"), "abcd")

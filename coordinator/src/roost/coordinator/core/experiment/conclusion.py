@@ -96,7 +96,8 @@ def fail_before_differencing(
 ) -> ExperimentChange | None:
     """Fail an experiment whose next sum could reveal a removed device's data, or return None."""
     sizes = list_sum_sizes(experiment.request, len(invited))
-    exposure = find_exposure(experiment, invited, sizes) if invited else None  # Empty means all.
+    # Without names, the round invites all devices.
+    exposure = find_exposure(experiment, invited, sizes, removed) if invited else None
     if exposure is None or not (lost := tuple(n for n in exposure.exposed if n in removed)):
         return None
     safe = () if find_exposure(experiment, invited) else sorted(invited)

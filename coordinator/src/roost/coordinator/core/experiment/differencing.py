@@ -47,16 +47,22 @@ class Exposure:
 
 
 def find_exposure(
-    experiment: Experiment, devices: Collection[str], sizes: range | None = None
+    experiment: Experiment,
+    devices: Collection[str],
+    sizes: range | None = None,
+    removed: Container[str] = (),
 ) -> Exposure | None:
-    """Return an exposure by a sum over all the devices, or over any number of them in `sizes`."""
+    """Return an exposure by a sum over all the devices, or over any number of them in `sizes`.
+
+    An exposure of a `removed` device takes precedence.
+    """
     sums, limit = experiment.devices.unmasked_sums, _min_sum_size(experiment.request)
     if not sums:
         return None
     pool, sizes = set(devices), sizes or range(len(devices), len(devices) + 1)
     if sizes.start == len(pool) and tuple(sorted(pool)) in sums:
         return None  # The repeat of a known sum reveals nothing new.
-    for summed in sums:
+    for summed in sorted(sums, key=lambda names: not any(name in removed for name in names)):
         new, lost = sorted(pool.difference(summed)), set(summed) - pool
         droppable = sorted(summed, key=lambda name: name not in lost)
         for added in range(min(len(new) + 1, limit)):

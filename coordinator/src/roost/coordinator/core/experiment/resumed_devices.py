@@ -97,8 +97,10 @@ def _check_differencing(
     """
     before, devices = experiment.request, selected_devices(request, fleet)
     is_changed = set(devices) != set(before.participants or selected_devices(before, fleet))
-    certain = find_exposure(experiment, devices)
-    possible = find_exposure(experiment, devices, list_sum_sizes(request, len(devices)))
+    certain = find_exposure(experiment, devices, removed=fleet.removed)
+    possible = find_exposure(
+        experiment, devices, list_sum_sizes(request, len(devices)), fleet.removed
+    )
     if certain and (is_changed or not fleet.removed.isdisjoint(certain.exposed)):
         raise ResumeError(advise_on_exposure(request, certain, fleet.removed))
     if possible and (sets_quorum or is_changed or not fleet.removed.isdisjoint(possible.exposed)):
