@@ -145,8 +145,10 @@ def test_resumed_experiment_restarts_its_ranking_on_new_rows(samples, accuracy, 
     fleet = play(started(rounds=2))
     play(fleet, evaluation={"accuracy": 0.9, "num_samples": 100})
     evaluate(fleet)
-    assert resume(fleet, rounds=4) is None
+    assert resume(fleet, rounds=5) is None
     play(fleet, evaluation={"accuracy": accuracy, "num_samples": samples})
+    assert fleet.experiment("e").result.best.round == expected
+    play(fleet, evaluation={"accuracy": accuracy - 0.01, "num_samples": samples})
     assert fleet.experiment("e").result.best.round == expected
 
 

@@ -17,6 +17,7 @@ from roost.coordinator.core.model.scores import (
 )
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import base_evaluation, starting_model_evaluation
+from roost.coordinator.core.round.training_warnings import describe_degradation
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.majority_baseline import rare_class
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
@@ -88,7 +89,7 @@ def record_round(
         )
         if score := _score(experiment, context, objective, evaluation):
             score = replace(score, round=number or 0)
-            results = _rank(results, score, follows_rows=_follows_rows(experiment, context))
+            results = _rank(results, score, follows_rows=_follows_rows(experiment, score))
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
@@ -106,16 +107,18 @@ def _forget_best(experiment: Experiment) -> Experiment:
     return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
-def _follows_rows(experiment: Experiment, context: RoundContext) -> bool:
+def _follows_rows(experiment: Experiment, score: Score) -> bool:
     """Return whether a round's score replaces the leading score if the devices' rows have changed.
 
     That applies where data arrives between the rounds. A private count is noisy, so it shows no
     change, and a much worse version must not lead merely because it is newer.
     """
-    request = experiment.request
+    request, leader = experiment.request, experiment.results.best
     has_pauses = request.cron is not None or experiment.last_resume is not None
-    is_worse = context.round.outcome.worse_than is not None
-    return has_pauses and DP_SGD not in request.hyperparams and not is_worse
+    if leader is None or not has_pauses or DP_SGD in request.hyperparams:
+        return False
+    count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
+    return describe_degradation(leader.metrics, score.metrics, count, request.objective) is None
 
 
 def _has_other_rows(old: Score, new: Score) -> bool:
