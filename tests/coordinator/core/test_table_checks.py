@@ -375,7 +375,11 @@ def test_an_outage_repeats_the_check(interruption, step):
     site.advance_time(2 * STEP_TIMEOUT_S)
     site.read(problem="It could not be read: no broker")
     site.reply(a=None, b=None)
-    site.connect_and_sync("a", "b")
+    site.connect_and_sync("a")
+    site.take_offline("b")
+    site.advance_time(20)
+    assert site.check.repeats == 0, "the check waits for b to reconnect"
+    site.bring_online("b")
     site.advance_time(5)
     site.pass_check(extends=True)
     assert (site.base_of(1), "was not extended" in site.notices()) == (1, False)

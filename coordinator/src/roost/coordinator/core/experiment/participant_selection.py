@@ -13,7 +13,7 @@ from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentSt
 from roost.wire.name_lists import abbreviate_names
 
 RECHECK_INTERVAL_S: Final = 5.0
-_RECONNECT_S: Final = 35.0
+RECONNECT_S: Final = 35.0
 """The time after a broker outage in which every device has tried to reconnect."""
 Selection: TypeAlias = tuple[Experiment, Training | RoundStartDelay]
 
@@ -110,7 +110,7 @@ def _select_ready(
         )
         return experiment, RoundStartDelay(f"waiting with {shortage}", RECHECK_INTERVAL_S)
     has_reconnected = experiment.timing.started_at < fleet.connected_at
-    if has_reconnected and at < fleet.connected_at + _RECONNECT_S:
+    if has_reconnected and at < fleet.connected_at + RECONNECT_S:
         known = fleet.proplets
         expected = (name for name in devices.ready or hindered if name not in fleet.removed)
         if absent := [name for name in expected if name not in known or known[name].offline]:

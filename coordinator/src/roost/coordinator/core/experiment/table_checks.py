@@ -19,6 +19,7 @@ from roost.coordinator.core.events import TableModelChecked, TableSurveyAnswered
 from roost.coordinator.core.experiment import fedbuff, next_round, phases
 from roost.coordinator.core.experiment.extension_steps import choose_default_steps
 from roost.coordinator.core.experiment.notices import add_notices
+from roost.coordinator.core.experiment.participant_selection import RECONNECT_S
 from roost.coordinator.core.experiment.start_requests import ExperimentChange, retry_timer
 from roost.coordinator.core.experiment.state import Experiment, TableCheck
 from roost.coordinator.core.model import ancestry, privacy_spend, rollbacks
@@ -130,10 +131,13 @@ def _repeat(changes: StateChanges, experiment: Experiment, at: float) -> Experim
     """Repeat an interrupted check, once the coordinator knows the models and the devices again."""
     check, connection = _check_of(experiment), changes.get(kinds.CONNECTION, "")
     has_index = changes.get(kinds.MODEL_INDEX, "") is not None
-    is_ready = connection is not None and (
-        (connection.settled and has_index) or at >= connection.connected_at + STEP_TIMEOUT_S
-    )
-    if not is_ready:
+    known, removed = changes.all(kinds.PROPLET), list_removed(changes)
+    expected = (name for name in _list_devices(experiment) if name not in removed)
+    are_back = all(name in known and not known[name].offline for name in expected)
+    wait_s = STEP_TIMEOUT_S
+    if connection and connection.settled and has_index:
+        wait_s = 0.0 if are_back else RECONNECT_S
+    if connection is None or at < connection.connected_at + wait_s:
         return experiment, (retry_timer(experiment, at),)
     check = replace(check, repeats=check.repeats + 1)
     if check.name == "publishing":  # The version is sent again until the index lists it.
