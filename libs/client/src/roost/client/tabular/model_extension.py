@@ -126,6 +126,7 @@ def survey_tables(draft: Draft, mount: str) -> None:
     holders = list_table_holders(wire, mount, draft.fields)
     devices, tell_once = [holder.proplet_id for holder in holders], cache(context.tell)
     rescales = takes_present_scales(draft)
+    checked: list[Schema] = []
     is_incomplete = rescales and _lacks_holders(draft, mount, devices)
 
     def survey(schema: Schema, scope: SurveyScope, rules: ExtensionRules) -> Extension:
@@ -133,17 +134,18 @@ def survey_tables(draft: Draft, mount: str) -> None:
         check = partial(find_incompatible_devices, wire, TableQuery.PRIVATE_CHECK, mount)
         unfit = [*check(devices, timeout_s, text)]
         left_out = check(unfit, timeout_s, text, evaluators=unfit)  # Any class fits an evaluator.
+        fitting = [name for name in devices if name not in left_out]
+        if not (rules.gains_categories or checked):  # An extension has the same categories.
+            checked.append(schema)
+            _warn_unknown_categories(context, mount, fitting, schema)
         if len(left_out) == len(unfit) and not (inputs or rescales):
             return Extension()
         query = TableQuery.SURVEY if scope.needs_statistics or rescales else TableQuery.CLASSES
         query = TableQuery.CATEGORIES if inputs else query
-        fitting = [name for name in devices if name not in left_out]
         surveys = query_devices(wire, query, mount, fitting, timeout_s, inputs=inputs).answers
         if inputs and len(surveys) < len(fitting):
             name = model_name(unquantized_topic(draft.model)) if "/" in draft.model else draft.model
             tell_once(describe_unreported_categories(name))
-        if not rules.gains_categories:
-            _warn_unknown_categories(context, mount, sorted(surveys), schema)
         tables = (surveys[name] for name in sorted(surveys))
         return plan_extension(
             schema,
