@@ -57,7 +57,7 @@ def write_script(line, keep=KEEP):
 
 
 def script_warnings(run):
-    return [notice.text for notice in run.notices if notice.code == "script"]
+    return [notice.text for notice in run.notices if notice.code in ("script", "lr_schedule")]
 
 
 def check_against_plain_fedavg(model):
