@@ -283,10 +283,10 @@ def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
     )
     assert played == ["e:0001 a,b,c", "e:0002 a,b,c", "e:0002.last a,b,c"]
     assert world.versions[2].evaluation == {"accuracy": pytest.approx(0.9), "num_samples": 30}
-    told = [
+    states = [
         ExperimentState.decode(payload) for payload in world.published_on("fl/experiments/e/state")
     ]
-    assert [(each.state.value, each.measuring) for each in told][-2:] == [
+    assert [(each.state.value, each.measuring) for each in states][-2:] == [
         ("completed", True),
         ("completed", False),
     ]

@@ -277,14 +277,19 @@ def test_a_secure_sum_of_alarms_allows_half_of_one_devices_rows(rate, is_excessi
     assert bool(find_excess_alarms(SimpleNamespace(round=round_), rate)) == is_excessive
 
 
-def test_a_removed_trainer_does_not_keep_the_scales_from_shrinking():
-    """TABLE-081."""
+def survey_one_device_after_a_final_fit():
     site = start_series()
     compare(site)
     site.step()
     score(site, 2.0, 0.0)
     site.read(**SERIES_MODEL_FIELDS)
     site.reply(a="{}")
+    return site
+
+
+def test_a_removed_trainer_does_not_keep_the_scales_from_shrinking():
+    """TABLE-081."""
+    site = survey_one_device_after_a_final_fit()
     site.states.put(("removed", ""), ("b", "c"))
     site.advance_time(130)
     assert site.effects_of(ExtendModel)[-1].has_all_devices
@@ -292,12 +297,7 @@ def test_a_removed_trainer_does_not_keep_the_scales_from_shrinking():
 
 def test_a_candidate_without_a_final_fit_must_beat_the_final_fit_in_its_scales():
     """The incumbent is the final fit itself for an experiment that only rescales (SERIES-031)."""
-    site = start_series()
-    compare(site)
-    site.step()
-    score(site, 2.0, 0.0)
-    site.read(**SERIES_MODEL_FIELDS)
-    site.reply(a="{}")
+    site = survey_one_device_after_a_final_fit()
     site.advance_time(130)
     assert not site.effects_of(ExtendModel)[-1].has_all_devices, "TABLE-081"
     site.conclude(digest=sha("rescaled"), summary="rescales")
