@@ -4,13 +4,13 @@ import math
 from dataclasses import replace
 
 import pytest
-from roost.coordinator.core.events import EvaluationArrived
+from roost.coordinator.core.events import EvaluationArrived, ExperimentResumeRequested
 from roost.coordinator.core.experiment.results import _rank
 from roost.coordinator.core.experiment.start_requests import build_start_payload
 from roost.coordinator.core.experiment.state import Patience
 from roost.coordinator.core.model.scores import Results, Score, improvement
 from roost.coordinator.core.round.training_warnings import describe_degradation
-from roost.protocol.round.messages import EvaluationStart, RoundStart
+from roost.protocol.round.messages import EvaluationStart, ExperimentResume, RoundStart
 from roost.protocol.round.objective import Split
 from roost.protocol.round.provenance import Provenance
 
@@ -190,3 +190,14 @@ def test_experiment_from_an_earlier_release_keeps_its_patience():
     run_round(world, PEAKING_SCORES, "accuracy")
     state = world.experiment("e")
     assert (state.message, state.result) == ("no improvement in 2 consecutive rounds", None)
+
+
+def test_a_collapsed_version_does_not_lead_on_new_rows_by_the_scripts_objective():
+    """EXP-026."""
+    world, scripts = connected_world(), {"a": "max:dice"}
+    scores = dict.fromkeys("ab", (0.5, 0.9, 0.1, 0.1, 0.1))
+    run(scores, scripts=scripts, world=world, objective=None, rounds=1)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
+    run_round(world, scores, scripts=scripts)
+    run_round(world, scores, scripts=scripts, samples=dict.fromkeys("ab", 120))
+    assert world.experiment("e").result.best.value == 0.9

@@ -89,7 +89,9 @@ def record_round(
         )
         if score := _score(experiment, context, objective, evaluation):
             score = replace(score, round=number or 0)
-            results = _rank(results, score, follows_rows=_follows_rows(experiment, score))
+            results = _rank(
+                results, score, follows_rows=_follows_rows(experiment, score, objective)
+            )
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
@@ -107,7 +109,7 @@ def _forget_best(experiment: Experiment) -> Experiment:
     return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
-def _follows_rows(experiment: Experiment, score: Score) -> bool:
+def _follows_rows(experiment: Experiment, score: Score, objective: str | None) -> bool:
     """Return whether a round's score replaces the leading score if the devices' rows have changed.
 
     That applies where data arrives between the rounds. A private count is noisy, so it shows no
@@ -118,7 +120,7 @@ def _follows_rows(experiment: Experiment, score: Score) -> bool:
     if leader is None or not has_pauses or DP_SGD in request.hyperparams:
         return False
     count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
-    return describe_degradation(leader.metrics, score.metrics, count, request.objective) is None
+    return describe_degradation(leader.metrics, score.metrics, count, objective) is None
 
 
 def _has_other_rows(old: Score, new: Score) -> bool:
