@@ -16,10 +16,11 @@ from typing import BinaryIO, Final
 from roost.site.broker.embedded.packets import frame
 from roost.wire.topic import matches
 
-_PUBLISH, _SUBSCRIBE, _SUBACK, _UNSUBSCRIBE, _DISCONNECT = 3, 8, 9, 10, 14
+_CONNECT, _PUBLISH, _SUBSCRIBE, _SUBACK, _UNSUBSCRIBE, _DISCONNECT = 1, 3, 8, 9, 10, 14
 _GOODBYE: Final = bytes([_DISCONNECT << 4, 0])
 _EXPIRY: Final = b"\x02\0\0\0"  # up to 255 seconds; one byte follows
 _NO_RETAINED: Final = 0x20
+_WILL_FLAG: Final = 0x04
 
 Alter = Callable[[int, bytearray], tuple[int, bytearray]]
 Forward = Callable[[socket.socket, socket.socket], None]
@@ -233,6 +234,34 @@ def lossy_subscriptions(port: int, delay_s: float = 1.0) -> Iterator[str]:
         relay(broker, client, routes.setdefault(client, _ClusterRoutes(delay_s)).filter)
 
     with _proxy(lambda: port, forward, deliver) as url:
+        yield url
+
+
+@contextmanager
+def slow_wills(port: int, delay_s: float = 0.3) -> Iterator[str]:
+    """Yield the URL of a broker that loses a last will if anyone subscribes while it is stored.
+
+    This widens a race in ejabberd 23.01 to `delay_s`.
+    """
+    subscribed = threading.Event()
+
+    def forward(client: socket.socket, broker: socket.socket) -> None:
+        has_will = False
+        with suppress(OSError, IndexError), client.makefile("rb") as stream:
+            for packet in _packets(stream, lambda first, body: (first, body)):
+                if packet[0] >> 4 == _CONNECT:
+                    has_will = bool(packet.partition(b"MQTT")[2][1] & _WILL_FLAG)
+                elif packet[0] >> 4 == _SUBSCRIBE:
+                    subscribed.set()
+                broker.sendall(packet)
+        with suppress(OSError):
+            if has_will:
+                subscribed.clear()
+                if subscribed.wait(delay_s):
+                    broker.sendall(_GOODBYE)
+            broker.shutdown(socket.SHUT_RDWR)
+
+    with _proxy(lambda: port, forward, _copy) as url:
         yield url
 
 

@@ -59,6 +59,12 @@ def test_probe_reports_exactly_the_missing_feature(
     assert find_missing_features(broker_settings(broker=url)) == [lack]
 
 
+def test_last_will_is_not_read_back_while_the_broker_stores_it(make_broker: MakeBroker) -> None:
+    """Regression: the doctor occasionally reported that ejabberd has no last wills."""
+    with limited_brokers.slow_wills(make_broker().port) as url:
+        assert find_missing_features(broker_settings(broker=url)) == []
+
+
 def test_doctor_and_up_fail_with_the_missing_feature(make_broker: MakeBroker, roost: Roost) -> None:
     """Regression: lists were empty on RabbitMQ while doctor reported no problem (BROKER-060)."""
     with limited_brokers.altered_broker(

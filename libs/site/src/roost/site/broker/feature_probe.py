@@ -8,13 +8,14 @@ are removed afterwards, and all but one expire within a minute.
 import secrets
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import make_client
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
-from roost.client.errors import ForbiddenError, NoBroker
+from roost.client.errors import ForbiddenError, NoBroker, WaitTimeoutError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.topics import LAUNCH_REPLY
 from roost.site.broker import limit_probe
@@ -92,9 +93,7 @@ def _probe(
         if lists_many and not missing:
             missing += limit_probe.probe_wildcard_cap(connection)
         missing += find_data_loss(connection)
-        will = Publish(will_topic, b"1", retain=True, expiry_s=PROBE_EXPIRY_S)
-        _drop_connection(settings, client, will)
-        if not _poll_until(DELIVERY_TIMEOUT_S, lambda: connection.collect(will_topic)):
+        if not _retains_will(connection, settings, client, will_topic):
             missing.append(NO_WILLS)
         limit = connection.session.max_packet_bytes
         missing += limit_probe.probe_packet_size(settings, retained, limit)
@@ -136,6 +135,24 @@ def _probe_retained(
             if not _poll_until(_REPLICATION_S, lambda: other.retained(topic)):
                 return NO_SHARED_RETAINED
     return None
+
+
+def _retains_will(
+    connection: BrokerConnection, settings: BrokerSettings, client_id: str, topic: str
+) -> bool:
+    """Drop a connection that has a retained last will, and read the will back.
+
+    The read waits for the live copy, because ejabberd can lose a retained message if a client
+    subscribes while it is being stored.
+    """
+    connection.subscribe(topic, retained=False)
+    connection.catch_up()
+    will = Publish(topic, b"1", retain=True, expiry_s=PROBE_EXPIRY_S)
+    _drop_connection(settings, client_id, will)
+    with suppress(WaitTimeoutError):  # On a cluster, the subscription may take effect too late.
+        connection.await_message(lambda received: received.topic == topic, DELIVERY_TIMEOUT_S, "")
+    connection.unsubscribe(topic)
+    return _poll_until(_REPLICATION_S, lambda: connection.retained(topic))
 
 
 def find_data_loss(connection: BrokerConnection) -> list[MissingBrokerFeature]:
