@@ -193,11 +193,21 @@ def test_experiment_from_an_earlier_release_keeps_its_patience():
 
 
 def test_a_collapsed_version_does_not_lead_on_new_rows_by_the_scripts_objective():
-    """EXP-026."""
+    """The objective that a script declares also decides whether a version collapsed (EXP-026)."""
     world, scripts = connected_world(), {"a": "max:dice"}
     scores = dict.fromkeys("ab", (0.5, 0.9, 0.1, 0.1, 0.1))
     run(scores, scripts=scripts, world=world, objective=None, rounds=1)
     world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
     run_round(world, scores, scripts=scripts)
     run_round(world, scores, scripts=scripts, samples=dict.fromkeys("ab", 120))
+    assert world.experiment("e").result.best.value == 0.9
+
+
+def test_a_collapsed_version_does_not_lead_on_new_rows_by_a_trainers_metric():
+    """Without an objective, Keras's `val_accuracy` is checked like `accuracy` (EXP-026)."""
+    world, scores = connected_world(), dict.fromkeys("ab", (0.5, 0.9, 0.1, 0.1, 0.1))
+    run(scores, "val_accuracy", world=world, objective=None, rounds=1)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
+    run_round(world, scores, "val_accuracy")
+    run_round(world, scores, "val_accuracy", samples=dict.fromkeys("ab", 120))
     assert world.experiment("e").result.best.value == 0.9
