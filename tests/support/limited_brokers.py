@@ -239,7 +239,7 @@ def lossy_subscriptions(port: int, delay_s: float = 1.0) -> Iterator[str]:
 
 @contextmanager
 def slow_wills(port: int, delay_s: float = 0.3) -> Iterator[str]:
-    """Yield the URL of a broker that loses a last will if anyone subscribes while it is stored.
+    """Yield the URL of a broker that loses a last will if a client reads while it is being stored.
 
     This widens a race in ejabberd 23.01 to `delay_s`.
     """
@@ -251,7 +251,7 @@ def slow_wills(port: int, delay_s: float = 0.3) -> Iterator[str]:
             for packet in _packets(stream, lambda first, body: (first, body)):
                 if packet[0] >> 4 == _CONNECT:
                     has_will = bool(packet.partition(b"MQTT")[2][1] & _WILL_FLAG)
-                elif packet[0] >> 4 == _SUBSCRIBE:
+                elif packet[0] >> 4 == _SUBSCRIBE and not packet[-1] & _NO_RETAINED:
                     subscribed.set()
                 broker.sendall(packet)
         with suppress(OSError):

@@ -140,10 +140,10 @@ def _probe_retained(
 def _retains_will(
     connection: BrokerConnection, settings: BrokerSettings, client_id: str, topic: str
 ) -> bool:
-    """Drop a connection that has a retained last will, and read the will back.
+    """Drop a connection that has a retained last will, and return whether the will is stored.
 
     The read waits for the live copy, because ejabberd can lose a retained message if a client
-    subscribes while it is being stored.
+    subscribes while that message is being stored.
     """
     connection.subscribe(topic, retained=False)
     connection.catch_up()
