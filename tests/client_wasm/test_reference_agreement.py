@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -16,6 +17,8 @@ from tests.support.hypothesis_settings import examples
 from .runner import IDS, Job, json_model, mount, npy, random_layers, run, safetensors_model
 
 TOLERANCE = 1e-5
+STABLE_STEP = 0.1
+"""The largest effective learning rate per sample. From about 0.4, training can be chaotic."""
 
 
 @dataclass(frozen=True)
@@ -98,22 +101,39 @@ cases = st.builds(
 
 
 def amplifies_rounding(case: Case) -> bool:
-    """Whether the reference itself ends elsewhere once its samples differ in their last bit."""
+    """Whether float32 and float64 can disagree although both are correct.
+
+    They can if training is chaotic, or if rounding decides whether a ReLU passes its gradient.
+    """
+    settings = case.hyperparams
+    if settings.lr / (1 - settings.momentum) / min(settings.batch_size, case.count) > STABLE_STEP:
+        return True
     x, y = case_data(case)
     layers = random_layers(case.sizes, case.seed)
     seed = reference.derived_seed(IDS["ROUND_ID"], IDS["PROPLET_ID"])
-    one, other = (
-        reference.train(layers, reference.prepare(each), y, case.hyperparams, seed).layers
-        for each in (x, np.nextafter(x, np.float32(np.inf)))
-    )
+    forward, near_zero = reference._forward, []
+
+    def recording_forward(current, batch):
+        values = forward(current, batch)
+        for layer, inputs in zip(current[:-1], values, strict=False):
+            distances = abs(inputs @ layer.weight.T + layer.bias)
+            near_zero.extend(distances[(distances > 0) & (distances < TOLERANCE)])
+        return values
+
+    with mock.patch.object(reference, "_forward", recording_forward):
+        one, other = (
+            reference.train(layers, reference.prepare(each), y, settings, seed).layers
+            for each in (x, np.nextafter(x, np.float32(np.inf)))
+        )
     largest = max(float(abs(layer.weight).max()) for layer in one)
     apart = max(float(abs(a.weight - b.weight).max()) for a, b in zip(one, other, strict=True))
-    return apart > TOLERANCE / 3 * max(1.0, largest)
+    return bool(near_zero) or apart > TOLERANCE / 3 * max(1.0, largest)
 
 
 def test_rounding_filter_excludes_only_unstable_training() -> None:
     """An excessive learning rate makes float32 and float64 results diverge."""
     assert amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.1, 1, 0.875), 209))
+    assert amplifies_rounding(Case((38, 20, 36, 21, 30), 38, Hyperparams(3, 0.1, 1, 0.875), 401))
     assert not amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.01, 1, 0.875), 209))
 
 
