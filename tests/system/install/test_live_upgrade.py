@@ -5,6 +5,7 @@ import os
 import re
 import shlex
 import subprocess
+from collections.abc import Container
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -87,9 +88,9 @@ def rows(user: User, command: str) -> list[dict[str, Any]]:
     return [line for line in lines if set(line) != {"note"}]
 
 
-def failed_tasks(site: User) -> list[dict[str, Any]]:
+def failed_tasks(site: User, ignored: Container[str] = ()) -> list[dict[str, Any]]:
     """Return the tasks that failed or expired, and the services that report a fault."""
-    tasks = rows(site, "task list")
+    tasks = [task for task in rows(site, "task list") if task["task"] not in ignored]
     assert tasks
     return [task for task in tasks if task["state"] in {"failed", "expired"} or task["fault"]]
 
@@ -243,6 +244,9 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             start_study(site, device)
             assert_services_answer(site, "before")
             site_before = site_records(site)
+            # The first gate blocks the study's row count, which some releases let expire.
+            expired = {task["task"] for task in failed_tasks(site)}
+            assert all(name.startswith("rows-") for name in expired), expired
             site.run("roost doctor; roost backup before.tar.gz")
 
         version = repository.publish_working_tree()
@@ -266,7 +270,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             assert "completed, 5 of 5 rounds" in site.run("roost experiment watch live")
             site.run("for n in 1 2 3 4 5; do roost round verify live:000$n; done")
             assert_preserved(site_before, site_records(site))
-            assert failed_tasks(site) == []
+            assert failed_tasks(site, expired) == []
 
             device_process.close()
             device_process.enter_context(device.running("roost work --on-battery", "is waiting"))
@@ -274,7 +278,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             assert_policies_apply(site, device, device_before["data budget"][0]["spent"])
             assert_bindings_apply(site)
             # One request exceeded the privacy budget, and `roost work` refuses the rollout.
-            for task in failed_tasks(site):
+            for task in failed_tasks(site, expired):
                 assert "budget" in str(task["message"]) or "roost-update" in task["task"], task
 
 
