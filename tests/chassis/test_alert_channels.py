@@ -14,6 +14,8 @@ from roost.chassis.service import load_settings
 
 from tests.support.chat_services import DISCORD_URL, SECRET, SLACK_URL, TEAMS_URL, chat_services
 
+pytestmark = pytest.mark.extra
+
 COMMAND = "`roost model promote my_model@3 --state a_b`"
 MENTIONS = ("<!channel>", "@everyone", "x@here", "<@U123>", "<@&42>", "<at>Ann</at>")
 HOSTILE = f"{' '.join(MENTIONS)} ``` *bold* [login](https://evil.example) <b>x</b>. {COMMAND}"
