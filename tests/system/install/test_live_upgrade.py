@@ -245,7 +245,7 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
             assert_services_answer(site, "before")
             site_before = site_records(site)
             # The first gate blocks the study's row count, which some releases let expire.
-            expired = {task["task"] for task in failed_tasks(site)}
+            expired = {row["task"] for row in rows(site, "task list") if row["state"] == "expired"}
             assert all(name.startswith("rows-") for name in expired), expired
             site.run("roost doctor; roost backup before.tar.gz")
 
