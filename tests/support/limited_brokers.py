@@ -239,7 +239,7 @@ def lossy_subscriptions(port: int, delay_s: float = 1.0) -> Iterator[str]:
 
 @contextmanager
 def slow_wills(port: int, delay_s: float = 0.3) -> Iterator[str]:
-    """Yield the URL of a broker that loses a last will if a client reads while it is being stored.
+    """Yield the URL of a broker that loses a last will if a client asks for it too early.
 
     This widens a race in ejabberd 23.01 to `delay_s`.
     """

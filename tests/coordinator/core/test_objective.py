@@ -32,7 +32,10 @@ def run_round(world, scores, metric="dice", scripts=None, samples=None):
         if value is None:
             continue
         evaluation = {"num_samples": (samples or {}).get(device, 100)}
-        evaluation |= {} if math.isnan(value) else {metric: value}
+        if isinstance(value, dict):
+            evaluation |= value
+        elif not math.isnan(value):
+            evaluation[metric] = value
         if kind is EvaluationStart:
             world.handle(EvaluationArrived(world.now, start.round_id, device, evaluation))
             continue
@@ -211,3 +214,14 @@ def test_a_collapsed_version_does_not_lead_on_new_rows_by_a_trainers_metric():
     run_round(world, scores, "val_accuracy")
     run_round(world, scores, "val_accuracy", samples=dict.fromkeys("ab", 120))
     assert world.experiment("e").result.best.value == 0.9
+
+
+def test_a_declared_loss_decides_a_collapse_although_the_accuracy_is_stable():
+    """For a rare outcome, even a collapsed version has a high accuracy (EXP-026)."""
+    metrics = [{"loss": loss, "accuracy": 0.95} for loss in (0.5, 0.05, 0.9, 0.9, 0.9)]
+    world, scores = connected_world(), dict.fromkeys("ab", metrics)
+    run(scores, world=world, objective="min:loss", rounds=1)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
+    run_round(world, scores)
+    run_round(world, scores, samples=dict.fromkeys("ab", 120))
+    assert world.experiment("e").result.best.value == pytest.approx(0.05)

@@ -89,7 +89,7 @@ def rows(user: User, command: str) -> list[dict[str, Any]]:
 
 
 def failed_tasks(site: User, ignored: Container[str] = ()) -> list[dict[str, Any]]:
-    """Return the tasks that failed or expired, and the services that report a fault."""
+    """Return the tasks that failed or expired, and faulty services, except the `ignored` ones."""
     tasks = [task for task in rows(site, "task list") if task["task"] not in ignored]
     assert tasks
     return [task for task in tasks if task["state"] in {"failed", "expired"} or task["fault"]]

@@ -90,7 +90,8 @@ def record_round(
         )
         if score := _score(experiment, context, objective, evaluation):
             score = replace(score, round=number or 0)
-            results = _rank(results, score, follows_rows=_follows_rows(experiment, score))
+            follows_rows = _follows_rows(experiment, score, objective)
+            results = _rank(results, score, follows_rows=follows_rows)
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
@@ -108,7 +109,7 @@ def _forget_best(experiment: Experiment) -> Experiment:
     return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
-def _follows_rows(experiment: Experiment, score: Score) -> bool:
+def _follows_rows(experiment: Experiment, score: Score, declared: str | None) -> bool:
     """Return whether a round's score replaces the leading score if the devices' rows have changed.
 
     That applies where data arrives between the rounds. A private count is noisy, so it shows no
@@ -119,8 +120,8 @@ def _follows_rows(experiment: Experiment, score: Score) -> bool:
     if leader is None or not has_pauses or DP_SGD in request.hyperparams:
         return False
     count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
-    # A default objective leaves both accuracy and loss to be checked.
-    objective = None if score.objective in DEFAULT_OBJECTIVES else score.objective
+    # Without a declared objective, a version must collapse in neither accuracy nor loss.
+    objective = declared or (None if score.objective in DEFAULT_OBJECTIVES else score.objective)
     return describe_degradation(leader.metrics, score.metrics, count, objective) is None
 
 
