@@ -14,8 +14,6 @@ from roost.chassis.service import load_settings
 
 from tests.support.chat_services import DISCORD_URL, SECRET, SLACK_URL, TEAMS_URL, chat_services
 
-pytestmark = pytest.mark.extra
-
 COMMAND = "`roost model promote my_model@3 --state a_b`"
 MENTIONS = ("<!channel>", "@everyone", "x@here", "<@U123>", "<@&42>", "<at>Ann</at>")
 HOSTILE = f"{' '.join(MENTIONS)} ``` *bold* [login](https://evil.example) <b>x</b>. {COMMAND}"
@@ -69,6 +67,7 @@ def test_a_commands_output_is_kept_out_of_the_public_reason():
 
 
 @pytest.mark.parametrize("name", CHATS)
+@pytest.mark.extra
 def test_a_chat_gets_the_site_and_a_readable_command_but_no_mention(chats, name):
     """WIRE-123."""
     deliver(CHATS[name], HOSTILE)
@@ -79,6 +78,7 @@ def test_a_chat_gets_the_site_and_a_readable_command_but_no_mention(chats, name)
     assert not [mention for mention in MENTIONS if mention in shown]
 
 
+@pytest.mark.extra
 def test_markup_is_inert_in_each_chat(chats):
     for url in CHATS.values():
         deliver(url, HOSTILE)
@@ -91,6 +91,7 @@ def test_markup_is_inert_in_each_chat(chats):
     assert not [markup for markup in ("*bold*", "](", "<b>", "https://") if markup in teams]
 
 
+@pytest.mark.extra
 def test_an_email_names_the_site_and_is_plain_text():
     with patch("smtplib.SMTP") as smtp:
         smtp.return_value.sendmail.return_value = {}
@@ -101,6 +102,7 @@ def test_an_email_names_the_site_and_is_plain_text():
     assert body.get_payload(decode=True).decode() == HOSTILE
 
 
+@pytest.mark.extra
 def test_a_long_alert_fits_discord_and_keeps_its_fix(chats):
     deliver(DISCORD_URL, "@everyone " * 500 + COMMAND)
     assert COMMAND in chats.texts("discord")[0]
@@ -114,6 +116,7 @@ def test_a_long_alert_fits_discord_and_keeps_its_fix(chats):
         (f"https://ptb.discord.com/api/v10/webhooks/1/{SECRET}?thread_id=7", "discord", "id=7"),
     ],
 )
+@pytest.mark.extra
 def test_other_spellings_reach_the_chat(chats, url, name, path):
     deliver(url)
     assert path in chats.deliveries[name][0].path
@@ -121,6 +124,7 @@ def test_other_spellings_reach_the_chat(chats, url, name, path):
 
 @pytest.mark.parametrize("status", [302, 404])
 @pytest.mark.parametrize("name", ["webhook", *CHATS])
+@pytest.mark.extra
 def test_a_refusal_gives_its_status_and_logs_no_secret(chats, caplog, capfd, name, status):
     """WIRE-124."""
     caplog.set_level(logging.DEBUG)
@@ -137,6 +141,7 @@ def test_a_refusal_gives_its_status_and_logs_no_secret(chats, caplog, capfd, nam
         (f"https://a.webhook.office.com/webhookb2/{SECRET}", "Workflows"),
     ],
 )
+@pytest.mark.extra
 def test_an_unusable_url_gives_advice(chats, url, advice):
     assert advice in refusal(url)
 
