@@ -122,8 +122,8 @@ def amplifies_rounding(case: Case) -> bool:
 
     with mock.patch.object(reference, "_forward", recording_forward):
         one, other = (
-            reference.train(layers, reference.prepare(each), y, settings, seed).layers
-            for each in (x, np.nextafter(x, np.float32(np.inf)))
+            reference.train(layers, reference.prepare(samples), y, settings, seed).layers
+            for samples in (x, np.nextafter(x, np.float32(np.inf)))
         )
     largest = max(float(abs(layer.weight).max()) for layer in one)
     apart = max(float(abs(a.weight - b.weight).max()) for a, b in zip(one, other, strict=True))
@@ -135,6 +135,12 @@ def test_rounding_filter_excludes_only_unstable_training() -> None:
     assert amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.1, 1, 0.875), 209))
     assert amplifies_rounding(Case((38, 20, 36, 21, 30), 38, Hyperparams(3, 0.1, 1, 0.875), 401))
     assert not amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.01, 1, 0.875), 209))
+
+
+def test_rounding_filter_excludes_a_relu_input_near_zero() -> None:
+    """The two cases differ only in their seed, and both train stably."""
+    assert amplifies_rounding(Case((20, 40, 40, 3), 60, Hyperparams(1, 0.001, 20), 8))
+    assert not amplifies_rounding(Case((20, 40, 40, 3), 60, Hyperparams(1, 0.001, 20), 9))
 
 
 @examples(60)

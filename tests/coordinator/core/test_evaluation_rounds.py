@@ -286,7 +286,7 @@ def test_final_version_is_evaluated_after_the_experiment_completes() -> None:
     states = [
         ExperimentState.decode(payload) for payload in world.published_on("fl/experiments/e/state")
     ]
-    assert [(each.state.value, each.measuring) for each in states][-2:] == [
+    assert [(state.state.value, state.measuring) for state in states][-2:] == [
         ("completed", True),
         ("completed", False),
     ]
