@@ -225,3 +225,19 @@ def test_a_declared_loss_decides_a_collapse_although_the_accuracy_is_stable():
     run_round(world, scores)
     run_round(world, scores, samples=dict.fromkeys("ab", 120))
     assert world.experiment("e").result.best.value == pytest.approx(0.05)
+
+
+def test_a_version_whose_accuracy_collapsed_does_not_lead_on_new_rows_of_a_rare_outcome():
+    """The loss ranks the versions (EXP-028), but it has not grown tenfold (EXP-026)."""
+    values = [(0.6, 0.9), (0.2, 0.93), (1.5, 0.3), (1.5, 0.3), (1.5, 0.3)]
+    metrics = [
+        {"loss": loss, "accuracy": accuracy, "positive_label_share": 0.1}
+        for loss, accuracy in values
+    ]
+    world, scores = connected_world(), dict.fromkeys("ab", metrics)
+    run(scores, world=world, objective=None, rounds=1)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
+    run_round(world, scores)
+    run_round(world, scores, samples=dict.fromkeys("ab", 120))
+    result = world.experiment("e").result
+    assert (result.objective, result.best.value) == ("min:loss", pytest.approx(0.2))

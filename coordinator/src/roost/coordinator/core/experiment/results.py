@@ -23,7 +23,6 @@ from roost.protocol.round.majority_baseline import rare_class
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.objective import (
-    DEFAULT_OBJECTIVES,
     BestScore,
     ExperimentResult,
     Population,
@@ -90,8 +89,7 @@ def record_round(
         )
         if score := _score(experiment, context, objective, evaluation):
             score = replace(score, round=number or 0)
-            follows_rows = _follows_rows(experiment, score, objective)
-            results = _rank(results, score, follows_rows=follows_rows)
+            results = _rank(results, score, follows_rows=_follows_rows(experiment, score))
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
     return replace(experiment, results=results)
@@ -109,7 +107,7 @@ def _forget_best(experiment: Experiment) -> Experiment:
     return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
-def _follows_rows(experiment: Experiment, score: Score, declared: str | None) -> bool:
+def _follows_rows(experiment: Experiment, score: Score) -> bool:
     """Return whether a round's score replaces the leading score if the devices' rows have changed.
 
     That applies where data arrives between the rounds. A private count is noisy, so it shows no
@@ -120,9 +118,10 @@ def _follows_rows(experiment: Experiment, score: Score, declared: str | None) ->
     if leader is None or not has_pauses or DP_SGD in request.hyperparams:
         return False
     count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
-    # Without a declared objective, a version must collapse in neither accuracy nor loss.
-    objective = declared or (None if score.objective in DEFAULT_OBJECTIVES else score.objective)
-    return describe_degradation(leader.metrics, score.metrics, count, objective) is None
+    return not any(
+        describe_degradation(leader.metrics, score.metrics, count, objective)
+        for objective in (score.objective, None)  # None compares the accuracy and the loss.
+    )
 
 
 def _has_other_rows(old: Score, new: Score) -> bool:
