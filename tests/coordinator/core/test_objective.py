@@ -241,3 +241,15 @@ def test_a_version_whose_accuracy_collapsed_does_not_lead_on_new_rows_of_a_rare_
     run_round(world, scores, samples=dict.fromkeys("ab", 120))
     result = world.experiment("e").result
     assert (result.objective, result.best.value) == ("min:loss", pytest.approx(0.2))
+
+
+def test_an_outlier_in_new_rows_does_not_keep_an_old_version_ranked_by_absolute_error():
+    """One outlier multiplies the squared loss, which is not the objective (EXP-026)."""
+    values = [(0.5, 0.4), (0.1, 0.016), (0.13, 0.2), (0.13, 0.2), (0.13, 0.2)]
+    metrics = [{"mae": mae, "loss": loss} for mae, loss in values]
+    world, scores = connected_world(), dict.fromkeys("ab", metrics)
+    run(scores, world=world, objective="min:mae", rounds=1)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
+    run_round(world, scores)
+    run_round(world, scores, samples=dict.fromkeys("ab", 120))
+    assert world.experiment("e").result.best.value == pytest.approx(0.13)

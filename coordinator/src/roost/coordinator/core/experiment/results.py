@@ -23,6 +23,7 @@ from roost.protocol.round.majority_baseline import rare_class
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, RoundStatus
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
 from roost.protocol.round.objective import (
+    DEFAULT_OBJECTIVES,
     BestScore,
     ExperimentResult,
     Population,
@@ -118,9 +119,12 @@ def _follows_rows(experiment: Experiment, score: Score) -> bool:
     if leader is None or not has_pauses or DP_SGD in request.hyperparams:
         return False
     count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
+    objectives: list[str | None] = [score.objective]
+    if score.objective in DEFAULT_OBJECTIVES:
+        objectives.append(None)  # Compares both the accuracy and the loss.
     return not any(
         describe_degradation(leader.metrics, score.metrics, count, objective)
-        for objective in (score.objective, None)  # None compares the accuracy and the loss.
+        for objective in objectives
     )
 
 
