@@ -195,36 +195,31 @@ def test_experiment_from_an_earlier_release_keeps_its_patience():
     assert (state.message, state.result) == ("no improvement in 2 consecutive rounds", None)
 
 
+def resume_on_new_rows(values, metric="dice", scripts=None, objective=None):
+    """Run one round, resume for two more, the last on more rows, and return the result."""
+    world, scores = connected_world(), dict.fromkeys("ab", values)
+    run(scores, metric, scripts=scripts, world=world, objective=objective, rounds=1)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
+    run_round(world, scores, metric, scripts)
+    run_round(world, scores, metric, scripts, samples=dict.fromkeys("ab", 120))
+    return world.experiment("e").result
+
+
 def test_a_collapsed_version_does_not_lead_on_new_rows_by_the_scripts_objective():
     """The objective that a script declares also decides whether a version collapsed (EXP-026)."""
-    world, scripts = connected_world(), {"a": "max:dice"}
-    scores = dict.fromkeys("ab", (0.5, 0.9, 0.1, 0.1, 0.1))
-    run(scores, scripts=scripts, world=world, objective=None, rounds=1)
-    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
-    run_round(world, scores, scripts=scripts)
-    run_round(world, scores, scripts=scripts, samples=dict.fromkeys("ab", 120))
-    assert world.experiment("e").result.best.value == 0.9
+    result = resume_on_new_rows((0.5, 0.9, 0.1, 0.1, 0.1), scripts={"a": "max:dice"})
+    assert result.best.value == 0.9
 
 
 def test_a_collapsed_version_does_not_lead_on_new_rows_by_a_trainers_metric():
     """Without an objective, Keras's `val_accuracy` is checked like `accuracy` (EXP-026)."""
-    world, scores = connected_world(), dict.fromkeys("ab", (0.5, 0.9, 0.1, 0.1, 0.1))
-    run(scores, "val_accuracy", world=world, objective=None, rounds=1)
-    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
-    run_round(world, scores, "val_accuracy")
-    run_round(world, scores, "val_accuracy", samples=dict.fromkeys("ab", 120))
-    assert world.experiment("e").result.best.value == 0.9
+    assert resume_on_new_rows((0.5, 0.9, 0.1, 0.1, 0.1), "val_accuracy").best.value == 0.9
 
 
 def test_a_declared_loss_decides_a_collapse_although_the_accuracy_is_stable():
     """For a rare outcome, even a collapsed version has a high accuracy (EXP-026)."""
     metrics = [{"loss": loss, "accuracy": 0.95} for loss in (0.5, 0.05, 0.9, 0.9, 0.9)]
-    world, scores = connected_world(), dict.fromkeys("ab", metrics)
-    run(scores, world=world, objective="min:loss", rounds=1)
-    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
-    run_round(world, scores)
-    run_round(world, scores, samples=dict.fromkeys("ab", 120))
-    assert world.experiment("e").result.best.value == pytest.approx(0.05)
+    assert resume_on_new_rows(metrics, objective="min:loss").best.value == pytest.approx(0.05)
 
 
 def test_a_version_whose_accuracy_collapsed_does_not_lead_on_new_rows_of_a_rare_outcome():
@@ -234,12 +229,7 @@ def test_a_version_whose_accuracy_collapsed_does_not_lead_on_new_rows_of_a_rare_
         {"loss": loss, "accuracy": accuracy, "positive_label_share": 0.1}
         for loss, accuracy in values
     ]
-    world, scores = connected_world(), dict.fromkeys("ab", metrics)
-    run(scores, world=world, objective=None, rounds=1)
-    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
-    run_round(world, scores)
-    run_round(world, scores, samples=dict.fromkeys("ab", 120))
-    result = world.experiment("e").result
+    result = resume_on_new_rows(metrics)
     assert (result.objective, result.best.value) == ("min:loss", pytest.approx(0.2))
 
 
@@ -247,9 +237,4 @@ def test_an_outlier_in_new_rows_does_not_keep_an_old_version_ranked_by_absolute_
     """One outlier multiplies the squared loss, which is not the objective (EXP-026)."""
     values = [(0.5, 0.4), (0.1, 0.016), (0.13, 0.2), (0.13, 0.2), (0.13, 0.2)]
     metrics = [{"mae": mae, "loss": loss} for mae, loss in values]
-    world, scores = connected_world(), dict.fromkeys("ab", metrics)
-    run(scores, world=world, objective="min:mae", rounds=1)
-    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
-    run_round(world, scores)
-    run_round(world, scores, samples=dict.fromkeys("ab", 120))
-    assert world.experiment("e").result.best.value == pytest.approx(0.13)
+    assert resume_on_new_rows(metrics, objective="min:mae").best.value == pytest.approx(0.13)
