@@ -195,9 +195,13 @@ def test_experiment_from_an_earlier_release_keeps_its_patience():
     assert (state.message, state.result) == ("no improvement in 2 consecutive rounds", None)
 
 
-def resume_on_new_rows(values, metric="dice", scripts=None, objective=None):
-    """Run one round, resume for two more, the last on more rows, and return the result."""
-    world, scores = connected_world(), dict.fromkeys("ab", values)
+def resume_on_new_rows(scores_by_version, metric="dice", scripts=None, objective=None):
+    """Resume a one-round experiment for two more rounds, and return its result.
+
+    In the last round, each device evaluates 120 rows instead of 100. By default, neither the
+    request nor a script declares an objective.
+    """
+    world, scores = connected_world(), dict.fromkeys("ab", scores_by_version)
     run(scores, metric, scripts=scripts, world=world, objective=objective, rounds=1)
     world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=3), None))
     run_round(world, scores, metric, scripts)
