@@ -230,7 +230,9 @@ def test_nothing_is_approved_if_the_plan_changed(owner, clinic, index, roost):  
     stale = owner.review(digest)
     index.add("alpha", "3.0")
     assert "alpha==3.0" in roost("program", "review", "--index", index.url + "/").out
-    assert "Nothing was approved" in text_of(owner.post("approve", stale))
+    refusal = text_of(owner.post("approve", stale))
+    assert "Nothing was approved" in refusal
+    assert "its packages are not those that the review showed" in refusal
     assert clinic.state(digest) == "pending"
     owner.post("approve", owner.review(digest))
     assert clinic.state(digest) == "ready"
