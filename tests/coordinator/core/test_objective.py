@@ -242,3 +242,33 @@ def test_an_outlier_in_new_rows_does_not_keep_an_old_version_ranked_by_absolute_
     values = [(0.5, 0.4), (0.1, 0.016), (0.13, 0.2), (0.13, 0.2), (0.13, 0.2)]
     metrics = [{"mae": mae, "loss": loss} for mae, loss in values]
     assert resume_on_new_rows(metrics, objective="min:mae").best.value == pytest.approx(0.13)
+
+
+def resume_on_harder_rows(earlier_losses, later_losses):
+    """Run two rounds, then resume for two more on other rows, and return the result.
+
+    Both arguments hold the losses by version, and version 2 is evaluated on both sets of rows.
+    """
+    world, scores = connected_world(), dict.fromkeys("ab", later_losses)
+    run(dict.fromkeys("ab", earlier_losses), "loss", world=world, objective=None, rounds=2)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=4), None))
+    while not (state := world.experiment("e")).state.final or state.measuring:
+        run_round(world, scores, "loss", samples=dict.fromkeys("ab", 220))
+    return state.result
+
+
+def test_a_resumed_experiment_follows_rows_on_which_every_version_is_much_worse():
+    """Version 2 was good on the earlier rows, so its later loss is no collapse (EXP-026)."""
+    result = resume_on_harder_rows((0.5, 0.01, 0.011), (None, None, 1.0, 0.24, 0.25))
+    assert (result.best.round, result.best.value) == (3, pytest.approx(0.24))
+    assert result.note is None
+
+
+def test_the_verdict_notes_that_the_best_version_was_evaluated_on_earlier_rows():
+    """Version 2 collapsed on the earlier rows, so version 1 remains the best one (EXP-026)."""
+    result = resume_on_harder_rows((0.5, 0.01, 0.9), (None, None, 1.0, 0.24, 0.25))
+    assert result.best.round == 1
+    assert result.note == (
+        "the best version was evaluated before the devices' rows changed, so its score is not "
+        "comparable with that of fl/models/global_model_v4"
+    )

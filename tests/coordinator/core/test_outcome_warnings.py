@@ -178,6 +178,18 @@ def test_changed_data_does_not_roll_back_one_version_after_another(was_evaluated
         assert base == (3 if was_evaluated else 2)
 
 
+def test_rollback_advice_is_conditional_if_the_base_model_now_scores_much_worse() -> None:
+    """On the new data, a rollback would restore an even worse model (ROUND-060)."""
+    world = connected_world()
+    run(world, "r1", {"loss": 0.01})
+    run(world, "r2", {"loss": 0.24}, {"loss": 1.0})
+    assert world.outcome("r2").message == (
+        "training results are much worse than before: loss from 0.01 to 0.24. The base model "
+        "also scores much worse (loss from 0.01 to 1), so the data may have changed. Only if the "
+        "new data is faulty, run `roost model rollback 1` to restore fl/models/global_model_v1"
+    )
+
+
 def test_evaluations_from_different_devices_are_not_compared() -> None:
     """Regression: client sampling caused a false warning every few rounds (ROUND-060)."""
     world = connected_world()

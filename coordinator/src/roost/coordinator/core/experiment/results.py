@@ -108,16 +108,28 @@ def _forget_best(experiment: Experiment) -> Experiment:
     return replace(experiment, patience=replace(experiment.patience, best=None))
 
 
+def _can_detect_new_rows(experiment: Experiment) -> bool:
+    """Return whether data may arrive between the rounds, and the sample counts are exact."""
+    request = experiment.request
+    has_pauses = request.cron is not None or experiment.last_resume is not None
+    return has_pauses and DP_SGD not in request.hyperparams
+
+
 def _follows_rows(experiment: Experiment, score: Score) -> bool:
     """Return whether a round's score replaces the leading score if the devices' rows have changed.
 
-    That applies where data arrives between the rounds. A private count is noisy, so it shows no
-    change, and a much worse version must not lead merely because it is newer.
+    A much worse version must not lead merely because it is newer. If the version was also
+    evaluated on the leader's rows, that score decides, because the new rows may be harder.
     """
-    request, leader = experiment.request, experiment.results.best
-    has_pauses = request.cron is not None or experiment.last_resume is not None
-    if leader is None or not has_pauses or DP_SGD in request.hyperparams:
+    leader, earlier = experiment.results.best, experiment.results.latest
+    if leader is None or not _can_detect_new_rows(experiment):
         return False
+    if (
+        earlier
+        and (earlier.topic, earlier.split) == (score.topic, score.split)
+        and not _has_other_rows(leader, earlier)
+    ):
+        score = earlier
     count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
     objectives: list[str | None] = [score.objective]
     if score.objective in DEFAULT_OBJECTIVES:
@@ -244,7 +256,7 @@ def build_result(experiment: Experiment) -> ExperimentResult | None:
         best=_describe_best(experiment, best) if best else None,
         first_version=results.first_version or 0,
         last_version=results.last_version,
-        note=_note(results),
+        note=_note(results) or _note_earlier_rows(experiment),
         unread_settings=unread or None,
         read_settings=(unread and experiment.diagnostics.read_settings) or None,
         sizes_schedule=experiment.diagnostics.sizes_schedule or None,
@@ -287,3 +299,16 @@ def _note(results: Results) -> str | None:
         )
     hint = objective_hint(results.reported[0]) if len(results.reported) == 1 else objective_hint()
     return f"no best version without an objective: the devices evaluated {names}; {hint}"
+
+
+def _note_earlier_rows(experiment: Experiment) -> str | None:
+    """Explain that the best version's score is from earlier rows; None if it is not."""
+    best, latest = experiment.results.best, experiment.results.latest
+    if not (best and latest and best.split is latest.split and _can_detect_new_rows(experiment)):
+        return None
+    if not _has_other_rows(best, latest):
+        return None
+    return (
+        "the best version was evaluated before the devices' rows changed, so its score is not "
+        f"comparable with that of {latest.topic}"
+    )

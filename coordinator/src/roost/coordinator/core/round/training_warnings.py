@@ -126,7 +126,8 @@ def find_degradation(context: RoundContext, objective: str | None) -> ModelDegra
         message = f"training results are much worse than before: {change}"
         if base.metrics:  # Otherwise this round's participants measured the baseline.
             message += _describe_newcomers(context, _skip_rollbacks(base, versions))
-        return _degradation(context, base, message)
+        data_change = _describe_data_change(context, before, objective)
+        return _degradation(context, base, message, data_change)
     return ModelDegradation(
         None,
         f"training results are far worse than the base model's held-out results: {change}"
@@ -187,13 +188,24 @@ def _paired_evaluations(
                 yield pair
 
 
-def _degradation(context: RoundContext, better: ModelVersion, message: str) -> ModelDegradation:
-    message += _describe_outliers(context)
+def _describe_data_change(context: RoundContext, before: Evaluation, objective: str | None) -> str:
+    """Report that the base model, too, scores much worse than `before`; empty if it does not."""
+    now = base_evaluation(context)
+    if change := describe_degradation(before, now, int(now.get(NUM_SAMPLES, 0)), objective):
+        return f". The base model also scores much worse ({change}), so the data may have changed"
+    return ""
+
+
+def _degradation(
+    context: RoundContext, better: ModelVersion, message: str, data_change: str = ""
+) -> ModelDegradation:
+    message += data_change + _describe_outliers(context)
     if context.round.policy.on_worse is OnWorse.ROLL_BACK:
         return ModelDegradation(better.version, f"{message}. Rolling back to {better.topic}")
     name = model_name(context.round.model_uri)
     prefix = "" if name == DEFAULT_MODEL_NAME else f"{name}@"
-    advice = f"Run `roost model rollback {prefix}{better.version}` to restore {better.topic}"
+    verb = "Only if the new data is faulty, run" if data_change else "Run"
+    advice = f"{verb} `roost model rollback {prefix}{better.version}` to restore {better.topic}"
     return ModelDegradation(better.version, f"{message}. {advice}")
 
 
