@@ -90,6 +90,7 @@ def test_a_resume_warns_of_categories_that_the_model_cannot_gain(
         "dataset_name": "t",
         "prepare_resume": Mock(),
         "get_retained": None,
+        "find_base_version": None,
         "list_labeled_presences": [device],
         "find_newest_trusted_version": Mock(architecture=architecture),
         "model_schema": Schema(

@@ -45,9 +45,10 @@ from roost.protocol.round.formats.model_label import read_label
 from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelLine
 from roost.protocol.round.model_types.registry import MODEL_TYPES
 from roost.protocol.round.planning.steps import Step
+from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
 from roost.protocol.task.runtimes import DELIVERY_IMAGE, INT32_SUMS, SUMS
-from roost.tables import InputColumn, Schema
+from roost.tables import InputColumn, Schema, TableError
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.schemas.schema import OutputColumn
@@ -376,6 +377,93 @@ def test_both_commands_print_the_survey_of_a_table_that_may_have_a_new_class(roo
     site.core.handle(ExperimentStopRequested(site.core.now, "x", "enough", now=True))
     assert "first         survey the tables" in roost(*resume).out
     assert site.core.experiment("x").state == "stopped"
+
+
+NEW_CATEGORY = "the model lacks the categories 'laser' of 'machine', and treats them as missing"
+
+
+class CategorySite(Site):
+    """A site with a stopped experiment `x`, whose MLP lacks a category that the devices then gain.
+
+    The table of device `e` has other columns. `asked` lists the devices that reported categories.
+    """
+
+    def __init__(self, **options):
+        inputs = InputColumn("x"), InputColumn("machine", "words", words=("lathe", "mill"))
+        model = model_from_schema(Schema(inputs, OutputColumn("y", CLASSES)), (), 0)
+        super().__init__(model.tensors, {**model.metadata, "architecture": "mlp"})
+        self.machines, self.asked = ["lathe", "mill"], []
+        self.experiment = self.sdk.start("x", model=MODEL, data="t", detach=True, **options)
+        self.core.advance_time(10)
+        self.core.handle(ExperimentStopRequested(self.core.now, "x", "enough", now=True))
+        self.machines, self.asked = ["laser", "lathe", "mill"], []
+
+    def _run_task(self, task):
+        reply = {"fits": task["proplet"] != "e", "reason": "has other columns"}
+        if task["args"] == ["categories"]:
+            self.asked.append(task["proplet"])
+            column = {"name": "machine", "kind": "words", "words": self.machines}
+            reply = {**SUMMARY, "inputs": [column]}
+        self.harness.broker.route(Publish(task["outputs"][0]["topic"], json.dumps(reply).encode()))
+
+
+@pytest.mark.parametrize("options", [{}, SCHEDULE])
+def test_the_resume_command_names_a_new_category(roost, monkeypatch, options):
+    """TABLE-078. Regression: only a start warned of the categories that an MLP lacks."""
+    site = CategorySite(**options)
+    monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
+    resume = ("experiment", "resume", "x", "--rounds", "20")
+    assert NEW_CATEGORY not in roost(*resume, "--dry-run").err
+    assert roost(*resume, "--detach").err.count(NEW_CATEGORY) == 1
+    assert site.asked == list("abcd")
+
+
+def test_a_resume_asks_its_new_devices_that_fit_for_their_categories(caplog):
+    """TABLE-078."""
+    site = CategorySite(participants=list("abc"))
+    site.experiment.resume(participants=list("bde"))
+    assert (site.asked, caplog.text.count(NEW_CATEGORY)) == (list("bd"), 1)
+
+
+def test_a_resume_asks_only_the_devices_with_its_labels_for_their_categories():
+    """TABLE-078."""
+    site = CategorySite()
+    for name in "ab":
+        site.announce(messages.presence(name, mounts=("t",), labels={"room": "lab"}))
+    site.experiment.resume(labels={"room": "lab"}, at_least=2)
+    assert site.asked == list("ab")
+
+
+@pytest.mark.filterwarnings("ignore::roost.client.requests.differential_privacy.TooFewRowsWarning")
+@pytest.mark.parametrize(
+    ("options", "terms"),
+    [
+        ({"epsilon": 3}, {}),
+        ({"update_type": "sum"}, {}),
+        ({}, {"sums_of": {"t": 3}}),
+        ({}, {"budgets": {"t": Budget(epsilon=8, delta=1e-5, spent=0)}}),
+    ],
+)
+def test_a_private_resume_asks_for_no_categories(options, terms):
+    """TABLE-071, TABLE-078: an owner's terms count even if they are newer than the start."""
+    site = CategorySite(**options, **NAMED)
+    site.announce(messages.presence("a", mounts=("t",), runtimes=RUNTIMES, **terms))
+    assert site.experiment.resume().state == "running"
+    assert site.asked == []
+
+
+@pytest.mark.parametrize("error", [RoostError("no response"), TableError("invalid schema")])
+def test_a_failed_check_of_the_categories_does_not_fail_a_resume(monkeypatch, error):
+    """TABLE-078: the check follows the resume, and has a short timeout."""
+    site, queries = CategorySite(), []
+
+    def fail(_wire, _query, _mount, _devices, timeout_s, **_options):
+        queries.append((site.core.experiment("x").state, timeout_s))
+        raise error
+
+    monkeypatch.setattr("roost.client.tabular.model_extension.query_devices", fail)
+    assert site.experiment.resume().state == "running"
+    assert queries == [("running", 5)]
 
 
 @pytest.mark.parametrize("step", [Step.SURVEY_TABLES, Step.APPLY_DICTIONARY])

@@ -67,7 +67,7 @@ from roost.protocol.round.published_dictionaries import find_announced_dictionar
 from roost.protocol.round.refit import find_incumbent
 from roost.protocol.round.submission import without_epsilon
 from roost.protocol.round.topics import model_name, unquantized_topic
-from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.tables.model_extension import SurveyScope
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.requester import Requester, name_of
@@ -215,6 +215,23 @@ def _collect_notes(tell: Notify | None) -> tuple[NoticeReporter, list[str]]:
     return NoticeReporter(collect), notes
 
 
+def list_surveyed_devices(context: QueryContext, request: ExperimentStart) -> list[str]:
+    """Return the online devices that a resumed request's next round surveys, if it surveys any."""
+    occasion = Occasion.SCHEDULED_ROUND if request.cron else Occasion.RESUME
+    plan = _plan_later_round(context.wire, occasion, request, _read_table(context, request))
+    holders = _list_holders(context.wire, request) if Step.SURVEY_TABLES in plan.steps else []
+    return [holder.proplet_id for holder in holders]
+
+
+def _list_holders(wire: BrokerConnection, request: ExperimentStart) -> list[Presence]:
+    """Return the online devices that have a stored request's dataset, and that it selects."""
+    holders = list_table_holders(wire, dataset_name(request), dict(request))
+    if holders and request.among is not None:
+        matching = online_proplets(wire, labels=request.among.labels)
+        holders = [holder for holder in holders if holder.proplet_id in matching]
+    return holders
+
+
 def _read_table(context: QueryContext, request: ExperimentStart) -> SurveyScope | None:
     """Return the traits of a request's base version, if the coordinator would read them."""
     base = find_base_version(context.wire, request.model_uri)
@@ -232,10 +249,7 @@ def _plan_later_round(
 ) -> Plan:
     """Return the coordinator's plan for a resume or a scheduled round, with today's devices."""
     mount, fields = dataset_name(request), dict(request)
-    holders = [] if table is None else list_table_holders(wire, mount, fields)
-    if holders and request.among is not None:
-        matching = online_proplets(wire, labels=request.among.labels)
-        holders = [holder for holder in holders if holder.proplet_id in matching]
+    holders = [] if table is None else _list_holders(wire, request)
     tags = ((holder.mount_tags or {}).get(mount, "") for holder in holders)
     dictionary = find_announced_dictionary(model_index(wire) or ModelIndex(), tags)
     facts = PlanRequest.of(

@@ -1,8 +1,10 @@
 """The requests that stop and resume an experiment."""
 
 from contextlib import suppress
+from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.dry_run import list_surveyed_devices
 from roost.client.errors import NotFound, RoostError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id, require_id
@@ -17,11 +19,13 @@ from roost.client.projects.packing import Project
 from roost.client.projects.requests import deliver_for_resume
 from roost.client.requests.defaults import RequestFields
 from roost.client.requests.draft import QueryContext
+from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.privacy_notices import model_schema
 from roost.client.requests.resume import prepare_resume, select_matching, stored_request
 from roost.client.state.queries import experiment_states, list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.client.tabular.dictionary_check import warn_missing_categories
+from roost.client.tabular.model_extension import check_categories
 from roost.protocol.round.messages import (
     CoordinatorState,
     ExperimentStart,
@@ -49,8 +53,12 @@ from roost.protocol.round.topics import (
     model_name,
 )
 from roost.protocol.task.presence import Presence
+from roost.tables import TableError
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.refusal import NEWER_VERSION
+
+_CATEGORY_CHECK_TIMEOUT_S: Final = 5.0
+"""The timeout for each query of a resume's category check, for which the caller waits."""
 
 
 def stop_experiment(
@@ -149,7 +157,20 @@ def resume_experiment(
     if started is not None:
         with suppress(RoostError):  # The experiment is running, so a failed lookup is no error.
             _warn_of_new_categories(QueryContext(wire, timeout_s, NoticeReporter.of(tell)), started)
+    context = QueryContext(wire, min(timeout_s, _CATEGORY_CHECK_TIMEOUT_S), NoticeReporter.of(tell))
+    with suppress(RoostError, TableError):
+        _check_table_categories(context, state)
     return state
+
+
+def _check_table_categories(context: QueryContext, state: ExperimentState) -> None:
+    """Warn of the tables' new categories, if a resumed experiment may survey them (TABLE-078)."""
+    request = stored_request(state)
+    if request is None or not (version := find_base_version(context.wire, state.model_topic or "")):
+        return
+    request = request.model_copy(update={"model_uri": version.topic})
+    if devices := list_surveyed_devices(context, request):
+        check_categories(context, dataset_name(request), devices, version)
 
 
 def _warn_of_new_categories(context: QueryContext, request: ExperimentStart) -> None:

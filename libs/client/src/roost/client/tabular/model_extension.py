@@ -135,7 +135,7 @@ def survey_tables(draft: Draft, mount: str) -> None:
         unfit = [*check(devices, timeout_s, text)]
         left_out = check(unfit, timeout_s, text, evaluators=unfit)  # Any class fits an evaluator.
         fitting = [name for name in devices if name not in left_out]
-        if not (rules.gains_categories or checked):  # An extension has the same categories.
+        if _has_fixed_categories(schema, rules) and not checked:  # An extension has the same ones.
             checked.append(schema)
             _warn_unknown_categories(context, mount, fitting, schema)
         if len(left_out) == len(unfit) and not (inputs or rescales):
@@ -162,13 +162,35 @@ def survey_tables(draft: Draft, mount: str) -> None:
         warn_missing_categories(context, holders, mount, schema)
 
 
+def check_categories(
+    context: QueryContext, mount: str, devices: Sequence[str], version: ModelVersion
+) -> None:
+    """Report the warning of `survey_tables` about new categories, without extending the model.
+
+    The caller must have a plan that surveys the `devices`, because their replies are not masked.
+    """
+    wire, timeout_s, rules = context.wire, context.timeout_s, type_of_version(version).extension
+    schema = schema_from_json(fetch_header(wire, version, timeout_s).metadata["schema"])
+    if rules is None or not _has_fixed_categories(schema, rules):
+        return
+    query, text = TableQuery.PRIVATE_CHECK, schema_for_devices(schema)
+    left_out = find_incompatible_devices(
+        wire, query, mount, devices, timeout_s, text, evaluators=devices
+    )  # Any class fits an evaluator.
+    fitting = [name for name in devices if name not in left_out]
+    _warn_unknown_categories(context, mount, fitting, schema)
+
+
+def _has_fixed_categories(schema: Schema, rules: ExtensionRules) -> bool:
+    """Return whether a model has categorical inputs, and cannot gain categories for them."""
+    return not rules.gains_categories and bool(categorical_inputs(schema))
+
+
 def _warn_unknown_categories(
     context: QueryContext, mount: str, devices: Sequence[str], schema: Schema
 ) -> None:
     """Warn of the devices' categories that a model lacks and cannot gain (TABLE-078)."""
-    if not (inputs := categorical_inputs(schema)):
-        return
-    query, timeout_s = TableQuery.CATEGORIES, context.timeout_s
+    query, timeout_s, inputs = TableQuery.CATEGORIES, context.timeout_s, categorical_inputs(schema)
     replies = query_devices(context.wire, query, mount, devices, timeout_s, inputs=inputs)
     unknown = plan_extension(schema, replies.answers.values(), is_scaled=False).categories
     for name, categories in unknown.items():
