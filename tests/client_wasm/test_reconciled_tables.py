@@ -2,8 +2,12 @@
 
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
+import numpy as np
 import pytest
+from roost.client.privacy_protection import PrivacyProtection
+from roost.client.tabular import schema_builder
 from roost.client.tabular.device_queries import TableQuery
 from roost.client_wasm.stats_vectors import HEADER as RESULT_HEADER
 from roost.tables import ReadOptions, encode_table, merge_schemas, schema_from_json
@@ -143,3 +147,63 @@ def test_rounded_statistics_tell_0_and_1_from_other_numbers(tmp_path, codes, one
         assert [gap.name for gap in reconciled.gaps] == ["secured"]
     else:  # Almost every value is 1, so the coding may be in doubt.
         assert reconciled.gaps or reconciled.assumed
+
+
+@pytest.fixture
+def build_securely(tmp_path, monkeypatch):
+    """Return a function that builds the input `secured` from three guests' private answers."""
+
+    def build_input(codings, protection, tell):
+        devices = {
+            name: imported(tmp_path / name, table(secured=coding, paid=("1.5", "4.5")), "paid")
+            for name, coding in zip("abc", codings, strict=True)
+        }
+
+        def query_devices(_wire, query, *_rest, **_options):
+            outcomes = {n: run(Job(b"", files, argv=query.split())) for n, files in devices.items()}
+            answers = {name: json.loads(own.files["table"]) for name, own in outcomes.items()}
+            return Mock(answers=answers, problems={}, refused=())
+
+        def sum_statistics(_wire, _mount, _names, _timeout_s, request, _sum_of):
+            jobs = (
+                Job(request.encode(), files, argv=["moments"], input="schema")
+                for files in devices.values()
+            )
+            vectors = [[*map(int, run(job).files["moments"].split())] for job in jobs]
+            return " ".join(map(str, np.sum(vectors, axis=0)))
+
+        monkeypatch.setattr(schema_builder, "query_devices", query_devices)
+        monkeypatch.setattr(schema_builder, "sum_column_statistics", sum_statistics)
+        monkeypatch.setattr(schema_builder, "list_retained", lambda *_: [])
+        monkeypatch.setattr(schema_builder, "online_proplets", lambda *_: [])
+        context = schema_builder.QueryContext(Mock(), 1, tell)
+        builder = schema_builder.SchemaBuilder(context, "m", "table", protection)
+        return builder.build([*devices], None)[0].inputs[1]
+
+    return build_input
+
+
+@pytest.mark.parametrize(
+    ("codings", "has_noise", "kind", "warning"),
+    [
+        (["NY", "NY", "01"], False, "yes/no", ""),
+        (["NY", "01", "11"], False, "yes/no", ""),
+        (["NN", "NN", "00"], False, "yes/no", ""),
+        (["01", "01", "01"], False, "number", ""),
+        (["NY", "NY", "12"], False, "number", "has numbers other than 0 and 1"),
+        (["NY", "01", ("-1", "1")], False, "number", "has numbers other than 0 and 1"),
+        (["NY", "NY", ("0", "0.5")], False, "number", "has numbers other than 0 and 1"),
+        (["NY", "NY", "01"], True, "number", "rounded statistics cannot confirm"),
+        (["NY", "NY", "12"], True, "number", "rounded statistics cannot confirm"),
+        (["NY", ("", ""), "01"], False, "number", "rounded statistics cannot confirm"),
+    ],
+)
+def test_an_input_stays_yes_no_if_an_exact_secure_sum_has_only_0_and_1(
+    build_securely, codings, has_noise, kind, warning
+):
+    """TABLE-090: any other mix of yes/no and numbers stays numeric, with a warning."""
+    notes = []
+    column = build_securely(codings, PrivacyProtection(3, has_noise), notes.append)
+    warnings = [note for note in notes if note.startswith("warning: 'secured'")]
+    assert (column.name, column.kind) == ("secured", kind)
+    assert [warning in text for text in warnings] == [True] * bool(warning)

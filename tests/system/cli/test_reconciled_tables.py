@@ -3,6 +3,7 @@
 import gzip
 import json
 import re
+from base64 import b64encode
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -12,10 +13,12 @@ from roost.client import connect
 from roost.client.mqtt.broker_discovery import resolve_broker_url
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client_wasm import released_stats_guests
+from roost.protocol.round.formats.model import encode_model
 from roost.protocol.task.presence import Presence, image_reader_id
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import import_table
 
+from tests.client_wasm.runner import Job, run
 from tests.support.waiting import wait_until
 
 from .test_privacy_canaries import DEVICES, fleet
@@ -91,6 +94,20 @@ def test_all_sites_train(fleet, roost, model, options):
             "stats", "roc", "--model", "loans-mlp", "--dataset", "loans", "--all-rows", *fleet.at
         )
         assert (scores.code, "321" in scores.out) == (0, True), scores.out + scores.err
+
+
+def test_served_trees_accept_yes_and_no_if_one_site_writes_1_and_0(fleet, roost):
+    words = loans(150, label=lambda n: "yes" if n % 2 else "no")
+    give(fleet, "flags", [words, words, words.replace(",N,", ",0,").replace(",Y,", ",1,")])
+    train(fleet, roost, "flags", "flags", *TREES)
+    model = connect(state=fleet.state.root).models.pull(name="flags").model
+    cells = ["yes", True, 1, "no", False, 0]
+    rows = (json.dumps({"amount": 500, "branch": "branch A", "secured": cell}) for cell in cells)
+    lines = (json.dumps({"topic": "in", "payload": b64encode(r.encode()).decode()}) for r in rows)
+    serving = ["serve", "json-base64"]
+    answers = run(Job(encode_model(model), argv=serving, stdin="\n".join(lines).encode())).events
+    assert answers == [answers[0]] * 3 + [answers[3]] * 3
+    assert (answers[0]["predicted default"], answers[3]["predicted default"]) == ("no", "yes")
 
 
 def test_all_sites_fit_trees_under_their_owners_terms(fleet, roost):

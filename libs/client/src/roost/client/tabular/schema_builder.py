@@ -31,7 +31,7 @@ from roost.client.tabular.device_queries import (
 )
 from roost.client.tabular.left_out import report_left_out
 from roost.client.tabular.summed_summaries import find_uncommon_inputs, sum_table_summaries
-from roost.client.tabular.table_disagreements import describe_disagreements
+from roost.client.tabular.table_disagreements import describe_disagreements, describe_mixed_input
 from roost.client_wasm import stats_guest_digest
 from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, find_model_type
 from roost.protocol.task.presence import Presence
@@ -40,6 +40,7 @@ from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema, TableError, add_label_classes, describe_schema_mismatch
 from roost.tables.schemas.column_statistics import (
     apply_summed_statistics,
+    find_zero_one_columns,
     numeric_columns,
     schema_for_devices,
 )
@@ -328,9 +329,28 @@ class SchemaBuilder:
             total = sum_column_statistics(
                 wire, self.mount, [*tables], self.survey.timeout_s, request, sum_of
             )
-            return apply_summed_statistics(schema, total)
+            schema = apply_summed_statistics(schema, total)
         except (RoostError, TableError) as problem:
             raise RoostError(f"{problem}. To do without it, {self._use_sample}") from problem
+        return self._merge_flags(schema, tables, total, rounded)
+
+    def _merge_flags(
+        self, schema: Schema, tables: _Tables, total: str, rounded: Collection[str]
+    ) -> Schema:
+        """Make an input yes/no if some devices have that type and the sum has only 0 and 1.
+
+        Reconciliation leaves such an input numeric, because private summaries have no statistics.
+        """
+        flags = {c["name"] for t in tables.values() for c in t["inputs"] if c["kind"] == "yes/no"}
+        mixed = {c.name for c in schema.inputs if c.kind == "number" and c.name in flags}
+        if not mixed:
+            return schema
+        confirmed = (mixed & find_zero_one_columns(schema, total)) - {*rounded}
+        for name in sorted(mixed - confirmed):
+            warning = describe_mixed_input(name, is_rounded=name in rounded)
+            NoticeReporter.of(self.survey.tell).warn(warning)
+        inputs = (replace(c, kind="yes/no") if c.name in confirmed else c for c in schema.inputs)
+        return replace(schema, inputs=tuple(inputs))
 
 
 def _is_from_released_guest(table: Mapping[str, Any]) -> bool:

@@ -165,6 +165,17 @@ def describe_zero_one(yes_no: Sequence[str]) -> str:
     )
 
 
+def describe_mixed_input(name: str, *, is_rounded: bool) -> str:
+    """Explain why a secure sum leaves an input numeric, although some devices have yes/no in it."""
+    numbers = "numbers" if is_rounded else "numbers other than 0 and 1"
+    doubt = ", and rounded statistics cannot confirm that coding" if is_rounded else ""
+    return (
+        f"{name!r} has {numbers} on some devices, but no and yes on others, which the model reads "
+        f"as 0 and 1{doubt}. The served model therefore accepts only numbers for it. If the "
+        f"numbers are codes, {_RECODE}"
+    )
+
+
 def _explain_other_unit(name: str, device: str, reconciled: Reconciliation) -> str:
     """Return how to convert a device's column whose heading has another unit, or ""."""
     wanted = _Heading.parse(name)

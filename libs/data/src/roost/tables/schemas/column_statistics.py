@@ -6,13 +6,14 @@ The last two are fixed-point numbers, split into digits that a secure sum adds e
 """
 
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from fractions import Fraction
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from roost.tables.diagnostics import TableError
 from roost.tables.schemas.merge import mean_and_scale
+from roost.tables.schemas.reconciliation import ZERO_ONE_TOLERANCE
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema
 
 _DIGITS: Final = 16
@@ -20,6 +21,14 @@ _DIGIT_BITS: Final = 32
 _LOWEST_EXPONENT: Final = -192
 _WIDTH: Final = 1 + 2 * _DIGITS
 _Column = TypeVar("_Column", InputColumn, OutputColumn)
+
+
+class _Moments(NamedTuple):
+    """The number of a column's values on all devices, their sum and their sum of squares."""
+
+    rows: int
+    total: Fraction
+    squares: Fraction
 
 
 def numeric_columns(schema: Schema) -> list[str]:
@@ -49,16 +58,24 @@ def apply_summed_statistics(schema: Schema, total: str) -> Schema:
     Raises:
         TableError: If the total is not the sum of the guest's output for this schema.
     """
-    names = numeric_columns(schema)
-    try:
-        numbers = [int(number) for number in total.split()]
-    except ValueError:
-        numbers = []
-    if len(numbers) != len(names) * _WIDTH:
-        raise TableError(f"the secure sum does not hold statistics of {len(names)} columns")
-    scales = dict(zip(names, _scales(numbers), strict=True))
+    scales = {name: _scale(moments) for name, moments in _read_moments(schema, total).items()}
     inputs = tuple(_scaled(column, scales) for column in schema.inputs)
     return replace(schema, inputs=inputs, output=_scaled(schema.output, scales))
+
+
+def find_zero_one_columns(schema: Schema, total: str) -> set[str]:
+    """Return the columns whose sum equals their sum of squares, as it does for only 0 and 1.
+
+    The result is meaningless for a column whose statistics the devices rounded.
+
+    Raises:
+        TableError: If the total is not the sum of the guest's output for this schema.
+    """
+    return {
+        name
+        for name, moments in _read_moments(schema, total).items()
+        if abs(moments.squares - moments.total) < ZERO_ONE_TOLERANCE * moments.rows
+    }
 
 
 def _scaled(column: _Column, scales: Mapping[str, tuple[float, float]]) -> _Column:
@@ -66,12 +83,25 @@ def _scaled(column: _Column, scales: Mapping[str, tuple[float, float]]) -> _Colu
     return replace(column, mean=mean, scale=scale)
 
 
-def _scales(numbers: Sequence[int]) -> Iterator[tuple[float, float]]:
-    for start in range(0, len(numbers), _WIDTH):
-        count, *digits = numbers[start : start + _WIDTH]
-        total, squares = _decode(digits[:_DIGITS]), _decode(digits[_DIGITS:])
-        spread = max(0.0, float(squares - total * total / (count or 1)))
-        yield mean_and_scale([{"count": max(0, count), "sum": float(total), "spread": spread}])
+def _read_moments(schema: Schema, total: str) -> dict[str, _Moments]:
+    names = numeric_columns(schema)
+    try:
+        numbers = [int(number) for number in total.split()]
+    except ValueError:
+        numbers = []
+    if len(numbers) != len(names) * _WIDTH:
+        raise TableError(f"the secure sum does not hold statistics of {len(names)} columns")
+    moments = {}
+    for index, name in enumerate(names):
+        count, *digits = numbers[index * _WIDTH : (index + 1) * _WIDTH]
+        moments[name] = _Moments(count, _decode(digits[:_DIGITS]), _decode(digits[_DIGITS:]))
+    return moments
+
+
+def _scale(moments: _Moments) -> tuple[float, float]:
+    count, total, squares = moments
+    spread = max(0.0, float(squares - total * total / (count or 1)))
+    return mean_and_scale([{"count": max(0, count), "sum": float(total), "spread": spread}])
 
 
 def _decode(digits: Sequence[int]) -> Fraction:

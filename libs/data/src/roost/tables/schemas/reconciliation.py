@@ -25,6 +25,9 @@ from roost.wire.name_lists import abbreviate_names
 Summary: TypeAlias = Mapping[str, Any]
 """A table's summary, or one column of a summary."""
 
+ZERO_ONE_TOLERANCE: Final = 1e-9
+"""The rounding error per value by which the sum of zeros and ones may differ from their squares."""
+
 _MAX_NAMES_SHOWN: Final = 5
 _WORDS: Final = ("no", "yes")
 _DIGITS: Final = ("0", "1")
@@ -279,7 +282,8 @@ def _weigh_binary(column: Summary, table: Summary) -> _BinaryEvidence:
     if "rows" not in table:  # A private summary has no row count, and rounds its statistics.
         fits = _fits_rounded_binary(column)
         return _BinaryEvidence.FITS_ROUNDED if fits else _BinaryEvidence.REFUTED
-    fits = math.isclose(column["sum"], column["squares"], abs_tol=1e-9 * column["count"])
+    tolerance = ZERO_ONE_TOLERANCE * column["count"]
+    fits = math.isclose(column["sum"], column["squares"], abs_tol=tolerance)
     return _BinaryEvidence.CONFIRMED if fits else _BinaryEvidence.REFUTED
 
 
