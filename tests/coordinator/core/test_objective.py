@@ -142,6 +142,14 @@ def test_secure_sum_of_other_rows_replaces_the_leader_of_a_schedule(samples, exp
     assert _rank(Results(best=old), new, follows_rows=False).best == old
 
 
+def test_a_skipped_version_that_is_ranked_later_is_no_longer_reported_as_skipped():
+    """EXP-026."""
+    old = Score("v1", "min:loss", Split.HELD_OUT, {"loss": 2, "num_samples": 360})
+    new = replace(old, topic="v2", metrics={"loss": 1, "num_samples": 360})
+    results = _rank(Results(best=old, skipped="v2"), new, follows_rows=False)
+    assert (results.best, results.skipped) == (new, None)
+
+
 def test_secure_sum_without_a_site_is_not_ranked():
     """A sum with fewer contributors cannot replace a full one, but a full one wins (EXP-026)."""
     full = Score("", "min:loss", Split.HELD_OUT, {"loss": 2, "num_samples": 4})
@@ -269,6 +277,18 @@ def test_the_verdict_notes_that_the_best_version_was_evaluated_on_earlier_rows()
     result = resume_on_harder_rows((0.5, 0.01, 0.9), (None, None, 1.0, 0.24, 0.25))
     assert result.best.round == 1
     assert result.note == (
-        "the best version was evaluated before the devices' rows changed, so its score is not "
-        "comparable with that of fl/models/global_model_v4"
+        "versions that were evaluated on other devices or rows than the best one were not ranked, "
+        "such as fl/models/global_model_v4"
     )
+
+
+@pytest.mark.parametrize("missing", [NAN, None])
+def test_an_incomplete_earlier_score_does_not_clear_a_collapsed_version(missing):
+    """Device `b` had no score for version 2 on the earlier rows (EXP-026)."""
+    world = connected_world()
+    earlier = {"a": (0.5, 0.01, 0.011), "b": (0.5, 0.01, missing)}
+    run(earlier, "loss", world=world, objective=None, rounds=2)
+    world.handle(ExperimentResumeRequested(world.now, "e", ExperimentResume(rounds=4), None))
+    later = {"a": [0.011] * 5, "b": [50.0] * 5}
+    run_round(world, later, "loss", samples=dict.fromkeys("ab", 120))
+    assert world.experiment("e").result.best.round == 1

@@ -190,6 +190,14 @@ def test_rollback_advice_is_conditional_if_the_base_model_now_scores_much_worse(
     )
 
 
+def test_divergence_of_an_overfitted_model_is_not_blamed_on_the_data() -> None:
+    """The base model is far better than the new one on the present data (ROUND-060)."""
+    world = connected_world()
+    run(world, "r1", {"loss": 0.01})
+    run(world, "r2", {"loss": 500.0}, {"loss": 0.3})
+    assert "to 500. Run `roost model rollback 1`" in world.outcome("r2").message
+
+
 def test_evaluations_from_different_devices_are_not_compared() -> None:
     """Regression: client sampling caused a false warning every few rounds (ROUND-060)."""
     world = connected_world()

@@ -93,6 +93,8 @@ def record_round(
             results = _rank(results, score, follows_rows=_follows_rows(experiment, score))
             if (leader := experiment.results.best) and results.skipped == leader.topic:
                 experiment = _forget_best(experiment)  # Patience restarts with the ranking.
+            elif _can_detect_new_rows(experiment) and _leads_on_other_rows(results.best, score):
+                results = replace(results, skipped=score.topic)
     return replace(experiment, results=results)
 
 
@@ -124,11 +126,7 @@ def _follows_rows(experiment: Experiment, score: Score) -> bool:
     leader, earlier = experiment.results.best, experiment.results.latest
     if leader is None or not _can_detect_new_rows(experiment):
         return False
-    if (
-        earlier
-        and (earlier.topic, earlier.split) == (score.topic, score.split)
-        and not _has_other_rows(leader, earlier)
-    ):
+    if earlier and earlier.topic == score.topic and _has_same_rows(leader, earlier):
         score = earlier
     count = int(min(own.metrics.get(NUM_SAMPLES, 1) for own in (leader, score)))
     objectives: list[str | None] = [score.objective]
@@ -138,6 +136,23 @@ def _follows_rows(experiment: Experiment, score: Score) -> bool:
         describe_degradation(leader.metrics, score.metrics, count, objective)
         for objective in objectives
     )
+
+
+def _has_same_rows(old: Score, new: Score) -> bool:
+    """Return whether a complete score covers the same devices and sample counts as `old`."""
+    return (
+        (old.precedence, old.contributors, old.devices.keys())
+        == (new.precedence, new.contributors, new.devices.keys())
+        and not new.has_gaps
+        and not _has_other_rows(old, new)
+    )
+
+
+def _leads_on_other_rows(leader: Score | None, score: Score) -> bool:
+    """Return whether another version leads with a score of the same kind from other rows."""
+    if leader is None or leader.topic == score.topic or leader.precedence != score.precedence:
+        return False
+    return _has_other_rows(leader, score)
 
 
 def _has_other_rows(old: Score, new: Score) -> bool:
@@ -153,6 +168,8 @@ def _rank(results: Results, score: Score, *, follows_rows: bool) -> Results:
 
     Once most scores are incomparable, as after a site has left a secure sum, the ranking restarts.
     """
+    if results.skipped == score.topic:  # A version that is evaluated again gets another chance.
+        results = replace(results, skipped=None)
     gain = improvement(results.best, score)
     if (
         gain is not None
@@ -256,7 +273,7 @@ def build_result(experiment: Experiment) -> ExperimentResult | None:
         best=_describe_best(experiment, best) if best else None,
         first_version=results.first_version or 0,
         last_version=results.last_version,
-        note=_note(results) or _note_earlier_rows(experiment),
+        note=_note(results),
         unread_settings=unread or None,
         read_settings=(unread and experiment.diagnostics.read_settings) or None,
         sizes_schedule=experiment.diagnostics.sizes_schedule or None,
@@ -288,8 +305,8 @@ def _note(results: Results) -> str | None:
     """Explain why evaluated versions were not ranked; None if all were."""
     if results.best is not None or not results.reported:
         return results.skipped and (
-            "versions that were evaluated on other devices than the best one were not ranked, "
-            f"such as {results.skipped}"
+            "versions that were evaluated on other devices or rows than the best one were not "
+            f"ranked, such as {results.skipped}"
         )
     names = abbreviate_names(results.reported)
     if results.objective:
@@ -299,16 +316,3 @@ def _note(results: Results) -> str | None:
         )
     hint = objective_hint(results.reported[0]) if len(results.reported) == 1 else objective_hint()
     return f"no best version without an objective: the devices evaluated {names}; {hint}"
-
-
-def _note_earlier_rows(experiment: Experiment) -> str | None:
-    """Explain that the best version's score is from earlier rows; None if it is not."""
-    best, latest = experiment.results.best, experiment.results.latest
-    if not (best and latest and best.split is latest.split and _can_detect_new_rows(experiment)):
-        return None
-    if not _has_other_rows(best, latest):
-        return None
-    return (
-        "the best version was evaluated before the devices' rows changed, so its score is not "
-        f"comparable with that of {latest.topic}"
-    )

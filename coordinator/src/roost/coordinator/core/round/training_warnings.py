@@ -189,11 +189,16 @@ def _paired_evaluations(
 
 
 def _describe_data_change(context: RoundContext, before: Evaluation, objective: str | None) -> str:
-    """Report that the base model, too, scores much worse than `before`; empty if it does not."""
+    """Return a sentence if the base model also scores much worse than `before`, or else "".
+
+    If the training results are much worse than even that score, a rollback helps on any data.
+    """
     now = base_evaluation(context)
-    if change := describe_degradation(before, now, int(now.get(NUM_SAMPLES, 0)), objective):
-        return f". The base model also scores much worse ({change}), so the data may have changed"
-    return ""
+    count = int(now.get(NUM_SAMPLES, 0))
+    change = describe_degradation(before, now, count, objective)
+    if change is None or describe_degradation(now, mean_metrics(context), count, objective):
+        return ""
+    return f". The base model also scores much worse ({change}), so the data may have changed"
 
 
 def _degradation(
