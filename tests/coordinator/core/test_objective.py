@@ -150,6 +150,13 @@ def test_a_skipped_version_that_is_ranked_later_is_no_longer_reported_as_skipped
     assert (results.best, results.skipped) == (new, None)
 
 
+def test_a_held_out_score_does_not_rank_a_version_whose_test_score_was_skipped():
+    """EXP-026."""
+    old = Score("v1", "min:loss", Split.TEST, {"loss": 2, "num_samples": 360})
+    new = replace(old, topic="v2", split=Split.HELD_OUT)
+    assert _rank(Results(best=old, skipped="v2"), new, follows_rows=False).skipped == "v2"
+
+
 def test_secure_sum_without_a_site_is_not_ranked():
     """A sum with fewer contributors cannot replace a full one, but a full one wins (EXP-026)."""
     full = Score("", "min:loss", Split.HELD_OUT, {"loss": 2, "num_samples": 4})
@@ -280,6 +287,12 @@ def test_the_verdict_notes_that_the_best_version_was_evaluated_on_earlier_rows()
         "versions that were evaluated on other devices or rows than the best one were not ranked, "
         "such as fl/models/global_model_v4"
     )
+
+
+def test_the_note_about_other_rows_ends_once_the_ranking_follows_them():
+    """Version 2 collapsed, but version 3 recovered on the new rows (EXP-026)."""
+    result = resume_on_harder_rows((0.5, 0.01, 0.9), (None, None, 1.0, 0.012, 0.011))
+    assert (result.best.round, result.note) == (4, None)
 
 
 @pytest.mark.parametrize("missing", [NAN, None])

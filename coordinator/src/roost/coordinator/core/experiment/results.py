@@ -168,8 +168,12 @@ def _rank(results: Results, score: Score, *, follows_rows: bool) -> Results:
 
     Once most scores are incomparable, as after a site has left a secure sum, the ranking restarts.
     """
-    if results.skipped == score.topic:  # A version that is evaluated again gets another chance.
-        results = replace(results, skipped=None)
+    if (
+        results.skipped == score.topic
+        and results.best
+        and results.best.precedence <= score.precedence
+    ):
+        results = replace(results, skipped=None)  # The version gets another chance.
     gain = improvement(results.best, score)
     if (
         gain is not None
@@ -179,7 +183,7 @@ def _rank(results: Results, score: Score, *, follows_rows: bool) -> Results:
             or (follows_rows and gain > -math.inf and _has_other_rows(results.best, score))
         )
     ):
-        return replace(results, best=score, majority=results.majority + 1)
+        return replace(results, best=score, skipped=None, majority=results.majority + 1)
     if gain is None and results.best and results.best.precedence == score.precedence:
         if results.majority:
             return replace(results, skipped=score.topic, majority=results.majority - 1)
