@@ -70,14 +70,14 @@ DOCS = ("--group", "docs")
 PARQUET = ("--extra", "parquet")
 
 #: Optional packages; the tests that need them are skipped otherwise.
-TORCH = ("torch==2.13.0", "opacus>=1.6,<2")
+TORCH = ("torch==2.16.0", "opacus>=1.6,<2")
 FRAMEWORKS = (
-    "accelerate", "bitsandbytes==0.51.*", "flax==0.12.*", "jax==0.10.*", "keras==3.16.*",
+    "accelerate", "bitsandbytes==0.51.*", "flax==0.12.*", "jax==0.12.*", "keras==3.16.*",
     "lightning==2.6.*", "optax", "peft==0.22.*", "transformers==5.27.*",
     "mlflow-skinny==3.19.*", "alembic", "sqlalchemy",  # MLflow with a local database
     "ray==2.61.*",
 )  # fmt: skip
-VISION = ("torch==2.14.1", "torchvision==0.29.1", "timm==1.0.*")
+VISION = ("torch==2.16.0", "torchvision==0.29.2", "timm==1.1.*")
 SPARK = ("pyspark==4.3.0",)
 
 #: The conda-forge packages of the test servers that Debian does not have.
@@ -183,7 +183,7 @@ def find_uv() -> Path:
     if sys.version_info < OLDEST_PYTHON:
         fail(
             "Roost needs Python {}.{} or newer and this is {}.{}: run bootstrap.py with a newer "
-            "one (make PYTHON=python3.11 …), or install uv, which downloads Python".format(
+            "one (make PYTHON=python3.14 …), or install uv, which downloads Python".format(
                 *OLDEST_PYTHON, *sys.version_info[:2]
             )
         )
@@ -363,26 +363,10 @@ def lint(args: "list[str]") -> None:
     )
 
 
-def coverage_environment() -> Path:
-    """Return the `bin` folder of the environment that measures coverage.
-
-    Before Python 3.14, measuring branches doubles the time of the tests. If COVERAGE_PYTHON names
-    another interpreter, it gets the environment `.venv/coverage`.
-    """
-    python = os.environ.pop("COVERAGE_PYTHON", None)
-    if not python:
-        return BIN
-    venv, groups = VENV / "coverage", (*DEVELOPER, *COMPILER, *PARQUET)
-    install = (find_uv(), "sync", "--frozen", "--quiet", "--python", python, *groups)
-    run("env", "UV_PROJECT_ENVIRONMENT=" + str(venv), *install)
-    return venv / BIN.name
-
-
 def coverage(args: "list[str]") -> None:
     """Run the fast tests, and fail unless they cover the cores and protocols completely."""
     developer_tools()
-    tools = coverage_environment()
-    pytest = (tools / "python", *PYTEST, "--cov", "--cov-report=", "--cov-fail-under=0", *args)
+    pytest = (BIN / "python", *PYTEST, "--cov", "--cov-report=", "--cov-fail-under=0", *args)
     unit = (*pytest, "--part", "unit", *ON_HALF_THE_CORES)
     # Property tests draw the same examples in every run only if they share one process.
     run_together(
@@ -390,8 +374,8 @@ def coverage(args: "list[str]") -> None:
         properties=("env", "COVERAGE_FILE=.coverage.properties", *pytest, "--part", "properties"),
         libraries=(BIN / "python", *PYTEST, *args, "--part", "libraries", *ON_HALF_THE_CORES),
     )
-    run(tools / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
-    run(tools / "coverage", "report")
+    run(BIN / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
+    run(BIN / "coverage", "report")
 
 
 def check(args: "list[str]") -> None:

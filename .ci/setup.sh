@@ -4,7 +4,7 @@
 export DEBIAN_FRONTEND=noninteractive
 # Container images set these, but users do not.
 unset PYTHONDONTWRITEBYTECODE PYTHONUNBUFFERED
-# Debian's Python is the one that devices run, and ordinary users can read it.
+# Debian's Python is the one that devices run. The tests' .venv follows .python-version instead.
 export PYTHON=${PYTHON:-/usr/bin/python3.11}
 
 has() { command -v "$1" >/dev/null; }
@@ -39,13 +39,30 @@ stop_epmd() { pgrep --euid ejabberd --exact epmd | xargs --no-run-if-empty kill 
 
 need_micromamba() { has micromamba || could_not_run "micromamba is not on PATH"; }
 
+# find_python VERSION: print the path of that Python, installing it from conda-forge if it is missing.
+# Tests run it as ordinary users, so it is neither a shim nor installed in root's home directory.
+find_python() {
+    local prefix=/opt/roost-ci/python$1
+    "python$1" -c 'import os, sys; print(os.path.realpath(sys.executable))' 2>/dev/null && return
+    if [ ! -x "$prefix/bin/python" ]; then
+        need_root "installing Python $1"
+        need_micromamba
+        micromamba create --yes --quiet --prefix "$prefix" \
+            --override-channels --channel conda-forge "python=$1" >&2 || exit
+    fi
+    echo "$prefix/bin/python"
+}
+
 setup_python() {
+    local python
     apt_install ca-certificates git make python3.11-venv
-    [ -x .venv/bin/python ] || "$PYTHON" -m venv .venv
+    [ ! -x .venv/bin/python ] || return 0
+    python=$(find_python "$(cat .python-version)")
+    "$python" -m venv .venv
 }
 
 # Debian 12's Node is too old to build the web pages.
-has_recent_node() { has npm && printf 'v20.19\n%s\n' "$(node --version)" | sort --version-sort -C; }
+has_recent_node() { has npm && printf 'v26\n%s\n' "$(node --version)" | sort --version-sort -C; }
 
 install_servers() {
     apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
@@ -63,7 +80,7 @@ install_test_dependencies() {
     target servers seaweedfs kubernetes-helm
     wait "$apt"
     if ! has_recent_node; then
-        target servers nodejs=22
+        target servers nodejs=26
         mkdir "$SCRATCH/bin"
         ln -s "$PWD"/.venv/servers/bin/{node,npm,npx} "$SCRATCH/bin"
     fi

@@ -42,7 +42,7 @@ class WatchedHyperparams(dict[str, Any]):
 
     def get(self, name: str, default: Any = None, /) -> Any:
         """Return a hyperparameter, or `default`."""
-        return self[name] if name in self else default  # noqa: SIM401 - this is `get`
+        return self[name] if name in self else default
 
 
 def watch_settings(experiment: Experiment) -> Experiment:
