@@ -108,7 +108,7 @@ def test_javascript_passes_the_same_vectors() -> None:
     # By name: what Node makes of a folder depends on its version. Without any npm package.
     files = sorted(path.relative_to(WEB) for path in WEB.glob("src/**/*.test.js"))
     ended = subprocess.run(
-        [node, "--test", *files],
+        [node, "--test", "--test-reporter=tap", *files],
         cwd=WEB,
         capture_output=True,
         text=True,

@@ -10,7 +10,7 @@ import { openTable, samplesOf as samplesOfTable } from "./table_import.js";
 const line = (...points) => points.map(([x, y]) => ({ x, y }));
 const row = (pixels, n) => pixels.slice(n * 8, n * 8 + 8);
 const read = (file, label, answers) => samplesOfTable(openTable(new TextEncoder().encode(file)), label, answers).samples;
-const text = (bytes) => new TextDecoder("latin1").decode(bytes);
+const text = (bytes) => Buffer.from(bytes).toString("latin1"); // TextDecoder's latin1 is windows-1252
 
 test("an .npy file has the same layout as numpy.save produces", () => {
   const [x, y] = arrayFiles({ x: new Float32Array([0.5, -1, 2, 3]), y: [7, 1], features: 2 });

@@ -41,7 +41,7 @@ test("unsupported or corrupt models are not loaded", () => {
   large.set(kind);
   assert.equal(readModel(large), null, "too large for a phone to try");
   assert.equal(readModel(kind.slice(0, 400)), null, "truncated");
-  const other = new TextDecoder("latin1").decode(kind).replace('\\"v\\":1', '\\"v\\":2');
+  const other = Buffer.from(kind).toString("latin1").replace('\\"v\\":1', '\\"v\\":2');
   assert.equal(readModel(Uint8Array.from(other, (sign) => sign.charCodeAt(0))), null, "of a newer Roost");
 });
 
