@@ -11,7 +11,7 @@ from roost.ios_bridge.adapters.web_page import FOLDER as PHONE
 from tests.support.built_pages import ROOT, copy_web_sources, files
 from tests.support.waiting import DEADLINE_S
 
-OLDEST_NODE = (20, 19)
+OLDEST_NODE = (26, 0)
 
 
 def _find_npm() -> str:

@@ -1,10 +1,9 @@
 // The known-answer test of a WebAssembly engine (PHONE-065). The page's build runs it too, to record the answer.
 
 import { sha256 } from "@noble/hashes/sha2.js";
-import { bytesToHex } from "@noble/hashes/utils.js";
 
 import { npy } from "../data/npy.js";
-import { utf8 } from "../sums/bytes.js";
+import { hex, utf8 } from "../sums/bytes.js";
 import { concat } from "./output.js";
 
 /** @import { Bytes, GuestResult, GuestRun } from "../types.js" */
@@ -83,5 +82,5 @@ export async function runSelfTest({ trainer, masks }, run) {
     if (end.reason !== null) return { failure: end.stderr_tail ?? end.message };
     hash.update(outputs[0].bytes);
   }
-  return { digest: bytesToHex(hash.digest()) };
+  return { digest: hex(hash.digest()) };
 }

@@ -1,7 +1,6 @@
 // Web Worker that downloads and holds files, and runs guests on them. The page uses it through worker_client.js.
 
 import { sha256 } from "@noble/hashes/sha2.js";
-import { bytesToHex } from "@noble/hashes/utils.js";
 
 import { Bridge } from "../phone/bridge.js";
 import { ChunkStore } from "../phone/chunk_store.js";
@@ -9,6 +8,7 @@ import { Database } from "../phone/database.js";
 import { BridgeUnavailableError } from "../phone/errors.js";
 import { Files, previewOf } from "../phone/files.js";
 import { restartStalledTransfers } from "../phone/request.js";
+import { hex } from "../sums/bytes.js";
 import { mayUseSimd } from "./memory_growth.js";
 import { concat } from "./output.js";
 import { ReusableGuest } from "./reused_memory.js";
@@ -65,7 +65,7 @@ async function readFile(request, reply) {
 /** @param {GuestRun} data @param {Reply} reply */
 async function run(data, reply) {
   for (const input of data.inputs) if (input.sha256) input.chunks = await files.open(input.sha256);
-  const digest = bytesToHex(sha256(data.image));
+  const digest = hex(sha256(data.image));
   data.image = engine.scalarBuilds?.[digest] ?? data.image;
   if (engine.ownGuests.includes(digest) && !compiledGuests.has(digest)) {
     compiledGuests.set(digest, new ReusableGuest(data.image, (memory ??= new WebAssembly.Memory({ initial: 1 }))));

@@ -1,10 +1,10 @@
 // The Worker's files: loads them from storage, downloads what is missing, and verifies them (PHONE-094).
 
 import { sha256 as hasher } from "@noble/hashes/sha2.js";
-import { bytesToHex } from "@noble/hashes/utils.js";
 
 import { SMALL_MODEL_BYTES, previewLength } from "../data/safetensors.js";
 import { concat } from "../guest/output.js";
+import { hex } from "../sums/bytes.js";
 import { CHUNK_BYTES } from "./chunk_store.js";
 import { BridgeUnavailableError, RequestRejectedError } from "./errors.js";
 import { joinParts, partsOf, sliceChunks, totalBytes } from "./file_parts.js";
@@ -20,7 +20,7 @@ import { joinParts, partsOf, sliceChunks, totalBytes } from "./file_parts.js";
 export class FileMissingError extends Error {}
 
 /** @param {Bytes[]} chunks */
-const digestOf = (chunks) => bytesToHex(chunks.reduce((hash, chunk) => hash.update(chunk), hasher.create()).digest());
+const digestOf = (chunks) => hex(chunks.reduce((hash, chunk) => hash.update(chunk), hasher.create()).digest());
 
 /** Return a small file, or the header of a large one. @param {Bytes[]} chunks @param {number} size */
 export const previewOf = (chunks, size) => concat(sliceChunks(chunks, 0, previewLength(concat(sliceChunks(chunks, 0, 8)), size)));

@@ -2,7 +2,8 @@
 
 import { hmac } from "@noble/hashes/hmac.js";
 import { sha256 } from "@noble/hashes/sha2.js";
-import { bytesToHex } from "@noble/hashes/utils.js";
+
+import { hex } from "../sums/bytes.js";
 
 /** @import { Credentials } from "../types.js" */
 
@@ -10,8 +11,8 @@ const bytes = (/** @type {string} */ text) => new TextEncoder().encode(text);
 
 /** @param {string} secret the phone's own password */
 export function readingsPassword(secret) {
-  const digest = bytesToHex(sha256(bytes(secret)));
-  return bytesToHex(hmac(sha256, bytes(digest), bytes("roost readings")));
+  const digest = hex(sha256(bytes(secret)));
+  return hex(hmac(sha256, bytes(digest), bytes("roost readings")));
 }
 
 /**

@@ -1,11 +1,14 @@
-// Byte encodings used in secure aggregation messages.
+// Byte encodings used in secure aggregation messages and in digests.
 
 /** @import { Bytes } from "../types.js" */
 
 /** @param {string} text @returns {Bytes} */
 export const utf8 = (text) => /** @type {Bytes} */ (new TextEncoder().encode(text));
 
-/** Encode bytes as hexadecimal. @param {Uint8Array | ArrayBuffer} bytes */
+/**
+ * Encode bytes as hexadecimal. The page avoids `bytesToHex` of @noble/hashes, whose optional use of `toHex` fails the compatibility test.
+ * @param {Uint8Array | ArrayBuffer} bytes
+ */
 export const hex = (bytes) => [...new Uint8Array(bytes)].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 
 /** @param {string} digits @returns {Bytes} */

@@ -1,10 +1,10 @@
 // Export and import controls for the phone's local data.
 
 import { sha256 } from "@noble/hashes/sha2.js";
-import { bytesToHex } from "@noble/hashes/utils.js";
 
 import { InvalidExportError, MAX_BYTES, isSameTable, parseExport, serializeExport } from "../data/export_format.js";
 import { MediaError } from "../media/library.js";
+import { hex } from "../sums/bytes.js";
 import { byId, setText, showText, takeFiles } from "./dom.js";
 import { importSummary } from "./data_text.js";
 
@@ -15,7 +15,7 @@ const TYPE = "application/json";
 const URL_LIFETIME_MS = 60_000;
 
 /** @param {Uint8Array} bytes */
-const digest = (bytes) => bytesToHex(sha256(bytes));
+const digest = (bytes) => hex(sha256(bytes));
 
 /**
  * Save a file: through the share sheet in a Home Screen app, which has no downloads list, otherwise as a download.

@@ -12,9 +12,9 @@ from starlette.responses import PlainTextResponse, Response
 
 FOLDER: Final = Path(__file__).parents[1] / "page"
 """Output directory of the ``web/phone`` build."""
-# Compatibility: 0.3.0
+# Compatibility: 0.5.0
 _RELEASED: Final = FOLDER.with_name("released_pages")
-"""The Workers that earlier pages fetch for each task, also if left open during an upgrade."""
+"""The Workers and tokenizer library that earlier pages fetch if left open during an upgrade."""
 
 TYPES: Final[Mapping[str, str]] = {
     ".css": "text/css; charset=utf-8",
