@@ -21,7 +21,7 @@ HERE = Path(__file__).resolve().parent
 GUESTS = ("sensor-summary", "word-count")
 SUMS = HERE / "SHA256SUMS"
 FLAGS = (
-    "-target", "wasm32-wasi", "-std=c11", "-Oz", "-s", "-Wall", "-Wextra", "-Werror",
+    "-target", "wasm32-wasi", "-std=c23", "-Oz", "-s", "-Wall", "-Wextra", "-Werror",
     "-ffp-contract=off", "-fno-sanitize=all",
 )  # fmt: skip
 

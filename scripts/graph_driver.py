@@ -17,7 +17,7 @@ from scripts.guest_build import FLAGS, ROOT, WASM_FLAGS, compile_c
 
 GUEST = ROOT / "client-wasm" / "guest"
 SANITIZER_FLAGS = (
-    "-std=c11", "-g1", "-ffp-contract=off", "-fsanitize=address,undefined,float-cast-overflow",
+    "-std=c23", "-g1", "-ffp-contract=off", "-fsanitize=address,undefined,float-cast-overflow",
     "-fno-sanitize-recover=all",
 )  # fmt: skip
 SANITIZER_OPTIONS = {"ASAN_OPTIONS": "detect_leaks=0"}  # The guest frees almost nothing.

@@ -22,7 +22,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 
 FLAGS = (
-    "-std=c11",
+    "-std=c23",
     "-O3",
     "-s",
     "-Wall",

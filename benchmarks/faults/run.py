@@ -141,7 +141,7 @@ def measure(probes: Sequence[Probe] = PROBES) -> list[dict[str, Any]]:
 
 def build_guest(output: Path) -> Path:
     """Compile the guest of the probes."""
-    flags = ["-target", "wasm32-wasi", "-std=gnu11", "-Os", "-s", "-Wall", "-Wextra", "-Werror"]
+    flags = ["-target", "wasm32-wasi", "-std=gnu23", "-Os", "-s", "-Wall", "-Wextra", "-Werror"]
     command = [sys.executable, "-m", "ziglang", "cc", *flags, str(HERE / "guest.c")]
     subprocess.run([*command, "-o", str(output)], check=True)
     return output

@@ -69,7 +69,7 @@ def test_an_outlier_does_not_ruin_the_quantiles(tmp_path):
 
 def test_describe_handles_person_ids_dates_case_variants_and_absent_columns(tmp_path):
     def site(words, **more):
-        dates = np.datetime64("2024-01-01") + np.arange(40)
+        dates = np.datetime64("2024-01-01") + np.arange(40).astype("timedelta64[D]")
         return {"patient": np.arange(40) // 2, "day": dates.astype(str), "sex": words * 20, **more}
 
     sites = [

@@ -16,7 +16,7 @@ def imported(tmp_path_factory):
     for index, site in enumerate(sites):
         rows = len(site["age"])
         site["beds"], site["town"] = [100 + 300 * index] * rows, [f"town {'abc'[index]}"] * rows
-        site["last_seen"] = np.datetime64("2020-01-01") + site["days"]
+        site["last_seen"] = np.datetime64("2020-01-01") + site["days"].astype("timedelta64[D]")
         site["dose"] = np.arange(rows) + index / 4
     return LocalFleet(tmp_path_factory.mktemp("sites"), sites)
 

@@ -24,7 +24,7 @@ def table():
     frames = [pd.DataFrame(site).assign(site=n) for n, site in enumerate(clinics())]
     frame, random = pd.concat(frames, ignore_index=True), np.random.default_rng(7)
     size = len(frame)
-    enrolled = np.datetime64("2020-01-01") + random.integers(0, 700, size)
+    enrolled = np.datetime64("2020-01-01") + random.integers(0, 700, size).astype("timedelta64[D]")
     return frame.assign(
         person=frame.index // 2,
         height=random.normal(170, 9, size).round(),
@@ -34,7 +34,7 @@ def table():
         entry=(frame.days * random.uniform(0, 0.6, size)).astype(int),
         untied=frame.days + frame.index / 1024,
         enrolled=enrolled.astype(str),
-        left=(enrolled + frame.days.to_numpy()).astype(str),
+        left=(enrolled + frame.days.to_numpy().astype("timedelta64[D]")).astype(str),
         unit=np.where(random.random(size) < 0.05, np.nan, random.integers(0, 2, size)),
         **{"follow-up": frame.days},
     )

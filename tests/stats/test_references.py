@@ -354,7 +354,7 @@ def test_axes_show_dates_and_plain_ratios(fleet, tmp_path):
 
     ratios = labels(fleet.glm(DATA, "died ~ smoker + ward", family="binomial"))
     assert 1 in [float(label) for label in ratios]
-    days = (np.datetime64("2021-01-01") + np.arange(0, 300, 5)).astype(str)
+    days = (np.datetime64("2021-01-01") + np.arange(0, 300, 5).astype("timedelta64[D]")).astype(str)
     dated = LocalFleet(tmp_path, [{"day": days, "n": range(60)}] * 3)
     for result in (dated.describe(DATA, ["day"]), dated.histogram(DATA, "day")):
         assert {label[:3] for label in labels(result)} == {"202"}
@@ -433,7 +433,7 @@ def test_roc_and_calibration_match_scikit_learn(scored, table):
     expected = metrics.confusion_matrix(labels, scores >= 0.5).ravel().tolist()
     assert [confusion[key] for key in ("tn", "fp", "fn", "tp")] == expected
     ours = result.frame("calibration")[["observed", "predicted"]].T
-    assert_close(ours, calibration.calibration_curve(labels, scores, n_bins=10))
+    assert_close(ours, calibration.calibration_curve(labels, scores, n_bins=10, strategy="uniform"))
     (merged,) = fleet.roc(DATA, all_rows=True).rows()
     assert abs(merged["auc"] - metrics.roc_auc_score(labels, scores)) <= merged["auc_error"] < 0.05
 

@@ -22,8 +22,8 @@ def dated_fleet(root, reversed_rows=0):
     sites[0]["days"][:reversed_rows] *= -1
     sites[1]["days"][0] = 0
     for site in sites:
-        start = np.datetime64("2020-01-01") + site["age"]
-        site |= {"start": start, "end": start + site["days"]}
+        start = np.datetime64("2020-01-01") + site["age"].astype("timedelta64[D]")
+        site |= {"start": start, "end": start + site["days"].astype("timedelta64[D]")}
     return LocalFleet(root, sites)
 
 

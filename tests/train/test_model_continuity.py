@@ -45,7 +45,8 @@ def test_unsupported_estimator_traceback_omits_roost_frames(
 ) -> None:
     script = tmp_path / "train.py"
     script.write_text(FIT.format(model))
-    lines = run(script, ScriptTask(tmp_path / "t")).stderr.splitlines()
+    traceback = run(script, ScriptTask(tmp_path / "t")).stderr.splitlines()
+    lines = [line for line in traceback if line.strip(" ~^")]  # Python 3.13 underlines the call.
     assert len(lines) == 4
     assert lines[2] == "    model.fit(x, y)"
     assert way in lines[3]

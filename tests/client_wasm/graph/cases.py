@@ -275,7 +275,8 @@ OPERATORS = {
     "softplus": unary(F.softplus),
     "leaky_relu": unary(lambda x: F.leaky_relu(x, 0.2), alpha=0.2),
     "elu": unary(lambda x: F.elu(x, 1.5), alpha=1.5),
-    "clamp": unary(lambda x: x.clamp(0, 6), min=0, max=6),
+    # At a bound, the derivative of PyTorch's own `clamp` depends on the version.
+    "clamp": unary(lambda x: x.where((x >= 0) & (x <= 6), x.detach().clamp(0, 6)), min=0, max=6),
     "hardtanh": unary(F.relu6, min=0, max=6),
     "log": unary(torch.log, positive=True),
     "pow": power,
