@@ -40,11 +40,11 @@ class SparseBlockReader:
             # Each pair advances by at least one element.
             pairs = self._pairs(source, pair, min(stop - 1 - index, _MAX_PAIRS_PER_READ))
             indices = index + np.cumsum(pairs[:, 0], dtype=np.int64)
-            first, end = np.searchsorted(indices, (start, stop))
+            first, end = np.searchsorted(indices, (start, stop)).tolist()
             block[indices[first:end] - start] = pairs[first:end, 1] * source.scale
             if index < start:
                 before = int(indices[first - 1]) if first else index
-                self._last = (tensor, start, pair + int(first), before)
+                self._last = (tensor, start, pair + first, before)
             pair, index = pair + len(pairs), int(indices[-1])
         return block
 

@@ -31,7 +31,7 @@ def find_untrained_categories(base: Path, result: Path) -> tuple[UntrainedCatego
         if schema["source"] != "public":
             return ()
         changes = _input_changes(_read_first_layer(base), _read_first_layer(result))
-        if changes.max() < _MIN_TRAINED_CHANGE:
+        if np.max(changes) < _MIN_TRAINED_CHANGE:
             return ()
         columns = [(str(column["name"]), column.get("words")) for column in schema["inputs"]]
         return tuple(_untrained(columns, changes))

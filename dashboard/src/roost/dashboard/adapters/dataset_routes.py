@@ -98,7 +98,7 @@ class ParseOptions(BaseModel):
         options = self.model_dump(
             include=set(ParseOptions.model_fields) - {"file", "predict", "keep_totals"}
         )
-        sets = {
+        sets: dict[str, Any] = {
             name: frozenset(value) for name, value in options.items() if isinstance(value, list)
         }
         return tables.ReadOptions(**(options | sets))

@@ -32,7 +32,7 @@ class CoreRequestDispatcher:
         """
         loop = asyncio.get_running_loop()
         request = f"{self._nonce}-{next(self._count)}"
-        future = loop.create_future()
+        future: asyncio.Future[Answer] = loop.create_future()
         self._open[request] = (loop, future)
         try:
             self._post(event(request))

@@ -93,7 +93,7 @@ def partition_non_iid(
     rng = np.random.default_rng([seed, 1])
     for _ in range(1000):
         owners = _draw_partitions(samples.y, shares, alpha, rng)
-        if np.bincount(owners, minlength=shares).min() >= at_least:
+        if np.min(np.bincount(owners, minlength=shares)) >= at_least:
             return [samples.take(np.flatnonzero(owners == part)) for part in range(shares)]
     raise UsageError(
         f"no random partition of {len(samples)} samples gave each of {shares} proplets at least "

@@ -62,7 +62,7 @@ def compute_scores(tensors: Mapping[str, Floats], x: NDArray[np.float32]) -> Flo
         KeyError: If the tensors belong to neither architecture.
     """
     if "w" in tensors:
-        return x @ np.atleast_2d(tensors["w"]).T + tensors["b"]
+        return np.asarray(x @ np.atleast_2d(tensors["w"]).T + tensors["b"])
     scores: Floats = x
     depth = len(tensors) // 2
     for n in range(depth):

@@ -198,13 +198,13 @@ def _forecast(
 ) -> list[GraphPrediction]:
     """Read raw outputs, since the guest would score a forecast as long as its input."""
     raw = run_prediction(model, x, 0)
-    values, count = np.frombuffer(raw, "<f4").astype(np.float64), len(layout.columns)
-    if not np.isfinite(values).all():
+    flat, count = np.frombuffer(raw, "<f4").astype(np.float64), len(layout.columns)
+    if not np.isfinite(flat).all():
         raise UsageError("the input values are too large for the model")
     if layout.time_last:
-        values = values.reshape(len(x), count, -1)
+        values = flat.reshape(len(x), count, -1)
     else:
-        values = values.reshape(len(x), -1, count).transpose(0, 2, 1)
+        values = flat.reshape(len(x), -1, count).transpose(0, 2, 1)
     for at, name in enumerate(layout.columns if spec.mean else ()):
         column = spec.columns.index(name)
         values[:, at] = values[:, at] * spec.scale[column] + spec.mean[column]

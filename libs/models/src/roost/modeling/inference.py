@@ -269,7 +269,8 @@ def _choose_classes(scores: Floats, rule: DecisionRule | None) -> NDArray[np.int
         return np.asarray(scores.argmax(axis=1))
     others = np.where(np.arange(scores.shape[1]) == rule.index, -np.inf, scores)
     is_positive = _softmax(scores)[:, rule.index].astype(np.float64) >= rule.threshold
-    return np.where(is_positive, rule.index, others.argmax(axis=1))
+    best_other: NDArray[np.intp] = others.argmax(axis=1)
+    return np.where(is_positive, rule.index, best_other)
 
 
 def _softmax(scores: Floats) -> Floats:

@@ -25,7 +25,7 @@ def predict_amounts(
     """Return `exposure * exp(score)` for each encoded row; NaN if it overflows (MODEL-140)."""
     with np.errstate(over="ignore", invalid="ignore"):
         amounts = read_exposures(schema, x) * np.exp(scores.astype(np.float64)) + 0.0  # not -0
-    return np.where(np.isfinite(amounts), amounts, np.nan)
+    return np.asarray(np.where(np.isfinite(amounts), amounts, np.nan))
 
 
 def count_decimals(amount: float) -> int:

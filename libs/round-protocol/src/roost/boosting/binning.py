@@ -24,7 +24,7 @@ def _to_keys(values: ArrayLike) -> Integers:
     return np.where(bits < 0, -(bits & 0x7FFFFFFF), bits)
 
 
-def _to_values(keys: ArrayLike) -> NDArray[np.float64]:
+def _to_values(keys: Integers | tuple[int, ...]) -> NDArray[np.float64]:
     magnitudes = np.abs(keys).astype(np.int32).view(np.float32).astype(np.float64)
     return np.asarray(np.copysign(magnitudes, keys))
 
@@ -54,12 +54,12 @@ class Distribution:
         if not self.keys:
             return _to_edges(np.concatenate([-_POWERS[::-1], [0], _POWERS]))
         keys, rows = np.array(self.keys), np.diff(self.below)
-        counts = np.minimum(rows * _EDGES_PER_PASS // max(rows.sum(), 1), rows // 2)
+        counts = np.minimum(rows * _EDGES_PER_PASS // max(int(rows.sum()), 1), rows // 2)
         counts = np.where(rows < _MIN_ROWS_TO_SUBDIVIDE, 0, np.minimum(counts, np.diff(keys) - 1))
         edges = [
             low + (high - low) * step // (count + 1)
             for low, high, count in zip(keys[:-1], keys[1:], counts, strict=True)
-            for step in range(1, count + 1)
+            for step in range(1, int(count) + 1)
         ]
         return _to_edges(_to_values(np.array(edges, np.int64)))
 
@@ -68,12 +68,12 @@ class Distribution:
         cumulative = np.cumsum(counts)
         points = dict(zip(self.keys, self.below, strict=True))
         if points:  # The table may have grown or shrunk since the first pass.
-            cumulative = cumulative * self.below[-1] // max(cumulative[-1], 1)
+            cumulative = cumulative * self.below[-1] // max(int(cumulative[-1]), 1)
         else:
             points = {-_LARGEST_KEY: 0, _LARGEST_KEY: int(cumulative[-1])}
         points |= zip(_to_keys(edges).tolist(), cumulative[:-1].tolist(), strict=True)
         keys = np.array(sorted(points))
-        below = np.maximum.accumulate([points[key] for key in keys])
+        below = np.maximum.accumulate([points[key] for key in keys.tolist()])
         is_occupied = np.diff(below) > 0
         is_needed = np.append(True, is_occupied) | np.append(is_occupied, True)
         return Distribution(tuple(keys[is_needed].tolist()), tuple(below[is_needed].tolist()))

@@ -93,7 +93,7 @@ def _check_rows(header: Header, settings: BoostingSettings) -> None:
 
 
 def _check_counts(fit: Fit, counts: list[Integers]) -> None:
-    if any(cells.min() < 0 or cells.sum() != fit.header.training_rows for cells in counts):
+    if any(np.min(cells) < 0 or cells.sum() != fit.header.training_rows for cells in counts):
         raise BoostingError("the devices' counts do not add up; one of them sent invalid values")
 
 

@@ -126,7 +126,7 @@ class SplitFinder:
         occupied = np.add.reduceat(self._is_category & (histogram[:, 1] > 0), self._starts)
         chance = np.maximum(occupied - 2, 0) * _GAIN_PER_CATEGORY * rules.noise
         adjusted = np.where(is_valid, gains - chance[self._position], 0)
-        side, cell = np.unravel_index(adjusted.argmax(), adjusted.shape)
+        side, cell = np.unravel_index(np.argmax(adjusted), adjusted.shape)
         if adjusted[side, cell] <= _MIN_GAIN * rules.noise:
             return None
         sums = left[side, cell], right[side, cell]

@@ -32,7 +32,8 @@ def record_service_topics(
     merged: ServiceTopics = {}
     for rule in bindings.services:
         current = topics_of(Bindings((Binding("", "", services=(rule,)),)))
-        earlier = stored.get(rule.name, {}) | {kind: [] for kind in released.get(rule.name, ())}
+        cleared: dict[str, list[str]] = {kind: [] for kind in released.get(rule.name, ())}
+        earlier = stored.get(rule.name, {}) | cleared
         merged[rule.name] = {
             kind: sorted({*getattr(current, kind), *earlier.get(kind, ())}) for kind in ALL_KINDS
         }

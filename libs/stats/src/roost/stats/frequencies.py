@@ -65,8 +65,8 @@ def crosstab(study: Study, first: str, second: str) -> Result:
     groups, details = _count(study, Grid.of_categories(*columns))
     cells, tests = [], []
     for counts in groups:
-        table = np.array([np.nan if c.rows is None else c.rows for c in counts.cells], float)
-        table = table.reshape(len(names[0]), len(names[1]))
+        flat = np.array([np.nan if c.rows is None else c.rows for c in counts.cells], float)
+        table = flat.reshape(len(names[0]), len(names[1]))
         shown = [
             [i for i, name in enumerate(names[axis]) if name != OTHER or table.take(i, axis).any()]
             for axis in (0, 1)

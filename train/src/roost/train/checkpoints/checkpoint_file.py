@@ -7,8 +7,9 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from io import BufferedIOBase
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 from roost.train.checkpoints import checkpoint_pickle
 from roost.train.tasks import Task
@@ -92,6 +93,6 @@ def _mark_streamed(digest: bytes) -> bytes:
     return hashlib.sha256(digest).digest()
 
 
-def _digest(file: BinaryIO, training: bytes) -> bytes:
+def _digest(file: BufferedIOBase, training: bytes) -> bytes:
     file.seek(_DIGEST_BYTES)
-    return hashlib.file_digest(file, lambda: hashlib.sha256(training)).digest()  # type: ignore[arg-type]
+    return hashlib.file_digest(file, lambda: hashlib.sha256(training)).digest()

@@ -202,13 +202,13 @@ def _class_indices(labels: Any) -> Rows:
         indices: Rows = labels.astype(np.int64, copy=False)
         if np.bincount(indices.astype(np.intp, copy=False)).all():
             return indices
-    return np.unique(labels, return_inverse=True)[1].astype(np.int64, copy=False)
+    return np.asarray(np.unique(labels, return_inverse=True)[1], np.int64)
 
 
 def _assign_partitions(classes: Rows, alpha: float, total: int, seed: int | None = None) -> Rows:
     """Return the zero-based partition of each sample."""
     rng, owners = _generator(seed), np.empty(len(classes), dtype=np.int64)
-    shares = rng.dirichlet(np.full(total, alpha), size=classes.max() + 1)
+    shares = rng.dirichlet(np.full(total, alpha), size=int(np.max(classes)) + 1)
     for number, share in enumerate(shares):
         rows = rng.permutation(np.flatnonzero(classes == number))
         cuts = (np.cumsum(share)[:-1] * len(rows)).round().astype(np.int64)

@@ -41,7 +41,7 @@ class People:
         self._ids, inverse = np.unique(keys, return_inverse=True)
         self.of_sample: Rows = inverse
         self._sizes = np.bincount(self.of_sample)
-        self._starts = np.cumsum(self._sizes) - self._sizes
+        self._starts: Rows = np.cumsum(self._sizes) - self._sizes
         self._samples = np.argsort(self.of_sample, kind="stable")
 
     def __len__(self) -> int:

@@ -140,7 +140,10 @@ class SampleGradients:
         """Fail if the script changed ``grad`` other than by clipping it, which DP-SGD replaces."""
         totals = [(p, self._totals[id(p)]) for p in parameters if id(p) in self._totals]
         edited = [(p, t) for p, t in totals if p.grad is None or not p.grad.to_dense().equal(t)]
-        if not edited or not sum(total.square().sum() for _, total in totals).isfinite():
+        if not edited:
+            return
+        squared_norm: Any = sum(total.square().sum() for _, total in totals)
+        if not squared_norm.isfinite():
             return
         for parameter, total in edited:
             now = 0 if parameter.grad is None else parameter.grad.to_dense()

@@ -222,8 +222,8 @@ class _Selection:
         self._is_dense = is_dense
         wanted = total.size if is_dense else math.ceil(share * total.size)
         largest, self._threshold, ties = _find_threshold(total, wanted)
-        largest *= np.float32(ROUNDING_MARGIN if is_dense else 1)
-        self.step = np.float32(largest / np.float32(MAX_INT8)) or np.float32(1)
+        largest *= ROUNDING_MARGIN if is_dense else 1
+        self.step = np.float32(largest / MAX_INT8) or np.float32(1)
         # The number of values equal to the threshold that remain to be selected, by block start.
         self._ties = {0: ties}
 

@@ -59,5 +59,5 @@ def cast(block: npt.NDArray[Any], dtype: np.dtype[Any]) -> npt.NDArray[Any]:
 def is_finite(block: npt.NDArray[Any]) -> bool:
     """Return whether a block has no NaN or infinity."""
     if infinity := _INFINITY_BITS.get(block.dtype):
-        return bool((block.view(np.uint16) & _MAGNITUDE_BITS).max() < infinity)
+        return bool(np.max(block.view(np.uint16) & _MAGNITUDE_BITS) < infinity)
     return bool(np.isfinite(block).all())

@@ -35,7 +35,8 @@ def start(call: CommandContext, **options: Any) -> int:
     of `roost task run`. Name the service with --id. To replace it with a new version, repeat the
     command with --update.
     """
-    return task.run_task(call, noun="service", **options | {"restart": "always"})
+    options["restart"] = "always"
+    return task.run_task(call, noun="service", **options)
 
 
 start.params = [param for param in start.params if param.name != "restart"]

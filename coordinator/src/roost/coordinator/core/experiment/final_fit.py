@@ -1,7 +1,7 @@
 """The rounds that fit a candidate to all rows of a series, and check it (SERIES-030 ff.)."""
 
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 from roost.coordinator.core import kinds
 from roost.coordinator.core.experiment import phases
@@ -50,7 +50,7 @@ def request_fit(
     round_id = final_fit_id(round_id_of(experiment, experiment.rounds_ended))
     devices = tuple(name for name, participant in training.participants() if participant.accepted)
     appendix = appendix_hyperparams(experiment, round_id, devices)
-    policy = {name: getattr(request, name) for name in RoundPolicy.model_fields} | {
+    policy: dict[str, Any] = {name: getattr(request, name) for name in RoundPolicy.model_fields} | {
         "participants": devices,
         "k_of_n": len(devices),
         "at_least": None,

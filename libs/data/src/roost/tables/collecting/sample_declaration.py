@@ -240,7 +240,8 @@ class SampleDeclaration:
 
 def _to_json(part: Any) -> dict[str, Any]:
     shown = ("type", "hold_s", "predict", "wait_s", "horizon", "publish")
-    defaults = {f.name: f.default for f in fields(part) if f.name not in shown} | {"zones": {}}
+    defaults: dict[str, object] = {f.name: f.default for f in fields(part) if f.name not in shown}
+    defaults["zones"] = {}
     return {
         key: [*value] if isinstance(value, tuple) else value
         for key, value in asdict(part).items()

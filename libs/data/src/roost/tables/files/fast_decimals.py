@@ -27,7 +27,7 @@ def read_decimals(text: str, width: int) -> list[array[float]] | None:
     last = np.flatnonzero(~is_point)
     ends = marks[last]
     sizes = np.diff(ends, prepend=-1) - 1
-    if sizes.max() > _LONGEST or (is_point[1:] & is_point[:-1]).any():
+    if np.max(sizes) > _LONGEST or (is_point[1:] & is_point[:-1]).any():
         return None
     try:
         lines = text.replace(".", "").split("\n")

@@ -186,7 +186,7 @@ def schema_from_json(text: str) -> Schema:
         link = LogLink(**fields["log_link"]) if fields["v"] == _LINK_VERSION else None
         exposure = link and link.exposure
         yes_no = {name: (no, yes) for name, no, yes in fields.get("yes_no", ())}
-        inputs = [
+        inputs: list[dict[str, Any]] = [
             {
                 **column,
                 "words": tuple(column.get("words", ())),

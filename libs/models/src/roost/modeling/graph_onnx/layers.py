@@ -112,7 +112,8 @@ def _recurrent(step: Step, x: str, weight: str, bias: str, *initial: str) -> str
 
 TRANSLATIONS: Final[Mapping[str, Translation]] = {
     "linear": _linear,
-    **dict.fromkeys(("conv", "conv_transpose"), _convolution),
+    "conv": _convolution,
+    "conv_transpose": _convolution,
     **dict.fromkeys(POOLS, _pool),
     **dict.fromkeys(("batch_norm", "group_norm"), _normalize),
     **dict.fromkeys(RECURRENT, _recurrent),

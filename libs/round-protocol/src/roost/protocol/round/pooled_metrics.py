@@ -166,7 +166,7 @@ def is_auc_uncertain(histogram: Floats) -> bool:
         pairs, _, deviation = _shared_bins(histogram)
         counts = histogram[:, 0].sum(axis=1)
         # The errors of many samples partly cancel.
-        limit = min(_MAX_ESTIMATED_SHARE, _ESTIMATED_SHARE_OF_ONE * np.sqrt(counts.min()))
+        limit = min(_MAX_ESTIMATED_SHARE, _ESTIMATED_SHARE_OF_ONE * np.sqrt(np.min(counts)))
         return bool(pairs[deviation > 0].sum() > limit * counts.prod())
 
 
