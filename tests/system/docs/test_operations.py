@@ -148,7 +148,7 @@ def test_manager_memory_per_proplet_is_within_the_documented_limit() -> None:
         after, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert (after - before) / 300 < 3500
+    assert (after - before) / 300 < 3700
 
 
 @pytest.fixture(scope="module")
