@@ -32,8 +32,13 @@ def is_unreferenced(module: Any, frame: FrameType | None, *holders: object) -> b
         attributes = part.__dict__
         own |= {id(attributes), *map(id, attributes.values())}
     gc.collect()  # ignore unreachable referrers
-    referrers = gc.get_referrers(*module.modules(), *module.parameters())
-    return all(id(obj) in own or _is_running(obj) for obj in referrers)
+    referrers = gc.get_referrers(*parts)
+    return all(id(obj) in own or _is_running(obj) or _is_copy(obj, parts) for obj in referrers)
+
+
+def _is_copy(holder: object, parts: list[object]) -> bool:
+    """Return whether a referrer is the tuple of arguments that Python 3.14's search reports too."""
+    return type(holder) is tuple and [*map(id, holder)] == [*map(id, parts)]
 
 
 def _is_running(holder: object) -> bool:
