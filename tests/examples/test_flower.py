@@ -158,6 +158,17 @@ def test_a_hung_node_times_out_and_recovers(probe):
     assert probe["recovered"][0]["count"] == 8
 
 
+def test_the_timeout_of_a_strategy_cancels_unanswered_messages(site, probe):
+    """Flower 1.47's strategies bypass `Grid.send_and_receive` unless the adapter redirects them."""
+    reports = site.run("probe", PROBE, f'scenario="time_out_strategy" timeout={DEADLINE_S:.1f}')
+    assert [report["count"] for report in reports] == [1, 1]
+
+
+def test_replies_can_be_pulled_with_the_old_and_the_new_signature(site, probe):
+    counts = site.run("probe", PROBE, 'scenario="pull_filters"')
+    assert counts == {"empty": [], "old_name": [1], "new_name": [2], "unfiltered": [3]}
+
+
 def test_a_message_to_an_unknown_node_gets_an_error_reply(probe):
     assert probe["unknown"] == [{"code": NODE_UNAVAILABLE, "reason": "12345: unknown node"}]
 
@@ -209,11 +220,27 @@ def run_adapter(*arguments, **env):
     )
 
 
+def run_with_version(side, version, folder):
+    """Run the adapter with metadata that reports another Flower version."""
+    metadata = folder / f"flwr-{version}.dist-info/METADATA"
+    metadata.parent.mkdir()
+    metadata.write_text(f"Name: flwr\nVersion: {version}\n")
+    return run_adapter(side, PYTHONPATH=str(folder))
+
+
+@pytest.mark.parametrize(
+    ("version", "warns"),
+    [("1.41.0", False), ("1.42.1", False), ("1.45.0", True), ("1.47.0", False), ("1.48.0", True)],
+)
+def test_only_an_untested_flower_version_causes_a_warning(flower, tmp_path, version, warns):
+    result = run_with_version("client", version, tmp_path)
+    assert result.stderr.startswith("warning: the adapter supports Flower") == warns
+    assert "error: a proplet must start the client" in result.stderr
+
+
 @pytest.mark.parametrize("side", ["server", "client"])
 def test_an_untested_flower_version_is_rejected(flower, tmp_path, side):
-    (tmp_path / "flwr-1.4.0.dist-info").mkdir()
-    (tmp_path / "flwr-1.4.0.dist-info/METADATA").write_text("Name: flwr\nVersion: 1.4.0\n")
-    result = run_adapter(side, PYTHONPATH=str(tmp_path))
+    result = run_with_version(side, "1.4.0", tmp_path)
     assert result.returncode == 1
     assert "found 1.4.0; run " in result.stderr
 

@@ -18,7 +18,7 @@ from typing import Any
 from benchmarks.environments import create_environment
 from benchmarks.rounds.run import free_port
 
-VERSION = "1.42.0"
+VERSION = "1.47.0"
 ROOT = Path(__file__).parents[3]
 VENV = ROOT / "build" / f"flower-{VERSION}"
 HERE = Path(__file__).parent

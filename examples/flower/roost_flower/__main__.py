@@ -7,7 +7,7 @@ import sys
 from importlib import import_module, metadata
 from pathlib import Path
 
-TESTED_VERSIONS = ("1.41", "1.42")  # The adapter uses private parts of Flower.
+TESTED_VERSIONS = ("1.41", "1.42", "1.47")  # The adapter uses private parts of Flower.
 
 parser = argparse.ArgumentParser(prog="python -m roost_flower", description=__doc__)
 sides = parser.add_subparsers(dest="side", required=True)
@@ -27,7 +27,7 @@ series, *tested = (
     [int(number) for number in re.findall(r"\d+", text)[:2]] for text in (version, *TESTED_VERSIONS)
 )
 if series not in tested:
-    problem = f"the adapter supports Flower {' and '.join(TESTED_VERSIONS)}, found {version}"
+    problem = f"the adapter supports Flower {', '.join(TESTED_VERSIONS)}; found {version}"
     fix = f"run `{sys.executable} -m pip install 'flwr=={TESTED_VERSIONS[-1]}.*'`"
     if series < tested[0]:
         sys.exit(f"error: {problem}; {fix}")

@@ -14,6 +14,7 @@ from pathlib import Path
 from flwr.app import Context, Error, Message, RecordDict
 from flwr.common.constant import SUPERLINK_NODE_ID, ErrorCode
 from flwr.serverapp import Grid
+from flwr.serverapp.strategy import strategy
 from flwr.supercore.run import Run
 from roost.client import RoostError, connect
 
@@ -21,10 +22,8 @@ from roost_flower.dispatcher import Dispatcher, Job
 from roost_flower.project import Project
 from roost_flower.records import read_records, write_records
 
-ERROR_CODES = {
-    ConnectionError: ErrorCode.NODE_UNAVAILABLE,
-    ChildProcessError: ErrorCode.CLIENT_APP_CRASHED,
-}
+REPLY_MESSAGE_UNAVAILABLE, CLIENT_APP_CRASHED = 4, 8  # Flower 1.47's `ErrorCode` lacks both.
+ERROR_CODES = {ConnectionError: ErrorCode.NODE_UNAVAILABLE, ChildProcessError: CLIENT_APP_CRASHED}
 
 
 class RoostGrid(Grid):
@@ -61,7 +60,7 @@ class RoostGrid(Grid):
             task_id = f"flower-{secrets.token_hex(12)}"
             vars(message.metadata)["_message_id"] = task_id  # Flower has no setter.
             fields = {key[1:]: value for key, value in vars(message.metadata).items()}
-            del fields["delivered_at"]
+            fields.pop("delivered_at", None)  # Flower 1.42 has it, but `Metadata()` rejects it.
             request = {
                 "app": self._project.name,
                 "config": self._project.config,
@@ -82,9 +81,12 @@ class RoostGrid(Grid):
             self._dispatcher.submit(file, jobs)
         return ids
 
-    def pull_messages(self, message_ids: Iterable[str]) -> list[Message]:
-        """Return the replies that have arrived. A failed task yields an error reply."""
-        known = [id_ for id_ in dict.fromkeys(message_ids) if id_ in self._sent]
+    def pull_messages(self, reply_to_message_ids=None, *, message_ids=None) -> list[Message]:  # noqa: ANN001
+        """Return the replies that have arrived (`None`: all). A failed task yields an error."""
+        if reply_to_message_ids is not None and message_ids is not None:
+            raise TypeError("pass either `reply_to_message_ids` or its old name, `message_ids`")
+        ids = reply_to_message_ids if message_ids is None else message_ids
+        known = [i for i in dict.fromkeys(self._sent if ids is None else ids) if i in self._sent]
         return [_reply(*self._sent.pop(id_)) for id_ in known if self._sent[id_][1].reply.done()]
 
     def send_and_receive(
@@ -113,12 +115,18 @@ def _reply(request: Message, job: Job) -> Message:
             return Message(content, reply_to=request)
         code, reason = int(header["error"][0]), header["error"][1]
     except Exception as error:  # noqa: BLE001 - a device may send any bytes
-        code, reason = ERROR_CODES.get(type(error), ErrorCode.REPLY_MESSAGE_UNAVAILABLE), error
+        code, reason = ERROR_CODES.get(type(error), REPLY_MESSAGE_UNAVAILABLE), error
     return Message(Error(code, f"{job.proplet}: {reason}"), reply_to=request)
+
+
+def _send_and_receive(grid: Grid, messages: Iterable[Message], timeout: float) -> list[Message]:
+    """Replace the loop of Flower 1.47's strategies, which polls slowly and never cancels a task."""
+    return list(grid.send_and_receive(messages, timeout=timeout))
 
 
 def main(options: Namespace) -> None:
     """Run the ServerApp to its end."""
+    strategy.send_and_receive = _send_and_receive
     project = Project(options.app, options.config, is_server=True)
     try:
         roost = connect(options.broker, state=options.state)

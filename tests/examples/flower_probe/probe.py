@@ -11,6 +11,7 @@ import numpy as np
 from flwr.app import ArrayRecord, ConfigRecord, Message, RecordDict
 from flwr.clientapp import ClientApp
 from flwr.serverapp import ServerApp
+from flwr.serverapp.strategy import FedAvg
 
 client = ClientApp()
 server = ServerApp()
@@ -90,6 +91,32 @@ def messages(grid, nodes, _config):
 
 def count(grid, nodes, _config):
     return ask(grid, *map(request, nodes))
+
+
+def pull_filters(grid, nodes, _config):
+    """Return the counts of the replies that each form of `pull_messages` yields."""
+    ids = grid.push_messages([request(nodes[0]) for _ in range(3)])
+    ask(grid, request(nodes[0]))  # A node replies in order, so the other replies have arrived.
+    pulled = {
+        "empty": grid.pull_messages([]),
+        "new_name": grid.pull_messages(reply_to_message_ids=ids[1:2]),
+        "old_name": grid.pull_messages(message_ids=ids[:1]),
+        "unfiltered": grid.pull_messages(),
+    }
+    return {form: [describe(reply)["count"] for reply in pulled[form]] for form in pulled}
+
+
+class HangingStrategy(FedAvg):
+    """A strategy whose training messages are never answered."""
+
+    def configure_train(self, _round, _arrays, _config, grid):
+        """Make every node hang."""
+        return [request(node, "hang") for node in grid.get_node_ids()]
+
+
+def time_out_strategy(grid, nodes, config):
+    HangingStrategy(fraction_evaluate=0.0).start(grid, ArrayRecord(), num_rounds=1, timeout=1)
+    return ask(grid, *map(request, nodes), timeout=config["timeout"])
 
 
 def lose_device(grid, nodes, config):
