@@ -69,8 +69,7 @@ def sheet_rows(path: Path, sheet: str | None, notes: list[ImportNote]) -> Iterat
                 metadata.name for metadata in book.sheets_metadata if metadata.visible == visible
             ]
             chosen = _choose_sheet(path.name, book, visible_names, sheet)
-            worksheet = book.get_sheet_by_name(chosen)
-        merged = worksheet.merged_cell_ranges or []
+            worksheet, merged = _load_sheet(book, chosen)
         if is_zip:
             inspect_sheet(path, chosen, notes)
             merged = merged or merged_cells(path, chosen)
@@ -117,7 +116,7 @@ def _choose_sheet(file: str, book: CalamineWorkbook, shown: list[str], wanted: s
         if wanted not in names:
             raise TableError(f"{file} has no sheet {wanted!r}; it has {', '.join(names)}")
         return wanted
-    sizes = {name: _size(book.get_sheet_by_name(name)) for name in shown}
+    sizes = {name: _size(_load_sheet(book, name)[0]) for name in shown}
     filled = [name for name, size in sizes.items() if min(size) >= _SMALLEST] or [
         name for name, size in sizes.items() if any(size)
     ]
@@ -126,6 +125,20 @@ def _choose_sheet(file: str, book: CalamineWorkbook, shown: list[str], wanted: s
         options = tuple(f"--sheet {name!r}" for name in filled)
         raise AmbiguousTableError(file, [AmbiguityQuestion(message, options)])
     return next(iter(filled or shown or names))
+
+
+def _load_sheet(book: CalamineWorkbook, name: str) -> tuple[CalamineSheet, MergedRanges]:
+    """Return a sheet and its merged ranges, which calamine cannot read from an ODS file."""
+    import python_calamine as calamine  # noqa: PLC0415 - an extra
+
+    if not hasattr(calamine, "MergedCellsNotSupported"):  # before 0.12
+        sheet = book.get_sheet_by_name(name)
+        return sheet, sheet.merged_cell_ranges or []
+    try:
+        sheet = book.get_sheet_by_name(name, load_merged_cells=True)
+    except calamine.MergedCellsNotSupported:
+        return book.get_sheet_by_name(name, load_merged_cells=False), []
+    return sheet, sheet.merged_cell_ranges
 
 
 def _size(sheet: CalamineSheet) -> tuple[int, int]:
