@@ -1,18 +1,18 @@
 """The error of a script that reaches a breakpoint in a task, which has no terminal."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 SCRIPT = """\
-import sys
-from roost.train.tracebacks import print_script_traceback
+from roost.train.tracebacks import install_traceback_hooks
 
 def train():
     breakpoint()
     print("finished")
 
-sys.excepthook = print_script_traceback
+install_traceback_hooks()
 train()
 """
 
@@ -21,7 +21,8 @@ def test_traceback_ends_in_the_script_and_names_the_fix(tmp_path: Path) -> None:
     script = tmp_path / "train.py"
     script.write_text(SCRIPT)
     done = subprocess.run(
-        [sys.executable, "-E", script],  # -E ignores PYTHONBREAKPOINT.
+        [sys.executable, script],
+        env={**os.environ, "PYTHONBREAKPOINT": ""},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

@@ -35,7 +35,7 @@ from roost.train.serving import serve
 from roost.train.simulated.caching import cache
 from roost.train.task_setup import begin_task
 from roost.train.tasks import TaskSource
-from roost.train.tracebacks import print_script_traceback
+from roost.train.tracebacks import install_traceback_hooks
 from roost.train.trainer import Trainer
 
 __all__ = [
@@ -82,7 +82,7 @@ if _trainer.is_in_task and not _is_launcher and not os.environ.get("ROOST_FORK_S
 if TaskSource(os.environ).is_debugged:
     set_up_debugging(TaskSource(os.environ).first())
 elif _trainer.is_in_task:
-    sys.excepthook = print_script_traceback
+    install_traceback_hooks()
     _printing = ProgressStdout(sys.stdout)
     _printing.capture_warnings()
     sys.stdout = _printing

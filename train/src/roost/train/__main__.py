@@ -51,7 +51,7 @@ from roost.train.simulated.write_guard import guard_writes
 from roost.train.task_seeds import TaskSeeds
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
-from roost.train.tracebacks import print_script_traceback
+from roost.train.tracebacks import install_traceback_hooks
 
 _USAGE = "usage: python -m roost.train SCRIPT [ARGUMENT …]"
 _PRELOAD_VARIABLE = "ROOST_IMPORT_AHEAD"
@@ -261,7 +261,7 @@ def _run_as_main(script: Path, source: bytes, *, shards: bool, package: str = ""
 
     tasks = TaskSource(os.environ)
     if not tasks.is_debugged:
-        sys.excepthook = print_script_traceback
+        install_traceback_hooks()
     if os.environ.get("ROOST_DEBUG") == "skip":
         ignore_breakpoints()
     if tasks.has_tasks:

@@ -1,9 +1,11 @@
 """Tracebacks that show only the script's own frames and the error."""
 
+import os
 import sys
 import traceback
 from pathlib import Path
 from types import TracebackType
+from typing import NoReturn
 
 from roost.train.errors import TrainError, UsageError
 from roost.train.output.output_suppression import OUTPUT_SUPPRESSOR
@@ -13,6 +15,21 @@ _BREAKPOINT_MESSAGE = (
     "the script reached a breakpoint, but a task has no terminal; use `roost try --debug`, or "
     "`roost task replay` on the device"
 )
+
+
+def install_traceback_hooks() -> None:
+    """Report uncaught errors, and breakpoints without a terminal, with the script's own frames.
+
+    From Python 3.14 on, a debugger that cannot read its input exits without raising `BdbQuit`.
+    """
+    sys.excepthook = print_script_traceback
+    is_default = sys.breakpointhook is sys.__breakpointhook__
+    if is_default and not os.environ.get("PYTHONBREAKPOINT") and not os.isatty(0):
+        sys.breakpointhook = _reject_breakpoint
+
+
+def _reject_breakpoint(*_args: object, **_options: object) -> NoReturn:
+    raise UsageError(_BREAKPOINT_MESSAGE)
 
 
 def print_script_traceback(
@@ -45,7 +62,9 @@ def _drop_debugger_frames(trace: TracebackType | None) -> None:
 
 def script_frames(trace: TracebackType | None) -> TracebackType | None:
     """Return the part of a traceback that starts in the script, or None if it has none."""
-    script = getattr(sys.modules["__main__"], "__file__", None)
+    main = sys.modules["__main__"]
+    # Python 3.14 deletes `__file__` before it calls the exception hook.
+    script = getattr(main, "__file__", None) or getattr(main.__loader__, "path", None)
     while trace is not None and trace.tb_frame.f_code.co_filename != script:
         trace = trace.tb_next
     return trace
