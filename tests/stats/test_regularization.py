@@ -81,7 +81,7 @@ def test_a_cox_model_with_dropped_terms_has_the_tests_of_the_smaller_model(fleet
     ("family", "response", "reference"),
     [
         ("gaussian", "visits", linear_model.Ridge(alpha=3)),
-        ("binomial", "died", linear_model.LogisticRegression(C=1 / 3, solver="newton-cholesky")),
+        ("binomial", "died", linear_model.LogisticRegression(alpha=3, solver="newton-cholesky")),
         (
             "poisson",
             "visits",

@@ -88,14 +88,19 @@ def start(*args: object) -> Process[str]:
     return Process(argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
-def kill_and_wait(pid: int) -> None:
-    """Send SIGKILL and wait for the exit, until which the process's port still answers."""
-    process = psutil.Process(pid)  # conda's Python has no `pidfd_open`.
-    process.kill()
+def kill_and_wait(pid: int, number: signal.Signals = signal.SIGKILL) -> None:
+    """Send a signal and wait for the exit, until which the process's port still answers."""
+    process = psutil.Process(pid)
+    process.send_signal(number)
+    wait_for_exit(process)
+
+
+def wait_for_exit(process: psutil.Process) -> None:
+    """Wait until a process has exited, without `pidfd_open`, which conda's Python lacks."""
     with suppress(psutil.NoSuchProcess):
         wait_until(
             lambda: process.status() == psutil.STATUS_ZOMBIE and process.num_threads() <= 1,
-            f"process {pid} has exited",
+            f"process {process.pid} has exited",
             max_pause_s=0.005,
         )
 

@@ -1,16 +1,15 @@
 """The owner's programs on a real proplet process, with a real broker."""
 
-import os
-import select
 import signal
 from pathlib import Path
 
+import psutil
 import pytest
 from roost.protocol.task.proplet_requests import StopReason
 
 from tests.proplet.programs import PYTHON, allow, entry
 from tests.proplet.test_system import Operator, PropletProcess, operator, running
-from tests.support.waiting import DEADLINE_S
+from tests.support.cli import wait_for_exit
 
 from .test_programs import find_processes
 
@@ -70,12 +69,10 @@ control.recv(1)
     operator.stop("t:1", StopReason.RECORDED)
     operator.start("t:2", image="program:runs")
     operator.report("t:2", "progress")
-    processes = [os.pidfd_open(int(pid)) for mark in marks for pid in find_processes(mark)]
+    processes = [psutil.Process(int(pid)) for mark in marks for pid in find_processes(mark)]
     assert len(processes) >= len(marks)
     running.stop(signal.SIGKILL)
     for process in processes:
-        ended, _, _ = select.select([process], [], [], DEADLINE_S)
-        assert ended == [process]
-        os.close(process)
+        wait_for_exit(process)
     running.start()
     operator.report("t:2", "progress")

@@ -2,7 +2,6 @@
 
 import json
 import os
-import select
 import shutil
 import signal
 import subprocess
@@ -63,9 +62,7 @@ class Site:
 
     def stop(self, name: str, stop: signal.Signals) -> None:
         """Signal a service and wait until it exits. The supervisor then restarts it."""
-        with os.fdopen(os.pidfd_open(self.pid(name)), "rb", buffering=0) as process:
-            signal.pidfd_send_signal(process.fileno(), stop)
-            assert select.select([process], [], [], DEADLINE_S)[0]
+        kill_and_wait(self.pid(name), stop)
 
     @contextmanager
     def suspended(self, name: str) -> Iterator[None]:
