@@ -52,7 +52,8 @@ def build(spec: dict[str, object], root: Path) -> None:
     for target in spec["tmpfs"]:  # type: ignore[attr-defined]
         place = root / target.lstrip("/")
         place.mkdir(parents=True, exist_ok=True)
-        mount("-t", "tmpfs", "-o", "noexec,nosuid,nodev,mode=1777", "tmpfs", place)
+        execution = "exec" if spec.get("private_tmp") else "noexec"  # systemd's, or Docker's
+        mount("-t", "tmpfs", "-o", f"{execution},nosuid,nodev,mode=1777", "tmpfs", place)
     for source, target, read_only in spec["binds"]:  # type: ignore[attr-defined]
         bind(Path(source), root, target, read_only=read_only)
     mount("-o", f"remount,{'ro,' if spec['read_only'] else ''}mode=755", root)

@@ -58,7 +58,7 @@ class Host:
         binds += [(self.state, "/var/lib/roost", False)]
         spec = {
             "root": str(root), "uid": uid, "gid": uid, "folder": "/", "argv": words,
-            "read_only": True, "tmpfs": ["/tmp"], **more,
+            "read_only": True, "tmpfs": ["/tmp"], "private_tmp": True, **more,
             "binds": [(str(source), str(target), ro) for source, target, ro in binds],
             "environment": {"PATH": "/opt/roost/bin:/usr/sbin:/usr/bin:/bin", **environment},
         }  # fmt: skip

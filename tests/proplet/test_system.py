@@ -41,7 +41,8 @@ from . import guests
 
 pytestmark = pytest.mark.system
 WALL_LIMIT_S = 60.0
-MAX_IDLE_KB = 60 * 1024
+# The same imports take 8 MB more on Python 3.14 than on the Python 3.11 of Debian 12.
+MAX_IDLE_KB = (60 if sys.version_info < (3, 14) else 72) * 1024
 
 
 class Broker(Protocol):

@@ -1,6 +1,7 @@
 """Running the code of a released version, exported from the repository's history."""
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -8,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.seccomp import PIDFD_OPEN
 from tests.support.uv import uv
 
 RELEASES = {
@@ -33,8 +35,25 @@ def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str
     if subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode:
         pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {release}")
     subprocess.run(["tar", "-xf", str(archive), "-C", str(folder)], check=True)
+    _replace_missing_system_calls(folder)
     paths = [folder / source for source in sources]
     return os.pathsep.join(map(str, paths or (path.parent for path in folder.glob("**/src/roost"))))
+
+
+def _replace_missing_system_calls(folder: Path) -> None:
+    """Let a proplet before 0.3.0 call libc for the `os` functions that conda's Python lacks."""
+    if hasattr(os, "memfd_create") or sys.platform != "linux":
+        return
+    libc = '__import__("ctypes").CDLL(None)'
+    replacements = {
+        r'os\.memfd_create\(("\w+"), os\.MFD_CLOEXEC\)': rf"{libc}.memfd_create(b\1, 1)",
+        r"= os\.pidfd_open\(([\w.]+)\)": rf"= {libc}.syscall({PIDFD_OPEN}, \1, 0)",
+    }
+    for path in folder.glob("proplet/src/**/*.py"):
+        source = path.read_text(encoding="utf-8")
+        for call, replacement in replacements.items():
+            source = re.sub(call, replacement, source)
+        path.write_text(source, encoding="utf-8")
 
 
 def call_in_release(release: str, module: str, function: str) -> None:

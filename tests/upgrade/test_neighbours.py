@@ -17,6 +17,7 @@ from roost.client_wasm import guest_digest, released_guests
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
+from tests.support.releases import export_release
 from tests.support.uv import uv
 from tests.support.waiting import DEADLINE_S, wait_until
 
@@ -34,15 +35,9 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, st
     found = {TODAY: {**os.environ, "PWD": str(ROOT)}}
     for commit, engine in RELEASED.items():
         folder = tmp_path_factory.mktemp(commit)
-        packed = subprocess.run(
-            ["git", "archive", commit], cwd=ROOT, capture_output=True, check=False
-        )
-        if packed.returncode:
-            pytest.skip(f"SKIPPED LOUDLY: this clone has no commit {commit}: git fetch --unshallow")
-        subprocess.run(["tar", "-x", "-C", folder], input=packed.stdout, check=True)
+        sources = export_release(folder, release=commit)
         uv(["pip", "install", "--target", folder / "engine", "--no-deps", engine])
-        sources = [str(each.parent) for each in folder.glob("**/src/roost")]
-        path = os.pathsep.join([*sources, str(folder / "engine")])
+        path = os.pathsep.join([sources, str(folder / "engine")])
         found[commit] = {**os.environ, "PYTHONPATH": path, "PWD": str(folder)}
     return found
 
