@@ -38,6 +38,7 @@ def download_connector():
 
 def start_spark():
     """Return a single-core Spark session bound to loopback."""
+    os.environ["PYSPARK_PYTHON"] = sys.executable  # `python3` on PATH may be another version.
     spark = (
         SparkSession.builder.master("local[1]")
         .config("spark.driver.extraJavaOptions", " ".join(QUICK_START))

@@ -56,7 +56,7 @@ def free_port():
 def running(name, *argv):
     """Run a process with its own log file, and stop it on exit."""
     paths = os.pathsep.join(filter(None, [str(HERE), os.environ.get("PYTHONPATH")]))
-    spark = {"PYSPARK_PYTHON": sys.executable, "SPARK_LOCAL_IP": "127.0.0.1"}
+    spark = {"SPARK_LOCAL_IP": "127.0.0.1"}
     env = {**os.environ, "PYTHONPATH": paths, **spark}
     with (STATE / f"{name}.log").open("a") as log:
         process = subprocess.Popen(
