@@ -87,5 +87,7 @@ def loaded_strategies(run: Path, simulation: SimulationConfig) -> Iterator[None]
             name for name in list(sys.modules) if name.startswith(f"{strategies.__name__}.")
         ]:
             if not str(sys.modules[name].__file__).startswith(tuple(folders)):
-                with suppress(OSError):  # Bytecode would hide an edit within the same second.
-                    Path(getattr(sys.modules.pop(name), "__cached__", None) or "").unlink()
+                spec = sys.modules.pop(name).__spec__
+                if spec and spec.cached:
+                    with suppress(OSError):  # Bytecode would hide an edit within the same second.
+                        Path(spec.cached).unlink()
