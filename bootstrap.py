@@ -221,7 +221,9 @@ def sync(*what: str) -> None:
     if not (BIN / "roost").exists():
         print("installing Roost and its dependencies into .venv", file=sys.stderr, flush=True)
         if not python:  # include pip, which the documentation's commands use
-            run(uv, "venv", "--quiet", "--seed", "--allow-existing", VENV)
+            # Without this choice, uv would download the Python that .python-version names.
+            own = ("--python", sys.executable) if sys.version_info >= OLDEST_PYTHON else ()
+            run(uv, "venv", "--quiet", "--seed", "--allow-existing", *own, VENV)
     run(uv, "sync", "--frozen", "--inexact", *quiet, *python, *what)
 
 

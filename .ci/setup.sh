@@ -40,7 +40,7 @@ stop_epmd() { pgrep --euid ejabberd --exact epmd | xargs --no-run-if-empty kill 
 need_micromamba() { has micromamba || could_not_run "micromamba is not on PATH"; }
 
 # find_python VERSION: print the path of that Python, installing it from conda-forge if it is missing.
-# Tests run it as ordinary users, so it is neither a shim nor installed in root's home directory.
+# Tests run it as ordinary users, so a shim is resolved, and conda's copy goes to /opt.
 find_python() {
     local prefix=/opt/roost-ci/python$1
     "python$1" -c 'import os, sys; print(os.path.realpath(sys.executable))' 2>/dev/null && return
@@ -54,10 +54,12 @@ find_python() {
 }
 
 setup_python() {
-    local python
+    local python version
     apt_install ca-certificates git make python3.11-venv
-    [ ! -x .venv/bin/python ] || return 0
-    python=$(find_python "$(cat .python-version)")
+    version=$(cat .python-version)
+    [ ! -x ".venv/bin/python$version" ] || return 0
+    [ ! -x .venv/bin/python ] || could_not_run "delete .venv, because the tests need Python $version"
+    python=$(find_python "$version")
     "$python" -m venv .venv
 }
 

@@ -77,7 +77,8 @@ def _download_packages(folder: Path) -> None:
     systems = ("manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, 29)))
     target = [f"--platform={system}_{platform.machine()}" for system in systems]
     target += ["--python-version=3.11", "--only-binary=:all:", "--dest", str(wheels)]
-    _call(sys.executable, "-m", "pip", "download", "-q", *target, "-r", listed, *_UNLOCKED)
+    pip = (sys.executable, "-m", "pip", "--python", python)  # Markers follow this interpreter.
+    _call(*pip, "download", "-q", *target, "-r", listed, *_UNLOCKED)
     for wheel in wheels.iterdir():
         project = folder / "index" / re.sub(r"[_.]+", "-", wheel.name.partition("-")[0]).lower()
         project.mkdir(parents=True, exist_ok=True)
