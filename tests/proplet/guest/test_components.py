@@ -212,6 +212,15 @@ def test_unsupported_components_are_rejected_before_compilation(
     assert message in outcome.message
 
 
+@pytest.mark.parametrize(
+    ("exports", "reason"), [("", None), ('(export "call" (func))', FailureReason.IMAGE_REFUSED)]
+)
+def test_the_types_of_componentize_py_need_no_implementation(run, exports, reason):
+    """The engine still refuses that interface if it has a function (GUEST-005)."""
+    imports = f'(import "componentize-py:init/types" (instance {exports}))'
+    assert run(components.build("", imports=imports)).reason is reason
+
+
 def test_unknown_wasi_import_is_rejected_by_name(run: RunGuest) -> None:
     """GUEST-005."""
     imports = '(import "wasi:cli/future@0.2.0" (instance (export "soon" (func))))'

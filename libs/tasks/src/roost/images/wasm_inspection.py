@@ -20,6 +20,8 @@ MODULE_HEADER: Final = b"\0asm\x01\0\0\0"
 COMPONENT_HEADER: Final = b"\0asm\x0d\0\x01\0"
 _RUN_INTERFACE: Final = r"wasi:cli/run@0\.2\.\d+"
 _WASI_INTERFACE: Final = r"wasi:(cli|clocks|filesystem|http|io|random|sockets)/[a-z-]+@0\.2\.\d+"
+_PYTHON_TYPES: Final = "componentize-py:init/types"
+"""An interface without functions, which components from componentize-py 0.26 import."""
 _HTTP_HANDLER: Final = r"(wasi:http/incoming-handler|fermyon:spin/inbound-http).*"
 _UNSUPPORTED_FEATURES: Final = {"wasi-nn": "wasi:nn/", "WASI 0.3": r"wasi:[^@]*@0\.3\."}
 _SORTS: Final = ("module", "func", "value", "type", "component", "instance")
@@ -119,7 +121,9 @@ class Component(Module):
         unsupported = [
             item.name
             for item in self.imports
-            if item.kind != "type" and not re.fullmatch(_WASI_INTERFACE, item.name)
+            if item.kind != "type"
+            and item.name != _PYTHON_TYPES
+            and not re.fullmatch(_WASI_INTERFACE, item.name)
         ]
         if not unsupported:
             return None
