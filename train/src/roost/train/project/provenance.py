@@ -132,7 +132,8 @@ def _find_project_file(name: str) -> str | None:
     for length in range(1, len(parts) + 1):
         try:
             spec = PROJECT_SOURCES.find_spec(".".join(parts[:length]), search_path)
-        except KeyError:  # A nested namespace package can be found only after its parent's import.
+        except (KeyError, ModuleNotFoundError):  # Python 3.15 raises the second one.
+            # A nested namespace package can be found only after its parent's import.
             search_path = [str(Path(folder, parts[length - 1])) for folder in search_path or ()]
             file = ""
             continue
