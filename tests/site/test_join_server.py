@@ -9,6 +9,7 @@ import queue
 import socket
 import ssl
 import struct
+import threading
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
@@ -112,7 +113,14 @@ def test_incomplete_request_times_out_after_the_tls_handshake(
         cuts.put(lambda: cut(*args))
         return SimpleNamespace(start=lambda: None, cancel=lambda: None)
 
+    has_headers, handle_post = threading.Event(), join_server._Handler.do_POST
+
+    def report_post(handler):
+        has_headers.set()
+        handle_post(handler)
+
     monkeypatch.setattr(join_server.threading, "Timer", timer)
+    monkeypatch.setattr(join_server._Handler, "do_POST", report_post)
     serve(folder)
     line = invitation_url(folder)
     with (
@@ -120,6 +128,7 @@ def test_incomplete_request_times_out_after_the_tls_handshake(
         hostile(line).wrap_socket(plain) as tls,
     ):
         tls.sendall(b"POST /v1/join HTTP/1.1\r\nContent-Length: 100\r\n\r\n")
+        assert has_headers.wait(DEADLINE_S)  # With unread data, the kernel sends a reset instead.
         cuts.get(timeout=DEADLINE_S)()
         assert tls.recv(1) == b""
 
