@@ -35,7 +35,10 @@ from roost.train.serving import serve
 from roost.train.simulated.caching import cache
 from roost.train.task_setup import begin_task
 from roost.train.tasks import TaskSource
-from roost.train.tracebacks import install_traceback_hooks
+from roost.train.tracebacks import (
+    install_traceback_hooks,
+    print_script_traceback,  # noqa: F401 - Compatibility: 0.2.0
+)
 from roost.train.trainer import Trainer
 
 __all__ = [
