@@ -3,7 +3,7 @@
 import re
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from os.path import commonprefix
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from roost.tables.collecting.sample_declaration import RESERVED_NAMES, InputSource
@@ -57,7 +57,7 @@ def name_fields(fields: Sequence[Field], values: Collection[Field]) -> dict[Fiel
         topics = [shorten_topic(field.topic) for field in group]
         topics = topics if len({*topics}) == len(topics) else [field.topic for field in group]
         # Of `tele/room1_air` and `tele/room1_wall`, only `air` and `wall` remain.
-        shared = re.sub(r"[^/_-]*$", "", commonprefix(topics))  # noqa: RUF071 - not paths
+        shared = re.sub(r"[^/_-]*$", "", _common_prefix(topics))
         if any(not topic[len(shared) :][:1].isalpha() for topic in topics):
             shared = shared[: shared.rfind("/") + 1]
         for field, topic in zip(group, topics, strict=True):
@@ -90,3 +90,9 @@ def resolve_input(option: str, inputs: Mapping[str, InputSource]) -> str:
     """Return the only input that an option can mean; otherwise the option."""
     found = find_inputs(option, inputs) if option else []
     return found[0] if len(found) == 1 else option
+
+
+def _common_prefix(texts: Sequence[str]) -> str:
+    """Return the longest text that all of `texts` start with."""
+    columns = takewhile(lambda column: len({*column}) == 1, zip(*texts, strict=False))
+    return "".join(column[0] for column in columns)
