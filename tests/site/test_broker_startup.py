@@ -18,9 +18,12 @@ STARTS = """
 import signal, sys
 print("listens", flush=True)
 sys.stdin.readline()
-signal.signal(signal.SIGHUP, lambda *_: sys.exit(7))
+signal.signal(signal.SIGHUP, lambda *_: None)
+# Python would not run a handler for a signal that arrives just before a blocking call.
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
 print("runs", flush=True)
-sys.stdin.readline()
+signal.sigwait([signal.SIGHUP])
+sys.exit(7)
 """
 
 
