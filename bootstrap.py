@@ -215,16 +215,16 @@ def sync(*what: str) -> None:
     """Install the locked versions. Extra packages, such as uv itself, are kept."""
     check_platform()
     uv = find_uv()
-    python = ("--python", BIN / "python") if (BIN / "python").exists() else ()
+    python = BIN / "python"
     quiet = () if sys.stderr.isatty() else ("--quiet",)
     os.environ["UV_PROJECT_ENVIRONMENT"] = str(VENV)
     if not (BIN / "roost").exists():
         print("installing Roost and its dependencies into .venv", file=sys.stderr, flush=True)
-        if not python:  # include pip, which the documentation's commands use
+        if not python.exists():  # include pip, which the documentation's commands use
             # Without this choice, uv would download the Python that .python-version names.
             own = ("--python", sys.executable) if sys.version_info >= OLDEST_PYTHON else ()
             run(uv, "venv", "--quiet", "--seed", "--allow-existing", *own, VENV)
-    run(uv, "sync", "--frozen", "--inexact", *quiet, *python, *what)
+    run(uv, "sync", "--frozen", "--inexact", *quiet, "--python", python, *what)
 
 
 def developer_tools() -> None:

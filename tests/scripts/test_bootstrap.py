@@ -160,6 +160,17 @@ def test_only_a_recent_uv_is_accepted(
     assert not bootstrap.is_recent_uv(tmp_path / "none")
 
 
+def test_the_first_setup_ignores_the_python_version_file(bootstrap, monkeypatch):
+    """Otherwise, a uv on PATH would download the Python that developers use."""
+    commands = []
+    monkeypatch.setattr(bootstrap, "find_uv", lambda: "uv")
+    monkeypatch.setattr(bootstrap, "run", lambda *argv: commands.append(argv))
+    monkeypatch.setenv("UV_PROJECT_ENVIRONMENT", "")  # `sync` sets it.
+    bootstrap.sync()
+    chosen = [argv[argv.index("--python") + 1] for argv in commands]
+    assert chosen == [sys.executable, bootstrap.BIN / "python"]
+
+
 def test_clean_removes_only_generated_files(bootstrap: ModuleType, tmp_path: Path) -> None:
     written = [
         ".venv/bin/python",

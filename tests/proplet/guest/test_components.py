@@ -216,7 +216,7 @@ def test_unsupported_components_are_rejected_before_compilation(
     ("exports", "reason"), [("", None), ('(export "call" (func))', FailureReason.IMAGE_REFUSED)]
 )
 def test_the_types_of_componentize_py_need_no_implementation(run, exports, reason):
-    """The engine still refuses that interface if it has a function (GUEST-005)."""
+    """A component may import `componentize-py:init/types` only without functions (GUEST-005)."""
     imports = f'(import "componentize-py:init/types" (instance {exports}))'
     assert run(components.build("", imports=imports)).reason is reason
 
