@@ -174,8 +174,10 @@ def _report_ignored_fields(ignored: Sequence[str], send: Send) -> Send:
             headers = MutableHeaders(scope=message)
             named = ",".join(quote(name, "=", errors="replace") for name in ignored)
             headers["Roost-Ignored"] = named[:_MAX_HEADER_CHARS]
-            is_file = "content-disposition" in headers
-            is_due = headers.get("content-type") in (JSON, PROBLEM_JSON) and not is_file
+            is_json = headers.get("content-type") in (JSON, PROBLEM_JSON)
+            # A 204 response has a content type, but neither a body nor a length.
+            has_body, is_file = "content-length" in headers, "content-disposition" in headers
+            is_due = is_json and has_body and not is_file
             if is_due:
                 headers["content-length"] = str(int(headers["content-length"]) + len(field))
         elif is_due:

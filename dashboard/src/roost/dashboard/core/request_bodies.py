@@ -76,6 +76,7 @@ class TaskBody(RequestBody):
     program: str | None = Field(
         default=None, description="instead of image: a name listed in `/programs`"
     )
+    task_id: str | None = None
 
 
 class ScheduleBody(RequestBody):
