@@ -134,7 +134,7 @@ class TestDemonstration:
     def test_mosquitto_pub_starts_a_round_that_the_coordinator_logs(self, demo: DockerHost) -> None:
         watch = "mosquitto_sub -h localhost -t fl/rounds/r-0001/complete -C 1 -W 120"
         outcome = json.loads(demo.run(watch))
-        assert outcome["outcome"] == "completed", outcome
+        assert outcome["outcome"] == "completed", f"{outcome}\n{logs(demo)}"
         assert outcome["verdicts"] == dict.fromkeys(PROPLETS, "accepted")
         story = r"round\.started.*r-0001(.*update\.accepted){3}.*round\.completed.*global_model_v1"
         wait_until(
