@@ -18,7 +18,8 @@ from tests.support.cli import up
 from tests.support.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parents[3]
-SECONDS = os.environ.get("ROOST_TEST_FUZZ_S", "30")
+#: Random requests per operation. With a time limit instead, a slow machine would skip operations.
+EXAMPLES = os.environ.get("ROOST_TEST_FUZZ_EXAMPLES", "5")
 ALONE = ["unshare", "--net", *([] if os.geteuid() == 0 else ["--map-root-user"])]
 LOOPBACK_UP = "ip link set lo up"
 CONFIG = """
@@ -28,6 +29,25 @@ CONFIG = """
 # No schema can say that a device must be online, or that a file must be a table.
 [checks.positive_data_acceptance]
 expected-statuses = ["2xx", 404, 409, 422]
+
+# An oversized body is rejected with 413, which schemathesis does not expect by default.
+[checks.negative_data_rejection]
+expected-statuses = [400, 401, 403, 404, 405, 406, 409, 413, 415, 422, 428, 429]
+
+# A preview returns a rejection in its `problem`. The other two read 0 and 1 as booleans, as they
+# did in earlier releases.
+[[operations]]
+include-name = [
+    "POST /api/v1/previews",
+    "POST /api/v1/experiments/{experiment_id}/stop",
+    "POST /api/v1/tasks",
+]
+checks.negative_data_rejection.expected-statuses = ["2xx", "4xx"]
+
+# A generated token is well formed, but it must never log in.
+[[operations]]
+include-name = "POST /api/v1/session"
+checks.positive_data_acceptance.expected-statuses = [401]
 """
 
 
@@ -54,7 +74,7 @@ def fuzz(folder: Path) -> int:
             "--checks=all",
             "--max-response-time=90",
             "--exclude-path=/api/v1/events",
-            f"--max-time={SECONDS}",
+            f"--max-examples={EXAMPLES}",
         ]
         command += [
             f"--seed={os.environ.get('ROOST_TEST_FUZZ_SEED', '0')}",
