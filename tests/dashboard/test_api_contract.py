@@ -67,21 +67,10 @@ def test_unknown_fields_are_listed_or_refused(harness: DashboardHarness) -> None
 def test_a_response_without_a_body_lists_unknown_fields_in_its_header(
     harness: DashboardHarness,
 ) -> None:
-    """Regression: the request took effect, but its response was a server error (API-050)."""
+    """A 204 response stays empty, because only a header can list the fields (API-050)."""
     answer = harness.call("DELETE", "/api/v1/session?everywhere=true")
     assert (answer.status_code, answer.content) == (204, b"")
     assert answer.headers["roost-ignored"] == "everywhere"
-
-
-@pytest.mark.parametrize("task_id", [0, False, {}, []])
-def test_a_task_id_that_is_no_string_is_rejected(harness: DashboardHarness, task_id) -> None:
-    """Regression: such a task got a generated id, so repeating the request launched another."""
-    harness.publish(presence("p"))
-    got = stub_responder(harness, LAUNCH.template, lambda _: task("t"))
-    body = {"image": "program:x", "task_id": task_id}
-    refused = harness.call("POST", "/api/v1/tasks", json=body)
-    assert (refused.status_code, got) == (422, [])
-    assert "task_id" in refused.json()["detail"]
 
 
 def test_every_sdk_round_option_is_in_the_openapi_schema(harness: DashboardHarness) -> None:

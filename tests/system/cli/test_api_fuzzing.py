@@ -34,8 +34,8 @@ expected-statuses = ["2xx", 404, 409, 422]
 [checks.negative_data_rejection]
 expected-statuses = [400, 401, 403, 404, 405, 406, 409, 413, 415, 422, 428, 429]
 
-# A preview returns a rejection in its `problem`. The other two read 0 and 1 as booleans, as they
-# did in earlier releases.
+# A preview returns a rejection in its `problem`. Released programs may rely on lenient types in the
+# requests that stop an experiment or launch a task, such as 1 for true and null for a generated id.
 [[operations]]
 include-name = [
     "POST /api/v1/previews",

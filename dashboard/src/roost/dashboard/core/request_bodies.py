@@ -7,7 +7,6 @@ from roost.client.requests.options import TrainingOptions
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, EvaluationStart, ExperimentStart
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import SetSchedule
-from roost.wire.ids import ID_PATTERN
 from roost.wire.message import Message
 
 _REF: Final = "#/components/schemas/{model}"
@@ -76,11 +75,6 @@ class TaskBody(RequestBody):
 
     program: str | None = Field(
         default=None, description="instead of image: a name listed in `/programs`"
-    )
-    task_id: str | None = Field(
-        default=None,
-        description="default, also if null or empty: a generated id",
-        json_schema_extra={"pattern": f"^({ID_PATTERN})?$"},  # The client library checks it.
     )
 
 
