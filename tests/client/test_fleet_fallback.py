@@ -5,9 +5,10 @@ from unittest.mock import Mock
 import pytest
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import ForbiddenError, RoostError
+from roost.client.mqtt import fleet_reader
 from roost.client.mqtt.fleet_reader import FleetReader, NoDirectoryError
 from roost.client.state.proplet_pages import load_proplet_page
-from roost.protocol.task.fleet import FleetDirectory
+from roost.protocol.task.fleet import FleetDirectory, FleetEntry, FleetPage, FleetQuery
 from roost.wire.topic import matches
 
 _PRESENCE = b'{"proplet_id":"p%d","status":"online","boot_id":"b"}'
@@ -27,6 +28,53 @@ def test_an_older_acl_gives_the_retained_topics_if_they_are_complete() -> None:
     retained.pop()
     with pytest.raises(RoostError, match="3 of 4, and ann may not publish replies/ann/fleet-query"):
         reader.collect(["proplets/+/presence"])
+
+
+def impatient_reader(monkeypatch, presences, *, is_manager_up):
+    """Return a reader whose first wait for the manager always expires, and its subscriptions."""
+    monkeypatch.setattr(fleet_reader, "FIRST_ANSWER_S", -1)
+    if not is_manager_up:
+        monkeypatch.setattr(fleet_reader, "_PROGRESS_TIMEOUT_S", 0)
+    directory = FleetDirectory(boot_id="e", sequence=0, total=4)
+    retained = [ReceivedMessage("proplets/directory", directory.encode()), *presences]
+    entries = tuple(
+        FleetEntry(proplet_id=received.topic.split("/")[1], presence=received.payload.decode())
+        for received in PRESENCES
+    )
+    session = Mock()
+
+    def answer(_topic, payload):
+        query_id = FleetQuery.decode(payload).query_id
+        page = FleetPage(query_id=query_id, boot_id="e", sequence=0, total=4, entries=entries)
+        topic, take = session.subscribe.call_args.args
+        take(ReceivedMessage(topic, page.encode()), None)
+
+    def scan(name):
+        return [received for received in retained if matches(name, received.topic)]
+
+    return FleetReader(session, "ann", answer, scan), session.subscribe
+
+
+def test_a_busy_manager_gets_more_time_if_the_retained_topics_are_incomplete(monkeypatch) -> None:
+    """RMQTT can deliver the end-of-list marker before the first of 3,000 presences."""
+    reader, _ = impatient_reader(monkeypatch, [], is_manager_up=True)
+    with pytest.raises(NoDirectoryError):  # `roost proplet list` first asks for a page.
+        reader.query()
+    listed = reader.collect(["proplets/+/presence"])
+    assert [received.payload for received in listed] == [each.payload for each in PRESENCES]
+
+
+def test_complete_retained_topics_need_no_second_query(monkeypatch) -> None:
+    reader, queries = impatient_reader(monkeypatch, PRESENCES, is_manager_up=False)
+    assert (reader.collect(["proplets/+/presence"]), queries.call_count) == (PRESENCES, 1)
+
+
+def test_a_stopped_manager_gets_more_time_only_once(monkeypatch) -> None:
+    reader, queries = impatient_reader(monkeypatch, PRESENCES[1:], is_manager_up=False)
+    for count in (2, 3):
+        with pytest.raises(RoostError, match="3 of 4, and the manager does not answer"):
+            reader.collect(["proplets/+/presence"])
+        assert queries.call_count == count
 
 
 def test_a_small_fleet_is_paged_by_the_client() -> None:

@@ -84,6 +84,7 @@ def test_a_list_is_an_error_until_a_restarted_manager_has_recovered_it(
     site.kill("manager")
     with site.connect() as connection, monkeypatch.context() as patch:
         patch.setattr(fleet_reader, "FIRST_ANSWER_S", 0)
+        patch.setattr(fleet_reader, "_PROGRESS_TIMEOUT_S", 0)
         patch.setattr("roost.client.mqtt.connection._ACK_TIMEOUT_S", 3)
         with pytest.raises(
             RoostError, match=r"cannot list all proplets: .* and the manager does not"

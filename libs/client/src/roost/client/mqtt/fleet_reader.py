@@ -57,7 +57,8 @@ class FleetReader:
         self._session, self._client, self._publish, self._scan = session, client, publish, scan
         self._directory: FleetDirectory | None = None
         self._checked_at = self._unanswered_at = -inf
-        self._has_answered = False
+        self._waits_long = False
+        self._has_waited_long = False  # in vain, since the manager's last answer
         self._presences: dict[str, FleetEntry] = {}
         self._position: tuple[str, int] | None = None
         self._sample: Sequence[FleetEntry] | None = None
@@ -89,9 +90,21 @@ class FleetReader:
             RoostError: If proplets are known to be missing from the result.
         """
         try:
-            entries = self._read(filters) if self._sample is None else self._sample
+            return self._collect_from_pages(filters)
         except NoDirectoryError as error:
-            return self._scan_completely(filters, error)
+            cause = error
+        try:
+            return self._scan_completely(filters, cause)
+        except RoostError:
+            # The first wait was short only because of this fallback. The manager may just be busy.
+            if self._unanswered_at > -inf and not self._has_waited_long:
+                self._unanswered_at, self._waits_long = -inf, True
+                with suppress(NoDirectoryError):
+                    return self._collect_from_pages(filters)
+            raise
+
+    def _collect_from_pages(self, filters: Sequence[str]) -> list[ReceivedMessage]:
+        entries = self._read(filters) if self._sample is None else self._sample
         others = [name for name in filters if name not in FLEET_FILTERS]
         return [*self.messages(entries, filters), *(self._scan(*others) if others else ())]
 
@@ -186,14 +199,15 @@ class FleetReader:
         finally:
             self._session.unsubscribe(topic)
         if page is None:
-            self._unanswered_at, self._has_answered = time.monotonic(), False
+            self._has_waited_long |= self._waits_long
+            self._unanswered_at, self._waits_long = time.monotonic(), False
             raise NoDirectoryError(reason)
         return page
 
     def _exchange(self, query: FleetQuery, inbox: queue.SimpleQueue[FleetPage]) -> FleetPage | None:
         """Repeat a query until it is answered; return None if the manager makes no progress."""
         first_s = FIRST_ANSWER_S + self.announced_size / _SCANNED_PER_S
-        deadline = time.monotonic() + (_PROGRESS_TIMEOUT_S if self._has_answered else first_s)
+        deadline = time.monotonic() + (_PROGRESS_TIMEOUT_S if self._waits_long else first_s)
         fewest_unread, resend_s = inf, _RESEND_S
         while (remaining_s := deadline - time.monotonic()) > 0:
             self._publish(FLEET_QUERY.format(client=self._client), query.encode())
@@ -202,7 +216,7 @@ class FleetReader:
             except queue.Empty:
                 resend_s *= 2
                 continue
-            self._has_answered = True
+            self._waits_long, self._has_waited_long = True, False
             if not page.loading:
                 return page
             if page.loading < fewest_unread:
