@@ -4,9 +4,10 @@ from unittest.mock import Mock
 
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.client.errors import ForbiddenError, RoostError
+from roost.client.errors import ForbiddenError, RoostError, UsageError
 from roost.client.mqtt import fleet_reader
 from roost.client.mqtt.fleet_reader import FleetReader, NoDirectoryError
+from roost.client.requests import large_fleet
 from roost.client.state.proplet_pages import load_proplet_page
 from roost.protocol.task.fleet import FleetDirectory, FleetEntry, FleetPage, FleetQuery
 from roost.wire.topic import matches
@@ -56,12 +57,20 @@ def impatient_reader(monkeypatch, presences, *, is_manager_up):
 
 
 def test_a_busy_manager_gets_more_time_if_the_retained_topics_are_incomplete(monkeypatch) -> None:
-    """RMQTT can deliver the end-of-list marker before the first of 3,000 presences."""
+    """The list is complete although the broker delivers no presence, as a busy RMQTT node may."""
     reader, _ = impatient_reader(monkeypatch, [], is_manager_up=True)
     with pytest.raises(NoDirectoryError):  # `roost proplet list` first asks for a page.
         reader.query()
     listed = reader.collect(["proplets/+/presence"])
     assert [received.payload for received in listed] == [each.payload for each in PRESENCES]
+
+
+def test_a_busy_manager_does_not_make_a_large_fleet_count_as_small(monkeypatch) -> None:
+    monkeypatch.setattr(large_fleet, "MAX_PARTICIPANTS", 3)
+    reader, _ = impatient_reader(monkeypatch, PRESENCES, is_manager_up=True)
+    sampling = large_fleet.sample_large_fleet(Mock(fleet=reader), {"epsilon": 1}, Mock())
+    with pytest.raises(UsageError, match="up to 3 devices, but 4 match"), sampling:
+        pass
 
 
 def test_complete_retained_topics_need_no_second_query(monkeypatch) -> None:

@@ -58,7 +58,7 @@ class FleetReader:
         self._directory: FleetDirectory | None = None
         self._checked_at = self._unanswered_at = -inf
         self._waits_long = False
-        self._has_waited_long = False  # in vain, since the manager's last answer
+        self._has_waited_long = False  # Whether a long wait has expired since the last answer.
         self._presences: dict[str, FleetEntry] = {}
         self._position: tuple[str, int] | None = None
         self._sample: Sequence[FleetEntry] | None = None
@@ -97,11 +97,20 @@ class FleetReader:
             return self._scan_completely(filters, cause)
         except RoostError:
             # The first wait was short only because of this fallback. The manager may just be busy.
-            if self._unanswered_at > -inf and not self._has_waited_long:
-                self._unanswered_at, self._waits_long = -inf, True
+            if self._unanswered_at > -inf and self.extend_wait():
                 with suppress(NoDirectoryError):
                     return self._collect_from_pages(filters)
             raise
+
+    def extend_wait(self) -> bool:
+        """Give the next query the long timeout, for a caller that has no fallback.
+
+        Returns:
+            False, without extending the wait, if the manager has already missed that timeout.
+        """
+        if not self._has_waited_long:
+            self._unanswered_at, self._waits_long = -inf, True
+        return not self._has_waited_long
 
     def _collect_from_pages(self, filters: Sequence[str]) -> list[ReceivedMessage]:
         entries = self._read(filters) if self._sample is None else self._sample

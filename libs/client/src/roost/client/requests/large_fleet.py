@@ -54,6 +54,7 @@ def _count_if_large(connection: BrokerConnection, selector: dict[str, Any]) -> i
     """Return the number of matching devices, or 0 if the fleet is small or cannot be queried."""
     if connection.fleet.announced_size <= MAX_PARTICIPANTS:
         return 0
+    connection.fleet.extend_wait()
     try:
         return connection.fleet.query(limit=1, **selector).total
     except NoDirectoryError:
