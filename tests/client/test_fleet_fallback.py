@@ -62,7 +62,7 @@ def test_a_busy_manager_gets_more_time_if_the_retained_topics_are_incomplete(mon
     with pytest.raises(NoDirectoryError):  # `roost proplet list` first asks for a page.
         reader.query()
     listed = reader.collect(["proplets/+/presence"])
-    assert [received.payload for received in listed] == [each.payload for each in PRESENCES]
+    assert [found.payload for found in listed] == [presence.payload for presence in PRESENCES]
 
 
 def test_a_busy_manager_does_not_make_a_large_fleet_count_as_small(monkeypatch) -> None:
