@@ -65,6 +65,21 @@ def test_last_will_is_not_read_back_while_the_broker_stores_it(make_broker: Make
         assert find_missing_features(broker_settings(broker=url)) == []
 
 
+def test_one_empty_wildcard_listing_is_no_missing_feature(make_broker: MakeBroker) -> None:
+    """A busy RMQTT node can deliver the end-of-list marker before the list."""
+    listings = []
+
+    def alter(first, body):
+        if first == 0x82 and b"replies/" in body and b"+" in body:  # SUBSCRIBE
+            listings.append(body)
+            if len(listings) <= 2:  # The probe tries two filters.
+                return limited_brokers.skip_retained_for_wildcards(first, body)
+        return first, body
+
+    with limited_brokers.altered_broker(make_broker().port, alter) as url:
+        assert find_missing_features(broker_settings(broker=url)) == []
+
+
 def test_doctor_and_up_fail_with_the_missing_feature(make_broker: MakeBroker, roost: Roost) -> None:
     """Regression: lists were empty on RabbitMQ while doctor reported no problem (BROKER-060)."""
     with limited_brokers.altered_broker(

@@ -89,7 +89,8 @@ def _probe(
             return [fatal]
         # A cluster denies any filter that is wider than the operator's permissions.
         filters = (LAUNCH_REPLY.filter, retained.replace("/launch", "/+"))
-        missing = [] if any(map(connection.collect, filters)) else [NO_WILDCARDS]
+        is_listed = _poll_until(_REPLICATION_S, lambda: any(map(connection.collect, filters)))
+        missing = [] if is_listed else [NO_WILDCARDS]
         if lists_many and not missing:
             missing += limit_probe.probe_wildcard_cap(connection)
         missing += find_data_loss(connection)
