@@ -66,7 +66,7 @@ def test_last_will_is_not_read_back_while_the_broker_stores_it(make_broker: Make
 
 
 def test_one_empty_wildcard_listing_is_no_missing_feature(make_broker: MakeBroker) -> None:
-    """A busy RMQTT node can deliver the end-of-list marker before the list."""
+    """The probe repeats an empty listing, because a busy broker may send the marker first."""
     listings = []
 
     def alter(first, body):
