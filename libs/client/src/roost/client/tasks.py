@@ -45,7 +45,7 @@ from roost.protocol.task.topics import (
     WORKLOADS_STATE,
 )
 from roost.protocol.task.workloads import WorkloadsState
-from roost.wire.topic import find_topic_error
+from roost.wire.topic_syntax import find_topic_error, has_wildcard
 
 _COLUMNS: Mapping[str, Callable[[TaskState], object]] = {
     "task_id": lambda task: task.task_id,
@@ -274,7 +274,7 @@ def _topic_of_output(state: TaskState, wanted: str | None) -> str:
         if not topics:
             raise RoostError(f"task {state.task_id} published no outputs")
         raise UsageError(f"task {state.task_id} has several outputs: {', '.join(topics)}")
-    if "+" in wanted or "#" in wanted or find_topic_error(wanted):
+    if has_wildcard(wanted) or find_topic_error(wanted):
         raise UsageError(f"{wanted!r} is not a valid MQTT topic for a task output")
     # Compatibility: 0.1.0
     if topics and wanted not in topics:  # Older managers do not report outputs.

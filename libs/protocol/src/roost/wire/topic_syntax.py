@@ -46,6 +46,11 @@ def find_filter_error(topic_filter: str) -> str | None:
     return find_topic_error(topic_filter)
 
 
+def has_wildcard(name: str) -> bool:
+    """Return whether a topic or filter contains an MQTT wildcard."""
+    return "+" in name or "#" in name
+
+
 def matches(topic_filter: str, topic: str) -> bool:
     """Return whether an MQTT filter matches a topic (MQTT 5.0, section 4.7)."""
     filter_levels, levels = topic_filter.split("/"), topic.split("/")

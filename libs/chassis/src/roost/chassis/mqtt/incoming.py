@@ -25,7 +25,7 @@ from roost.chassis.mqtt.stale_retained import StaleRetainedFilter
 from roost.chassis.mqtt.subscription_retries import SubscriptionRetries
 from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
-from roost.wire.topic_syntax import overlaps
+from roost.wire.topic_syntax import has_wildcard, overlaps
 
 FILTERS_PER_PACKET: Final = 8
 """The most filters in one packet. Brokers do not announce their limit; this is the lowest known."""
@@ -346,7 +346,7 @@ def _without_retained(options: SubscribeOptions) -> SubscribeOptions:
 
 def _has_wildcard(name: str) -> bool:
     """Return whether a filter has a wildcard or is shared, and so differs from its topics."""
-    return "+" in name or "#" in name or name.startswith(_SHARED)
+    return has_wildcard(name) or name.startswith(_SHARED)
 
 
 def _expression(name: str) -> str:

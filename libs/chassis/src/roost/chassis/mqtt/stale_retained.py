@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from roost.chassis.received_message import ReceivedMessage
-from roost.wire.topic import matches
+from roost.wire.topic_syntax import has_wildcard, matches
 
 MAX_TOPICS: Final = 50_000
 
@@ -53,7 +53,7 @@ class StaleRetainedFilter:
         """Forget the topics of a new subscription, whose retained messages may be newer."""
         with self._lock:
             for name in topic_filters:
-                if "+" in name or "#" in name:
+                if has_wildcard(name):
                     self._latest = {t: h for t, h in self._latest.items() if not matches(name, t)}
                 else:
                     self._latest.pop(name, None)

@@ -18,7 +18,7 @@ from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.chassis.errors import SerializationError
 from roost.chassis.mqtt.packets import publish_properties
 from roost.chassis.storage.changed_fields import check_changed_fields
-from roost.wire.topic import find_mqtt_string_error, find_topic_error
+from roost.wire.topic_syntax import find_mqtt_string_error, find_topic_error, has_wildcard
 
 PUBLISH: Final = "Publish"
 _MAX_PAYLOAD: Final = 268_435_455 - 65_536  # MQTT 5.0, section 2.1.4, minus room for headers
@@ -159,7 +159,7 @@ def _check_publish(message: Publish) -> None:
     if problem is None and (message.content_type or message.properties):
         texts = chain([message.content_type or ""], *message.properties)
         problem = next(filter(None, map(find_mqtt_string_error, texts)), None)
-    if problem is None and ("+" in message.topic or "#" in message.topic):
+    if problem is None and has_wildcard(message.topic):
         problem = "the topic contains a wildcard"
     if problem is None and len(message.payload) > _MAX_PAYLOAD:
         problem = f"the payload is too large ({len(message.payload)} bytes)"
