@@ -6,9 +6,11 @@ import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.chassis.mqtt.incoming import as_filter_list
 from roost.chassis.ports import PublishCallback
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.transfer.fetcher import publish_all
@@ -44,14 +46,44 @@ def in_memory(broker: MemoryBroker) -> BrokerConnection:
     return connection
 
 
-def test_an_ordered_broker_needs_one_marker_and_no_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The marker is cleared afterwards."""
+@pytest.mark.parametrize(("name", "count", "passes"), [("tasks/0/state", 1, 1), (FILTER, 3, 2)])
+def test_an_ordered_broker_needs_no_wait(
+    name: str, count: int, passes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A topic needs one marker and a wildcard two. The marker is cleared afterwards."""
     monkeypatch.setattr(retained_marker, "_read_for", None)
     connection = in_memory(broker := MemoryBroker())
-    assert len(connection.collect(FILTER)) == 3
+    assert len(connection.collect(name)) == count
     markers = [message for message in broker.published if message.topic.startswith("replies/")]
-    assert [(m.retain, bool(m.payload)) for m in markers] == [(1, 1), (0, 1), (1, 0)]
+    assert [(m.retain, bool(m.payload)) for m in markers] == [(1, 1), (0, 1)] * passes + [(1, 0)]
     assert not any(topic.startswith("replies/") for topic in broker.retained)
+
+
+@pytest.mark.parametrize("is_subscribed", [False, True], ids=["collect", "catch_up"])
+@pytest.mark.parametrize("filters", [[FILTER], [f"tasks/{n}/+" for n in range(3)]])
+def test_listing_includes_messages_that_the_marker_overtakes(
+    filters: list[str], monkeypatch: pytest.MonkeyPatch, *, is_subscribed: bool
+) -> None:
+    """The listing continues while messages arrive between markers, as they can on RMQTT."""
+    connection = in_memory(MemoryBroker())
+    subscribe, searches = connection.session.subscribe, []
+
+    def serve_a_filter_after_each_marker(names, handler, **_options) -> None:
+        if names != connection._marker.topic:
+            searches.extend(partial(subscribe, name, handler) for name in as_filter_list(names))
+            return
+        subscribe(names, handler)
+        if searches:
+            searches.pop()()
+
+    monkeypatch.setattr(connection.session, "subscribe", serve_a_filter_after_each_marker)
+    if is_subscribed:
+        connection.subscribe(*filters)
+        connection.catch_up()
+        assert len(list(iter(lambda: connection.next(0), None))) == 3
+    else:
+        assert len(connection.collect(*filters)) == 3
+    assert connection._marker.is_late
 
 
 @pytest.mark.parametrize("interference", [b"", b"another command's"], ids=["clears", "replaces"])

@@ -108,7 +108,7 @@ def test_wait_for_retained_succeeds_only_when_its_marker_returns(
 ) -> None:
     """Regression: a freshly started dashboard listed no devices."""
     assert harness.watch.wait_for_retained()
-    (own,) = [
+    own, _ = [
         m for m in harness.broker.published if m.topic.startswith("replies/") and not m.retain
     ]
     monkeypatch.setattr("roost.dashboard.adapters.live_read_model._RETAINED_TIMEOUT_S", 0.0)

@@ -13,7 +13,7 @@ import secrets
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
@@ -50,7 +50,7 @@ from roost.client.errors import ForbiddenError, NoBroker, RoostError, UsageError
 from roost.client.mqtt.fleet_reader import FleetReader
 from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
 from roost.client.mqtt.repetition import Repetition
-from roost.client.mqtt.retained_marker import RetainedMarker
+from roost.client.mqtt.retained_marker import Inbox, RetainedMarker
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
 from roost.protocol.task.topics import LAUNCH_REPLY, PRESENCE
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
@@ -65,6 +65,7 @@ from roost.wire.requester import (
     sender_properties,
 )
 from roost.wire.topic import Topic, matches
+from roost.wire.topic_syntax import has_wildcard
 from roost.wire.transfers import TransferDirection
 
 OPERATOR = "operator"
@@ -455,7 +456,7 @@ class BrokerConnection:
         )
         self.session.subscribe(filters, take)
         try:
-            yield from (received for received in self._drain(inbox) if received.payload)
+            yield from (received for received in self._drain(inbox, filters) if received.payload)
         except FetchTimeoutError:
             raise NoBroker(f"the broker at {self.url} stopped responding") from None
         finally:
@@ -463,16 +464,19 @@ class BrokerConnection:
             self._stale.forget(subscribed)
             self.session.subscribe(subscribed, self._receive)
 
-    def _drain(self, inbox: queue.SimpleQueue[ReceivedMessage]) -> Iterator[ReceivedMessage]:
-        """Yield an inbox's messages until the marker arrives."""
+    def _drain(self, inbox: Inbox, filters: Sequence[str]) -> Iterator[ReceivedMessage]:
+        """Yield an inbox's messages until the list ends. No filters means all subscriptions."""
+        has_wildcards = any(map(has_wildcard, filters or self._subscriptions))
         try:
-            yield from self._marker.drain(inbox, self.publish, _ACK_TIMEOUT_S)
+            yield from self._marker.drain(
+                inbox, self.publish, _ACK_TIMEOUT_S, has_wildcards=has_wildcards
+            )
         except ForbiddenError:
             own_topic = LAUNCH_REPLY.format(client=self.client)
             if self._marker.topic == own_topic:
                 raise
             self._marker.topic = own_topic  # The ACL may bind the reply topic to the client id.
-            yield from self._drain(inbox)
+            yield from self._drain(inbox, filters)
 
     def catch_up(self) -> None:
         """Wait until the retained messages of all current subscriptions have arrived.

@@ -5,6 +5,10 @@ retains a marker on its reply topic and subscribes to it last, so that the marke
 path through the broker as the messages before it. A live marker follows. If that arrives first, the
 broker delivers retained messages in the background, and the client waits until they stop.
 
+A broker may also deliver both markers in order while it is still searching for the topics that
+match a wildcard, as RMQTT does. For such a filter, the client therefore repeats the marker until no
+retained message arrives between two markers.
+
 The reply topic is the only one that every role may write, so all commands of one user share it.
 Another command's retained marker serves as well, and a marker that it cleared is published again.
 """
@@ -40,7 +44,7 @@ class RetainedMarker:
 
     Attributes:
         topic: The topic of the marker.
-        is_late: Whether the broker has delivered a live message before an earlier retained one.
+        is_late: Whether a message has overtaken a retained one that was requested earlier.
         is_overlapped: Whether another subscription matches the topic. It may deliver a foreign
             marker in the middle of a listing, so only this connection's marker counts.
     """
@@ -50,18 +54,24 @@ class RetainedMarker:
         self._session = session
         self.topic = LAUNCH_REPLY.format(client=client)
         self.is_late = self.is_overlapped = False
-        self._received = self._drained = 0
+        self._received = self._drained = self._at_marker = 0
         self._is_unanswered = self._is_missing = self._is_subscribed = False
         self._cleared = threading.Event()
         self._cleared.set()
 
     def record(self, received: ReceivedMessage) -> None:
         """Count a message as progress. Call this from the handlers of the awaited subscriptions."""
-        if received.retain:
+        # A filter may match the marker, whose repetitions must not count as progress.
+        if received.retain and received.topic != self.topic:
             self._received += 1
 
     def drain(
-        self, inbox: Inbox, publish: Callable[[str, bytes], None], timeout_s: float
+        self,
+        inbox: Inbox,
+        publish: Callable[[str, bytes], None],
+        timeout_s: float,
+        *,
+        has_wildcards: bool = True,
     ) -> Iterator[ReceivedMessage]:
         """Yield an inbox's messages until all current subscriptions' retained ones have arrived.
 
@@ -69,6 +79,7 @@ class RetainedMarker:
             inbox: The queue that the subscriptions fill, if any. Markers pass through it too.
             publish: Publishes the live marker, given its topic and payload.
             timeout_s: How long to wait for each message: thousands may take minutes on a slow link.
+            has_wildcards: Whether any awaited filter has a wildcard.
 
         Raises:
             FetchTimeoutError: If the broker stops responding.
@@ -76,16 +87,19 @@ class RetainedMarker:
 
         def take(received: ReceivedMessage, token: AckToken) -> None:
             self._session.ack(token)
+            if received.retain:
+                self._at_marker = self._received  # More may arrive before the marker is read.
             inbox.put(received)
 
-        before = self._drained  # Messages may have arrived since subscribing.
         try:
-            while True:
+            yield from self._until_marker(inbox, take, publish, timeout_s)
+            # If the broker retains no marker, a repetition would only wait for it again.
+            while (has_wildcards or self.is_late) and not self._is_missing:
+                before = self._at_marker
                 yield from self._until_marker(inbox, take, publish, timeout_s)
-                # A broker that works in the background may serve several subscriptions in turn.
-                if not self.is_late or self._received == before:
+                if self._received == before:
                     break
-                before = self._received
+                self.is_late = True
         finally:
             self._clear()
         count = self._received - self._drained
