@@ -247,7 +247,7 @@ def test_list_of_3000_devices_is_exact(site: _Site) -> None:
         )
     for _ in NODES:
         assert site.online() == [*DEVICES, *names]
-        # Without the manager's directory, only the marker tells when the list is complete.
+        # Without the manager's directory, only the marker signals the end of the list.
         with connect_for_maintenance(site.folder, "") as connection:
             listed = {message.topic for message in connection.iter_retained("proplets/+/presence")}
         assert len(listed) == 3000
