@@ -32,6 +32,7 @@ _WHEN: Final = """
 const done = arguments[arguments.length - 1];
 const args = arguments[0];
 const ask = () => (EXPRESSION);
+window.hasBeenAwaited = true;
 let isOver = false;
 const watch = new MutationObserver(look);
 function look() {
@@ -120,11 +121,17 @@ class Browser:
         """Wait until an expression over ``args`` is true in the page, and return it.
 
         It is looked at again whenever the document changes, and whenever it is painted: what is
-        typed into a field, and how a screen is, change nothing in the document.
+        typed into a field, and how a screen is, change nothing in the document. If the page
+        reloads once meanwhile, the wait continues in the new document.
         """
+        request = {"script": _WHEN.replace("EXPRESSION", expression), "args": [args]}
         try:
-            script = _WHEN.replace("EXPRESSION", expression)
-            return self.call("POST", "/execute/async", {"script": script, "args": [args]})
+            try:
+                return self.call("POST", "/execute/async", request)
+            except BrowserError:  # Chromium reports a reload as a script timeout.
+                if self.run("return window.hasBeenAwaited"):
+                    raise
+                return self.call("POST", "/execute/async", request)
         except (BrowserError, httpx.TimeoutException) as problem:
             raise BrowserError(
                 f"not true: {expression} {args}\n{self.describe_page()}"
