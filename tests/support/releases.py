@@ -36,6 +36,7 @@ def export_release(folder: Path, *members: str, release: str = "d25cc5a") -> str
         pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {release}")
     subprocess.run(["tar", "-xf", str(archive), "-C", str(folder)], check=True)
     _replace_missing_system_calls(folder)
+    _disable_suback_override(folder)
     paths = [folder / source for source in sources]
     return os.pathsep.join(map(str, paths or (path.parent for path in folder.glob("**/src/roost"))))
 
@@ -54,6 +55,13 @@ def _replace_missing_system_calls(folder: Path) -> None:
         for call, replacement in replacements.items():
             source = re.sub(call, replacement, source)
         path.write_text(source, encoding="utf-8")
+
+
+def _disable_suback_override(folder: Path) -> None:
+    """Let 74215343 run on paho 2.2.1, which expects a result from the method that it overrides."""
+    for path in folder.glob("libs/chassis/src/roost/chassis/mqtt/client.py"):
+        source = path.read_text(encoding="utf-8")
+        path.write_text(source.replace("def _handle_suback(", "def _unused("), encoding="utf-8")
 
 
 def call_in_release(release: str, module: str, function: str) -> None:

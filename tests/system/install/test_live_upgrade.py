@@ -229,7 +229,10 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
     """Round 2 spans the site's upgrade, and round 3 the device's."""
     public_dir /= release
     repository = Repository(public_dir / "upgrade.git", release)
-    site, device = new_user(public_dir / "site", "uv"), new_user(public_dir / "device")
+    # Release 74215343 does not run on later versions of paho.
+    pins = ["paho-mqtt==2.2.0"] if release == "74215343" else []
+    site = new_user(public_dir / "site", "uv", *pins)
+    device = new_user(public_dir / "device", *pins)
     repository.pip(site, INSTALLATION, "roost")
     repository.pip(device, "docs/getting-started/add-a-device.md", "roost-board")
     assert site.run("roost --version") == device.run("roost --version")
