@@ -284,6 +284,21 @@ def test_retain_flag_is_preserved_only_with_as_published(any_broker: Broker) -> 
     ]
 
 
+def test_a_full_send_queue_does_not_prevent_subscriptions(broker: Any) -> None:
+    """A subscription needs a packet ID, of which a long outage's messages could take all."""
+    session = Session(BrokerSettings(broker=broker.url), "backlog", rng=random.Random(1))
+    session.publish(Publish("commands", b"stop", retain=True))
+    for _ in range(2**16):
+        session.publish(Publish("backlog"))
+    payloads: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+    session.subscribe("commands", lambda received, _token: payloads.put(received.payload))
+    session.start()
+    try:
+        assert payloads.get(timeout=DEADLINE_S) == b"stop"
+    finally:
+        session.stop()
+
+
 def test_publish_waits_when_the_send_queue_is_full(broker: Any) -> None:
     """Regression: such messages were dropped permanently (WIRE-040)."""
     session = Session(BrokerSettings(broker=broker.url), "crowded", rng=random.Random(1))

@@ -90,3 +90,13 @@ def test_batch_wakes_the_network_thread_once_at_its_end(connection: Connection) 
         assert woken.recv(100, socket.MSG_DONTWAIT) == b"0"
     client.loop_write()
     assert broker.recv(100) == b"\x40\2\0\1\x40\2\0\2"
+
+
+def test_a_packet_can_be_queued_while_another_thread_stops_the_client(
+    connection: Connection,
+) -> None:
+    """paho's `loop_stop` closes the socket that wakes the network thread."""
+    client, _broker, _received = connection
+    with socket.socket() as closed:
+        client._thread, client._sockpairW = threading.Thread(), closed
+    assert client.subscribe("commands")[0] == MQTTErrorCode.MQTT_ERR_SUCCESS

@@ -23,6 +23,8 @@ RECEIVE_MAXIMUM: Final = 128
 SEND_MAXIMUM: Final = 20
 """The maximum number of outgoing messages in flight, unless the broker's limit is lower."""
 
+_MAX_QUEUED: Final = 60_000
+"""The size of paho's queue, which leaves some of the 65,535 packet IDs for subscriptions."""
 _NONE_IN_FLIGHT: Final = -1  # To paho, 0 means unlimited.
 _MID_BYTES: Final = 2
 _FAILURE: Final = b"\x80"
@@ -229,6 +231,7 @@ def make_client(
         client.locator = BrokerLocator(settings)
     if will is not None:
         set_will(client, settings.topic_prefix, will)
+    client.max_queued_messages = _MAX_QUEUED
     client.on_socket_open = disable_nagle
     return client
 

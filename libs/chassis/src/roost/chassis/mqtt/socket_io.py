@@ -160,7 +160,7 @@ class BufferedClient(paho.Client):
     def _wake_network_thread(self) -> None:
         if not self._is_awake and (wakeup := self._sockpairW) is not None:
             self._is_awake = True
-            with suppress(BlockingIOError):
+            with suppress(OSError):  # The socket is full, or `loop_stop` has just closed it.
                 wakeup.send(b"0")
 
     @contextmanager
