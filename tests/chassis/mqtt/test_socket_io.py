@@ -95,7 +95,7 @@ def test_batch_wakes_the_network_thread_once_at_its_end(connection: Connection) 
 def test_a_packet_can_be_queued_while_another_thread_stops_the_client(
     connection: Connection,
 ) -> None:
-    """paho's `loop_stop` closes the socket that wakes the network thread."""
+    """Stopping closes the socket that wakes the network thread."""
     client, _broker, _received = connection
     with socket.socket() as closed:
         client._thread, client._sockpairW = threading.Thread(), closed
