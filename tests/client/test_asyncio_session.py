@@ -6,7 +6,11 @@ from collections.abc import Callable
 from typing import Final
 
 import pytest
+from paho.mqtt.client import MQTTMessage
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.properties import Properties
 from roost.chassis.effects import Publish
+from roost.chassis.mqtt.packets import from_paho_message
 from roost.chassis.settings import BrokerSettings
 from roost.client.mqtt.asyncio_session import AsyncioSession
 
@@ -84,3 +88,10 @@ def test_response_to_a_cancelled_request_logs_nothing(
 
     asyncio.run(main_with_deadline())
     assert caplog.messages == []
+
+
+def test_correlation_data_from_pahos_parser_is_bytes() -> None:
+    """This session uses paho's parser, which returns a view of the packet."""
+    message = MQTTMessage(topic=TOPIC.encode())
+    message.properties, _ = Properties(PacketTypes.PUBLISH).unpack(b"\x05\x09\x00\x02id")
+    assert from_paho_message(message, "").correlation.decode() == "id"

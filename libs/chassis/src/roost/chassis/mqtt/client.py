@@ -90,8 +90,8 @@ class Client(BufferedClient):
     def _handle_publish(self) -> MQTTErrorCode:
         """Parse an incoming PUBLISH without using paho's parser.
 
-        paho's parsing time is quadratic in the length of the properties, which the sender controls.
-        It also disconnects on strings that brokers accept, after which the message is redelivered.
+        paho disconnects on strings that brokers accept, after which the message is redelivered.
+        Before 2.2.1, its parsing time is also quadratic in the length of the sender's properties.
         """
         try:
             message = read_publish(self._in_packet["command"], self._in_packet["packet"])

@@ -122,13 +122,14 @@ def from_paho_message(message: paho.MQTTMessage, prefix: str) -> ReceivedMessage
         return None
     properties = message.properties
     response = getattr(properties, "ResponseTopic", None)
+    correlation = getattr(properties, "CorrelationData", None)  # It can be a memoryview.
     return ReceivedMessage(
         topic=topic[len(prefix) :],
         payload=bytes(message.payload),
         retain=message.retain,
         content_type=getattr(properties, "ContentType", None),
         properties=tuple(getattr(properties, "UserProperty", ())),
-        correlation=getattr(properties, "CorrelationData", None),
+        correlation=None if correlation is None else bytes(correlation),
         response_topic=response.removeprefix(prefix) if response else None,
         expiry_s=getattr(properties, "MessageExpiryInterval", None),
         is_redelivery=bool(message.dup),
