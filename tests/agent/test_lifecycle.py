@@ -281,14 +281,21 @@ def test_stop_deletes_files_and_leaves_a_tombstone_without_a_report(
 ) -> None:
     """TASK-032."""
     for phase in agent.phases:
-        # Once its end is recorded, no start of the same attempt can be on its way.
-        is_over = phase is Phase.RECORDED and attempt == 2
+        # A recorded attempt needs no tombstone, and a stopped one keeps the one that it has.
+        is_over = phase in (Phase.RECORDED, Phase.STOPPED) and attempt == 2
         until = DEADLINE if is_over else AT + TOMBSTONE_S
         made = agent.step(agent.held(phase), StopRequested, attempt, StopReason.CANCELLED)
         assert made.held == new(agent, attempt, Phase.STOPPED, until)
         known = [] if phase is Phase.STOPPED else cleared(agent, attempt + 1)
         assert other_effects(made) == [*known, SetTimer(f"deadline/{agent.timer_key}", until)]
         assert agent.reports(made) == []
+
+
+def test_repeated_stop_does_not_postpone_forgetting_a_recorded_task(agent: Agent) -> None:
+    """A broker may redeliver the request that discards the task's outputs (TASK-032)."""
+    recorded, discard = agent.held(Phase.RECORDED), (StopRequested, 2, StopReason.EXPIRED)
+    again = agent.step(agent.step(recorded, *discard).held, *discard)
+    assert again.held.deadline == recorded.deadline
 
 
 def test_repeated_stop_is_logged_once_per_attempt(agent: Agent) -> None:

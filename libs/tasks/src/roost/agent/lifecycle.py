@@ -128,9 +128,11 @@ def stop_attempt(held: HeldTask, event: StopRequested, _me: AgentIdentity) -> Tr
         until = held.deadline  # Its start already arrived, so none can be delivered late.
         if event.reason is StopReason.EXPIRED:
             why = "outputs_discarded"  # The task has finished; only its stored outputs expire.
-    tombstone = type(held)(held.task_id, event.attempt, Phase.STOPPED, until, device=held.device)
     # The manager repeats the stop for every report that was in flight when it sent the first.
     repeated = held.phase is Phase.STOPPED and held.attempt == event.attempt
+    if repeated:
+        until = held.deadline
+    tombstone = type(held)(held.task_id, event.attempt, Phase.STOPPED, until, device=held.device)
     log_fields = task_log_fields(held.task_id, held.device)
     log_note = note(
         "task.stopped" if held.attempt else "task.stopped_early",
