@@ -170,7 +170,10 @@ class Mutator:
             lambda: file + self._rng.choice((b"\0", b"\0" * 8)),
             *[lambda: self._with_header(self._lying(header), file[start:])] * 3,
         )
-        return self._rng.choice(ways)()
+        try:
+            return self._rng.choice(ways)()
+        except RecursionError:  # An earlier mutation nested the header too deeply for `write`.
+            return self._flip(file)
 
     @staticmethod
     def _with_header(header: Any, data: bytes) -> bytes:
