@@ -298,6 +298,14 @@ def test_repeated_stop_does_not_postpone_forgetting_a_recorded_task(agent: Agent
     assert again.held.deadline == recorded.deadline
 
 
+def test_discard_does_not_postpone_forgetting_an_unacknowledged_task(agent: Agent) -> None:
+    """The discard arrives first if the manager is killed before it acknowledges (TASK-032)."""
+    ended = agent.held(Phase.ENDED)
+    assert agent.step(ended, StopRequested, 2, StopReason.EXPIRED).held.deadline == ended.deadline
+    later = agent.step(ended, StopRequested, 3, StopReason.EXPIRED)
+    assert later.held.deadline == AT + TOMBSTONE_S
+
+
 def test_repeated_stop_is_logged_once_per_attempt(agent: Agent) -> None:
     for first in (None, agent.held(Phase.RUNNING)):
         once = agent.step(first, *STOP)

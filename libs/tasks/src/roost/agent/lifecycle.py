@@ -124,10 +124,13 @@ def stop_attempt(held: HeldTask, event: StopRequested, _me: AgentIdentity) -> Tr
     is_service = held.spec is not None and held.spec.is_service
     until = max(0.0 if is_service else held.deadline, event.at + TOMBSTONE_S)
     why = event.reason.value
-    if held.phase is Phase.RECORDED and held.attempt == event.attempt:
+    is_expiry = event.reason is StopReason.EXPIRED
+    # The request to discard outputs arrives first if the manager's acknowledgement was lost.
+    is_over = held.phase is Phase.RECORDED or (held.phase is Phase.ENDED and is_expiry)
+    if is_over and held.attempt == event.attempt:
         until = held.deadline  # Its start already arrived, so none can be delivered late.
-        if event.reason is StopReason.EXPIRED:
-            why = "outputs_discarded"  # The task has finished; only its stored outputs expire.
+    if held.phase is Phase.RECORDED and held.attempt == event.attempt and is_expiry:
+        why = "outputs_discarded"  # The task has finished; only its stored outputs expire.
     # The manager repeats the stop for every report that was in flight when it sent the first.
     repeated = held.phase is Phase.STOPPED and held.attempt == event.attempt
     if repeated:
