@@ -299,11 +299,15 @@ def test_repeated_stop_does_not_postpone_forgetting_a_recorded_task(agent: Agent
 
 
 def test_discard_does_not_postpone_forgetting_an_unacknowledged_task(agent: Agent) -> None:
-    """The discard arrives first if the manager is killed before it acknowledges (TASK-032)."""
+    """A task is forgotten at its deadline even if its acknowledgement was lost (TASK-032)."""
     ended = agent.held(Phase.ENDED)
     assert agent.step(ended, StopRequested, 2, StopReason.EXPIRED).held.deadline == ended.deadline
-    later = agent.step(ended, StopRequested, 3, StopReason.EXPIRED)
-    assert later.held.deadline == AT + TOMBSTONE_S
+
+
+def test_tombstone_of_an_ended_task_outlasts_its_deadline(agent: Agent) -> None:
+    """A start that the manager repeated just before the deadline cannot rerun it (TASK-032)."""
+    ended = replace(agent.held(Phase.ENDED), deadline=AT)
+    assert agent.step(ended, StopRequested, 2, StopReason.EXPIRED).held.deadline == AT + 10
 
 
 def test_repeated_stop_is_logged_once_per_attempt(agent: Agent) -> None:

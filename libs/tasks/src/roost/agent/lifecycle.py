@@ -36,7 +36,7 @@ from roost.chassis.effects import ClearTimer, Effect, Note, SetTimer, note
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.report import FailureReason, ReportStatus
-from roost.protocol.task.timeouts import FOREVER_S, TOMBSTONE_S, backoff_s
+from roost.protocol.task.timeouts import FOREVER_S, LATE_START_S, TOMBSTONE_S, backoff_s
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,12 +125,13 @@ def stop_attempt(held: HeldTask, event: StopRequested, _me: AgentIdentity) -> Tr
     until = max(0.0 if is_service else held.deadline, event.at + TOMBSTONE_S)
     why = event.reason.value
     is_expiry = event.reason is StopReason.EXPIRED
-    # The request to discard outputs arrives first if the manager's acknowledgement was lost.
-    is_over = held.phase is Phase.RECORDED or (held.phase is Phase.ENDED and is_expiry)
-    if is_over and held.attempt == event.attempt:
+    if held.phase is Phase.RECORDED and held.attempt == event.attempt:
         until = held.deadline  # Its start already arrived, so none can be delivered late.
-    if held.phase is Phase.RECORDED and held.attempt == event.attempt and is_expiry:
-        why = "outputs_discarded"  # The task has finished; only its stored outputs expire.
+        if is_expiry:
+            why = "outputs_discarded"  # The task has finished; only its stored outputs expire.
+    elif held.phase is Phase.ENDED and held.attempt == event.attempt and is_expiry:
+        # Either the deadline has passed, or a discard followed a lost acknowledgement.
+        until = max(held.deadline, event.at + LATE_START_S)
     # The manager repeats the stop for every report that was in flight when it sent the first.
     repeated = held.phase is Phase.STOPPED and held.attempt == event.attempt
     if repeated:

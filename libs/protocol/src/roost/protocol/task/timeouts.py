@@ -6,6 +6,8 @@ from roost.wire.backoff import backoff
 
 TOMBSTONE_S: Final = 3600.0
 """Seconds for which a stop that arrived before its start is remembered (rule TASK-032)."""
+LATE_START_S: Final = 10.0
+"""Seconds for which a repeated start may still arrive after its task has expired (TASK-032)."""
 FOREVER_S: Final = 100 * 365 * 86_400.0
 """The time limit used for tasks that have no deadline."""
 REPORT_DELAY_S: Final = 0.25
