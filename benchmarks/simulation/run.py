@@ -39,7 +39,8 @@ METHOD = (
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
-HYDRA_VENV = ROOT / "build" / "hydra"
+HYDRA = "1.3.8"
+HYDRA_VENV = ROOT / "build" / f"hydra-{HYDRA}"
 LOOPBACK_ONLY = ("unshare", "-rn", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 RAY = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
 SAMPLE_S = 2.0
@@ -99,7 +100,7 @@ def measure() -> list[dict[str, Any]]:
 
 def measure_lightning(rounds: int = LIGHTNING_ROUNDS) -> list[dict[str, Any]]:
     """Compare a Lightning and Hydra script with a plain loop around the same training."""
-    create_environment(HYDRA_VENV, "hydra-core==1.3.2")
+    create_environment(HYDRA_VENV, f"hydra-core=={HYDRA}")
     os.environ["FASHION_MNIST"] = str(fashion_mnist_folder())
     python = str(HYDRA_VENV / "bin/python")
     loop = [python, "in_plain_loop.py", CLIENTS, PER_ROUND, rounds]
