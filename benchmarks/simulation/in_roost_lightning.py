@@ -8,7 +8,7 @@ from omegaconf import DictConfig
 from torch.utils.data import TensorDataset
 
 
-@hydra.main(version_base="1.3", config_path="configs", config_name="train")
+@hydra.main(config_path="configs", config_name="train")
 def main(config: DictConfig) -> None:
     """Train one client for one round."""
     x, y = fl.cache(load)("train")

@@ -39,7 +39,7 @@ def fit(config: DictConfig, model: nn.Module, data: Dataset) -> None:
 
 def create_train_function(*, starts_once: bool) -> Callable[[nn.Module, Dataset], None]:
     """Return `fit` for a plain loop, with Hydra started now or in each call."""
-    start = hydra.main(str(Path(__file__).with_name("configs")), "train", version_base="1.3")
+    start = hydra.main(str(Path(__file__).with_name("configs")), "train")
     if not starts_once:
         return lambda model, data: start(lambda config: fit(config, model, data))()
     configs: list[DictConfig] = []

@@ -39,7 +39,7 @@ METHOD = (
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
-HYDRA = "1.3.8"
+HYDRA = "1.4.0rc3"  # Hydra 1.3 fails at startup on Python 3.14.
 HYDRA_VENV = ROOT / "build" / f"hydra-{HYDRA}"
 LOOPBACK_ONLY = ("unshare", "-rn", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 RAY = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
