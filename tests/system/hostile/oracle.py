@@ -95,7 +95,7 @@ def message(name: str, payload: bytes) -> bool | None:
         return None  # its spelling decides (ROUND-063)
     described = schema(name)
     known = {field: each for field, each in value.items() if field in described["properties"]}
-    newest = 2 if name == "Manifest" else 1
+    newest = 2 if name in ("Manifest", "ExperimentResume") else 1  # BLOB-018, EXP-086
     if not conforms(known, described, described) or known.get("v", 1) > newest:
         return False
     return _beyond_schema(name, known)

@@ -82,6 +82,15 @@ def test_oracle_and_decoder_agree_on_the_limits_of_an_image_list(lengths, is_val
     assert (read(TaskRequest.decode, payload) is not None) is is_valid
 
 
+@pytest.mark.parametrize("kind", samples.MESSAGES)
+def test_oracle_and_decoder_agree_on_the_supported_versions(kind: type[Message]) -> None:
+    """The JSON Schema does not limit the version (WIRE-013)."""
+    for version in range(1, kind.VERSION + 2):
+        payload = json.dumps({**samples.MESSAGES[kind], "v": version}).encode()
+        is_accepted = read(kind.decode, payload) is not None
+        assert oracle.message(kind.__name__, payload) is is_accepted, payload
+
+
 def test_oracle_rejects_unknown_tensor_fields() -> None:
     """The reference library ignores unknown fields, which caused rare false mismatches."""
     header = b'{"a":{"dtype":"F32","shape":[1],"data_offsets":[0,4]%s}}'
