@@ -25,6 +25,7 @@ from benchmarks.training.flower.deployment import QUIET, ROOT, VERSION
 
 CLIENTS, PER_ROUND, ROUNDS = 100, 10, 100
 LIGHTNING_ROUNDS = 30
+HYDRA = "1.4.0rc3"  # Hydra 1.3 fails at startup on Python 3.14.
 METHOD = (
     "`roost try`, a plain PyTorch FedAvg loop and Flower's simulation engine (Ray) train a "
     f"784-200-200-10 MLP on Fashion-MNIST for {ROUNDS} rounds: {CLIENTS} Dirichlet clients, "
@@ -35,11 +36,11 @@ METHOD = (
     "Memory is the peak proportional set size of all processes, plus Roost's cache files. Each "
     "simulator first runs one unmeasured round. The figures of Flower, `@fl.cache` and the plain "
     f"loop are medians of {HEADLINE_RUNS} alternating runs. The Lightning rows are one run, in "
-    f"which both sides write logs and a checkpoint per client for {LIGHTNING_ROUNDS} rounds."
+    f"which both sides write logs and a checkpoint per client for {LIGHTNING_ROUNDS} rounds. "
+    f"Both use Hydra {HYDRA}."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
-HYDRA = "1.4.0rc3"  # Hydra 1.3 fails at startup on Python 3.14.
 HYDRA_VENV = ROOT / "build" / f"hydra-{HYDRA}"
 LOOPBACK_ONLY = ("unshare", "-rn", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 RAY = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0"}
