@@ -305,7 +305,7 @@ def test_discard_does_not_postpone_forgetting_an_unacknowledged_task(agent: Agen
 
 
 def test_tombstone_of_an_ended_task_outlasts_its_deadline(agent: Agent) -> None:
-    """A start that the manager repeated just before the deadline cannot rerun it (TASK-032)."""
+    """The tombstone blocks a start that was repeated just before the deadline (TASK-032)."""
     ended = replace(agent.held(Phase.ENDED), deadline=AT)
     assert agent.step(ended, StopRequested, 2, StopReason.EXPIRED).held.deadline == AT + 10
 
