@@ -1,6 +1,7 @@
 """An owner's decisions are a history, whichever command or function makes them."""
 
 import csv
+import gc
 import json
 import stat
 
@@ -46,6 +47,17 @@ def test_a_withdrawal_does_not_erase_the_approval(roost, device):
     lines = roost("program", "list").out.splitlines()
     assert "withdrawn" in next(line for line in lines if first[:8] in line)
     assert "rejected" in next(line for line in lines if second[:8] in line)
+
+
+def test_the_note_of_a_rejected_command_is_not_stored_with_the_next_decision(roost, device):
+    digest = device.send({"main.py": "print(1)"})
+    gc.disable()  # A collection would hide a note that was left behind.
+    try:
+        assert roost(*ALLOW, "--note", "vote 12", "--epsilon", "low").code == 2
+        assert roost("program", "approve", digest).code == 0
+    finally:
+        gc.enable()
+    assert history(roost, "action", "note") == [("approved", None)]
 
 
 def test_every_kind_of_terms_is_recorded_without_its_secrets(roost, device):
