@@ -50,8 +50,9 @@ def test_a_withdrawal_does_not_erase_the_approval(roost, device):
 
 
 def test_the_note_of_a_rejected_command_is_not_stored_with_the_next_decision(roost, device):
+    """A usage error discards the note, even if the process runs further commands."""
     digest = device.send({"main.py": "print(1)"})
-    gc.disable()  # A collection would hide a note that was left behind.
+    gc.disable()  # Garbage collection would hide a note that was left behind.
     try:
         assert roost(*ALLOW, "--note", "vote 12", "--epsilon", "low").code == 2
         assert roost("program", "approve", digest).code == 0
@@ -85,6 +86,7 @@ def test_every_kind_of_terms_is_recorded_without_its_secrets(roost, device):
         ("program", "trust", "site"),
         ("program", "distrust", "site"),
         ("guest", "allow-http", "sha256:" + "a" * 64),
+        ("guest", "forbid-http", "sha256:" + "a" * 64),
     ):
         result = roost(*command, "--note", "why")
         assert result.code == 0, result.err
@@ -93,7 +95,7 @@ def test_every_kind_of_terms_is_recorded_without_its_secrets(roost, device):
         ("local-broker", "set"), ("local-broker", "removed"),
         ("program", "allowed"), ("program", "removed"),
         ("signer", "trusted"), ("signer", "removed"),
-        ("http", "allowed"),
+        ("http", "allowed"), ("http", "removed"),
     ]  # fmt: skip
     assert set(history(roost, "note")) == {("why",)}
     assert '"epsilon": 3.0' in history(roost, "details")[1][0]

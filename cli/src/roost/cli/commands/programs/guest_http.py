@@ -38,6 +38,7 @@ def allow_http(call: CommandContext, subject: str | None, folder: Path | None) -
 @click.command("forbid-http")
 @click.argument("subject")
 @dir_option
+@note_option
 @with_local_options
 def forbid_http(call: CommandContext, subject: str, folder: Path | None) -> None:
     """Withdraw the HTTP access of a component or signer."""
