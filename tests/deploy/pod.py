@@ -59,9 +59,9 @@ class Pod:
         """Send a request to a named port; status 599 if there is no connection."""
         assert self._process.poll() is None, self.log()
         ports = {port["name"]: port["containerPort"] for port in self._container["ports"]}
-        with suppress(httpx.TransportError):
+        with suppress(httpx.NetworkError, httpx.RemoteProtocolError):
             url = f"http://{self.ip}:{ports[port_name]}{path}"
-            return httpx.get(url, trust_env=False, **options)
+            return httpx.get(url, trust_env=False, timeout=DEADLINE_S, **options)
         return httpx.Response(599)
 
     def await_probe(self, name: str) -> None:
