@@ -155,6 +155,20 @@ def test_the_table_has_cpu_seconds_before_wall_seconds(project):
 
 
 @linux_only
+def test_runs_that_finish_together_keep_each_others_rows(project):
+    record = """
+    JOBS=(job-{1..10}) COMMIT=abc
+    for name in "${JOBS[@]}"; do
+        mkdir "$name"
+        SCRATCH=$name job_finished "$name" passed 30 50 7 &
+    done
+    wait
+    """
+    run("bash", "-c", FAKE_CHECK + record, cwd=project)
+    assert [cells[4] for cells in read_table(project / "results.txt").values()] == ["passed"] * 10
+
+
+@linux_only
 @pytest.mark.parametrize("name", ["sliced-3", "good-1", "typo"])
 def test_an_unknown_part_or_slice_is_rejected_before_anything_runs(project, name):
     assert check(project, "good", name).returncode == 2
