@@ -6,8 +6,8 @@ import threading
 
 import psutil
 import pytest
+from roost.chassis.allocator import release_free_memory
 from roost.proplet import __main__ as proplet
-from roost.proplet.allocator import release_free_memory
 
 from tests.support.waiting import DEADLINE_S
 

@@ -5,7 +5,6 @@ import json
 import os
 import queue
 import random
-import re
 import signal
 import sys
 import threading
@@ -34,6 +33,7 @@ from roost.protocol.task.report import Report
 from roost.protocol.task.request import TaskSpec
 
 from tests.support.child_processes import workers
+from tests.support.malloc_arenas import count_thread_arenas
 from tests.support.processes import Process
 from tests.support.waiting import DEADLINE_S
 
@@ -242,15 +242,7 @@ def test_threads_share_one_malloc_arena(running: PropletProcess, operator: Opera
     """Regression: free memory accumulated in up to 16 arenas, so a busy proplet kept growing."""
     operator.start("t:1", image=running.image("a.wasm", guests.prints("hello")))
     operator.report("t:1", "succeeded")
-    assert _count_thread_arenas(running) == 0
-
-
-def _count_thread_arenas(running: PropletProcess) -> int:
-    """Count glibc's additional heaps. Each reserves the rest of an aligned block of 64 MiB."""
-    maps = Path(f"/proc/{running.process.pid}/maps").read_text()
-    reserved = re.findall(r"^(\w+)-(\w+) ---p 0+ 00:00 0 *$", maps, re.MULTILINE)
-    ranges = [(int(start, 16), int(end, 16)) for start, end in reserved]
-    return sum(end % 2**26 == 0 and end - start > 2**25 for start, end in ranges)
+    assert count_thread_arenas(running.process.pid) == 0
 
 
 def nobody_runs(received: ReceivedMessage) -> bool | None:

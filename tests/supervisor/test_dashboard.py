@@ -17,7 +17,10 @@ from roost.site.state_dir import StateDir
 from roost.supervisor.dashboard_port import open_dashboard_port
 from safetensors.numpy import load
 
-from tests.support.cli import GREETER, Roost, RunningRoost, kill_and_wait, wasm
+from tests.support.cli import GREETER, Roost, RunningRoost, kill_and_wait, up, wasm
+from tests.support.malloc_arenas import count_thread_arenas
+from tests.support.platforms import linux_only
+from tests.support.ports import free_port
 from tests.support.waiting import DEADLINE_S, wait_until
 
 
@@ -92,6 +95,19 @@ def test_cli_launched_task_can_be_rerun_over_http_and_cli(
     assert roost("task", "rerun", again, "--id", "t-third", *running.at).out.startswith(
         "task t-third"
     )
+
+
+@linux_only
+@pytest.mark.system
+@pytest.mark.new_interpreters
+def test_dashboard_threads_share_one_malloc_arena(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: each thread that resized the read model's tables kept the freed memory."""
+    monkeypatch.delenv("MALLOC_ARENA_MAX", raising=False)
+    with up(state, "--proplets", 0, "--port", free_port(), "--dashboard-port", free_port()) as site:
+        httpx.get(f"{site['dashboard']}/api/v1/now", timeout=DEADLINE_S).raise_for_status()
+        assert count_thread_arenas(site["pids"]["dashboard"]) == 0
 
 
 def test_remote_access_hints_show_the_lan_address_and_token_file(

@@ -9,6 +9,7 @@ from typing import Final
 from roost.chassis.server_imports import server_imports
 
 with server_imports():
+    from roost.chassis.allocator import use_single_malloc_arena
     from roost.chassis.background import PeriodicTask
     from roost.chassis.heartbeats import HeartbeatSender, HeartbeatWatcher
     from roost.chassis.import_gc import gc_paused_for_imports
@@ -109,6 +110,7 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
 
 def main() -> int:
     """Run the dashboard until it is stopped."""
+    use_single_malloc_arena()  # Several threads take turns resizing the read model's tables.
     settings = load_settings(DashboardSettings)
     return serve(
         NAME,

@@ -17,6 +17,11 @@ from roost.chassis.import_gc import gc_paused_for_imports
 
 with gc_paused_for_imports():
     from roost.agent.effects import Discard, SendOutputs
+    from roost.chassis.allocator import (
+        TRIM_INTERVAL_S,
+        release_free_memory,
+        use_single_malloc_arena,
+    )
     from roost.chassis.background import PeriodicTask
     from roost.chassis.clock import boot_id as device_boot_id
     from roost.chassis.logs import LAST_LOG_FILE, copy_logs_to, get_logger
@@ -86,11 +91,6 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.task_folders import TaskFolders
     from roost.proplet.adapters.telemetry import RULES_POLL_S, TelemetrySampler
     from roost.proplet.adapters.transfer_progress import TransferMeter
-    from roost.proplet.allocator import (
-        TRIM_INTERVAL_S,
-        release_free_memory,
-        use_single_malloc_arena,
-    )
     from roost.proplet.core.effects import EndLingering, Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import SecureSumKeysChanged, SharedStreamsChanged
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore

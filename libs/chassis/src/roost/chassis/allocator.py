@@ -1,4 +1,4 @@
-"""Control of glibc's allocator, for a process that runs for months on a small device.
+"""Control of glibc's allocator, for a process that runs for months.
 
 Python regularly reallocates its table of interned strings, which includes the components of every
 path. Each copy leaves a hole of several MB in the heap, which glibc keeps resident.
