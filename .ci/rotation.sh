@@ -36,12 +36,12 @@ format_table() {
     done
 }
 
-# run_jobs calls this function after each job. Other runs in this checkout may share the table.
+# run_jobs calls this function after each job. It locks the table, which other runs may share.
 job_finished() {
     flock 9
     format_table "$1" "$(date -u +%FT%TZ)" "$COMMIT" "$4" "$3" "$2" >"$SCRATCH/results"
     cp "$SCRATCH/results" "$RESULTS"
-} 9>>"$RESULTS"
+} 9<"$RESULTS"
 
 # stalest SECONDS_LEFT [JOB...]: print the stalest job that fits the time and is not among JOB.
 # If no JOB is given, any duration fits, so that a long job is not passed over forever.
