@@ -37,6 +37,7 @@ format_table() {
 }
 
 # run_jobs calls this function after each job. It locks the table, which other runs may share.
+# shellcheck disable=SC2094 # Descriptor 9 only holds the lock.
 job_finished() {
     flock 9
     format_table "$1" "$(date -u +%FT%TZ)" "$COMMIT" "$4" "$3" "$2" >"$SCRATCH/results"
