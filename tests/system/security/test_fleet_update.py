@@ -24,7 +24,7 @@ from tests.support.enrolled_devices import (
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 from tests.support.uv import find_uv
-from tests.support.waiting import DEADLINE_S
+from tests.support.waiting import DEADLINE_S, wait_until
 
 from .test_device_update import releases
 
@@ -111,7 +111,9 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
 
 def await_release(name: str, wanted: str, *at: object) -> None:
     """Wait until a board runs a version."""
-    for _ in range(120):
-        if releases(*at).get(name) == wanted:
-            return
-    raise AssertionError(releases(*at))
+    wait_until(
+        lambda: releases(*at),
+        f"{name} runs {wanted}",
+        accept=lambda found: found.get(name) == wanted,
+        max_pause_s=1,
+    )
