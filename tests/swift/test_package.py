@@ -25,7 +25,8 @@ def test_app_with_the_guide_code_builds_against_the_repository_url(tmp_path: Pat
     page = (ROOT / "docs/guides/devices/swift.md").read_text()
     lines, *blocks = re.findall(r"```swift\n(.*?)```", page, re.DOTALL)
     address, sources = tmp_path / "roost", tmp_path / "app" / "Sources" / "App"
-    subprocess.run(["git", "clone", "--quiet", ROOT, address], check=True)
+    # Swift's chroot cannot see objects that this checkout borrows from another repository.
+    subprocess.run(["git", "clone", "--quiet", "--dissociate", ROOT, address], check=True)
     subprocess.run(["git", "checkout", "--quiet", "-B", "main"], cwd=address, check=True)
     sources.mkdir(parents=True)
     manifest = MANIFEST.format(lines.replace("URL", address.as_uri()))
