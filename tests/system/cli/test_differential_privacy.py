@@ -59,6 +59,19 @@ def new_model(
     return "--model", name, *site.at
 
 
+def check_spending(output: str, rounds: int, epsilon: float) -> None:
+    """Assert that an experiment spends its epsilon on its rounds and any final evaluation.
+
+    The noisy row count decides whether rows are held out, so on a small dataset the same command
+    ends with an evaluation in some runs only.
+    """
+    spent = [float(each) for each in re.findall(r"(?m)^round .*, epsilon ([\d.]+)$", output)]
+    assert (len(spent), spent) == (rounds, sorted(set(spent))), output
+    [total] = map(float, re.findall(r"(?m)^experiment .* rounds, epsilon ([\d.]+)$", output))
+    assert epsilon - 0.05 < total <= epsilon, output
+    assert (spent[-1] < total) == ("with 1 evaluation round" in output), output
+
+
 def test_small_dataset_warns_and_spends_the_requested_epsilon(
     roost: Roost, site: RunningRoost
 ) -> None:
@@ -70,13 +83,7 @@ def test_small_dataset_warns_and_spends_the_requested_epsilon(
     page.check("epsilon", done.out)
     assert "at most 95.3% of the time" in done.out
     assert "covers single rows" in done.out
-    spent = [
-        float(each) for each in re.findall(r"^round .*epsilon ([\d.]+)$", done.out, re.MULTILINE)
-    ]
-    assert (len(spent), spent) == (5, sorted(set(spent)))
-    # If the noisy row count is high, rows are held out and a final evaluation takes a share.
-    evaluated = re.findall(r"held out \(noisy\), epsilon ([\d.]+)$", done.out, re.MULTILINE)
-    assert 2.95 < max([*spent, *map(float, evaluated)]) <= 3, done.out
+    check_spending(done.out, rounds=5, epsilon=3)
     assert "while training" not in done.out
     again = roost("round", "start", "--epsilon", 3, *site.at)
     assert (again.code, "leaves nothing of 3" in again.err) == (2, True)
@@ -124,6 +131,7 @@ def test_imbalanced_table_trains_a_calibrated_model(roost: Roost, site: RunningR
     assert "MNIST" not in done.err
     assert re.search(r"training brings epsilon to 2\.\d+, and 1 evaluation round to [23]", done.err)
     assert re.search(r"epsilon spent: 2\.\d+ up to \S+_v2, \S+ with 1 evaluation round", done.out)
+    check_spending(done.out, rounds=2, epsilon=3)
 
 
 def test_device_budget_allows_an_equal_epsilon_and_rejects_more(
