@@ -69,6 +69,7 @@ def check_spending(output: str, rounds: int, epsilon: float) -> None:
     assert (len(spent), spent) == (rounds, sorted(set(spent))), output
     [total] = map(float, re.findall(r"(?m)^experiment .* rounds, epsilon ([\d.]+)$", output))
     assert epsilon - 0.05 < total <= epsilon, output
+    assert spent[-1] <= total, output
     assert (spent[-1] < total) == ("with 1 evaluation round" in output), output
 
 
