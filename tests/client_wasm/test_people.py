@@ -33,7 +33,10 @@ def patients(*extra):
     return "\n".join(["id,age,diagnosis,kind", *lines, *extra, ""])
 
 
-@pytest.mark.parametrize("private", [{}, {"dp_sgd": {**LITTLE_NOISE, "steps": 100}, "lr": 0.01}])
+# The noise is proportional to the clipping norm, and no gradient here has a norm above 1.
+@pytest.mark.parametrize(
+    "private", [{}, {"dp_sgd": {**LITTLE_NOISE, "steps": 100, "clip": 1.1}, "lr": 0.01}]
+)
 def test_holdout_split_keeps_the_rows_of_a_person_together(private):
     """TABLE-016, DP-016."""
     job = one_hot_job(np.arange(180), np.arange(180) // 3 * 2, holdout=0.3, **private)
