@@ -65,7 +65,7 @@ def check_spending(output: str, rounds: int, epsilon: float) -> None:
     The noisy row count decides whether rows are held out, so on a small dataset the same command
     ends with an evaluation in some runs only.
     """
-    spent = [float(each) for each in re.findall(r"(?m)^round .*, epsilon ([\d.]+)$", output)]
+    spent = [float(value) for value in re.findall(r"(?m)^round .*, epsilon ([\d.]+)$", output)]
     assert (len(spent), spent) == (rounds, sorted(set(spent))), output
     [total] = map(float, re.findall(r"(?m)^experiment .* rounds, epsilon ([\d.]+)$", output))
     assert epsilon - 0.05 < total <= epsilon, output
