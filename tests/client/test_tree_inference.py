@@ -139,6 +139,13 @@ def test_xgboost_matches_categories_by_name(tmp_path, monkeypatch):
         example.booster.inplace_predict(rows)
 
 
+def test_category_names_are_stored_for_xgboost_before_and_after_version_3_5():
+    """The other tests load the file in only one version, which reads only one of the two keys."""
+    learner = json.loads(export_xgboost(random_trees(OUTPUTS["binary"])))["learner"]
+    ward = learner["gradient_booster"]["model"]["cats"]["enc"][3]
+    assert bytes(ward["utf8_bytes"]) == bytes(ward["values"]) == "".join(INPUTS[3].words).encode()
+
+
 def test_xgboost_gives_the_probability_of_the_class_that_the_note_advises(tmp_path, monkeypatch):
     """MODEL-134."""
     output, notes = OUTPUTS["binary"], []

@@ -170,19 +170,24 @@ def _list_synonyms(column: InputColumn) -> dict[str, str]:
 def _category_encoding(names_by_column: list[list[str]]) -> dict[str, Any]:
     """Store the categories' names, with which XGBoost 3.1 and later recode a data frame."""
     return {
-        "enc": [
-            {
-                "offsets": [0, *accumulate(map(len, names))] if names else [],
-                "values": list("".join(names).encode()),
-            }
-            for names in names_by_column
-        ],
+        "enc": [_encode_names(names) for names in names_by_column],
         "feature_segments": [0, *accumulate(map(len, names_by_column))] if names_by_column else [],
         "sorted_idx": [
             index
             for names in names_by_column
             for index in sorted(range(len(names)), key=names.__getitem__)
         ],
+    }
+
+
+def _encode_names(names: list[str]) -> dict[str, list[int]]:
+    """Encode one column's ASCII category names as their bytes and offsets."""
+    content = list("".join(names).encode())
+    return {
+        "offsets": [0, *accumulate(map(len, names))] if names else [],
+        # XGBoost 3.5 warns unless it finds `utf8_bytes`, and earlier versions require `values`.
+        "utf8_bytes": content,
+        "values": content,
     }
 
 
