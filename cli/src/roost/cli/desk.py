@@ -1,6 +1,6 @@
 """The former name of `roost.cli.readiness`, which installed systemd units still run."""
 
-# Compatibility: 0.1.0
+# Stored: 0.1.0
 
 from roost.supervisor.readiness import main
 

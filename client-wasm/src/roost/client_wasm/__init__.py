@@ -35,7 +35,7 @@ def guest_path() -> Path:
     return Path(__file__).with_name("fl-client.wasm")
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def released_guests() -> tuple[Path, ...]:
     """Return the guests of earlier releases, newest first. Requests and policies may pin them."""
     prefixes = (
@@ -69,7 +69,7 @@ def stats_guest_digest() -> str:
     return _verified_digest(stats_guest_path())
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def released_stats_guests() -> dict[str, Path]:
     """Return the earlier statistics guests, newest first, by the digest that owners allowed."""
     folder = Path(__file__).with_name("released") / "stats"

@@ -106,7 +106,7 @@ class Task:
         file = self.inputs / ("model" if self.privacy is None else "private_model")
         if file.exists():
             return file
-        # Compatibility: 0.1.0
+        # Stored: 0.1.0
         if self.privacy is not None and not self.wants_initial_model:
             raise UsageError(
                 "the manager's federated-learning.toml is from an earlier release; replace it "

@@ -120,7 +120,7 @@ def summarize_entries(entries: Sequence[DataAccessGrant], names: Mapping[str, st
     return " ".join(f"{text[0].upper()}{text[1:]}." for text in sentences)
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def _merge_releases(readers: Sequence[ReaderTerms]) -> tuple[ReaderTerms, ...]:
     """Omit duplicates, and an earlier release's guest if the current one has the same rules."""
     covered = {ReaderTerms(terms.reader + _EARLIER, terms.rules) for terms in readers}

@@ -165,7 +165,7 @@ class _BlockSource:
         return block
 
 
-# Compatibility: 0.1.0, for `all_trainable`.
+# Stored: 0.1.0, for `all_trainable`.
 def aggregate_updates(
     paths: Sequence[Path],
     weights: Sequence[int],

@@ -131,13 +131,13 @@ def _with_check_as_phase(old: _Json) -> _Json:
 
 
 MIGRATIONS: Final = (
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     Migration(
         "An experiment stores its phase, and schedules no longer request a clock reading.",
         {"experiment": _with_phase},
         {"ReadClock": lambda _effect: None},
     ),
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     Migration(
         "A round's fields are grouped by concern, and the steps of a table check are phases.",
         {"round": _group_round, "experiment": _with_check_as_phase},

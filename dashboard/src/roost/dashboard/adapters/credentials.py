@@ -64,7 +64,7 @@ class Caller:
 
     role: str
     user: str | None
-    # Compatibility: 0.5.0, for its use as a cookie.
+    # Stored: 0.5.0, for its use as a cookie.
     fingerprint: str = field(repr=False)
     signing_key: bytes = field(repr=False)
 

@@ -65,7 +65,7 @@ class LoginRegistry:
         """Store logouts in `folder`, and read the Unix time from `clock`."""
         self._folder, self._clock = folder, clock
 
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     def date_released_cookies(self) -> None:
         """Give the cookies of earlier releases one lifetime, from the first call in this folder."""
         with suppress(OSError):  # Their owners then log in again.

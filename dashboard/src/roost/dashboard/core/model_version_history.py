@@ -60,7 +60,7 @@ def experiment_version_history(site: ReadModel, experiment_id: str) -> list[Vers
     )
 
 
-# Compatibility: 0.1.0, for experiments without a curve.
+# Stored: 0.1.0, for experiments without a curve.
 def _compute_experiment_steps(site: ReadModel, experiment_id: str) -> list[VersionRecord]:
     """Build an experiment's version history from its rounds and its learning curve.
 
@@ -81,7 +81,7 @@ def _compute_experiment_steps(site: ReadModel, experiment_id: str) -> list[Versi
         ((res.base, res.measured) for res in chain(rounds.values(), points.values())),
         ((res.made, res.evaluation) for res in points.values()),
     )
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     # The index also has other runs' scores, possibly on other data. Only earlier releases need it.
     state = site.read(EXPERIMENT_STATE, ExperimentState, experiment_id)
     measured = metrics_by_version(pairs, None if state and state.result else index)

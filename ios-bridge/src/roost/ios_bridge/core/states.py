@@ -58,7 +58,7 @@ class Phone:
     seen: float
     keys: PhoneKeys | None = None
     card: Card | None = None
-    # Compatibility: 0.1.0, for the empty default.
+    # Stored: 0.1.0, for the empty default.
     token_sha256: str = ""
     feed: PhoneFeed | None = None
     activity: PhoneActivity | None = None

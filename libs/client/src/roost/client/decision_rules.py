@@ -101,7 +101,7 @@ def store_decision_rule(
         )
     if promotion_history(connection, name):
         note(f"to put it in production, run `roost model promote {name}@{version.version}`")
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     if any(
         follows_model(task, name) and not task.state.final and _ignores_threshold(task.image)
         for task in list_retained(connection, STATE, TaskState)

@@ -217,7 +217,7 @@ class Experiment:
         by_name = {outcome.round_id: outcome for outcome in outcomes if outcome is not None}
         return [by_name[name] for name in names if name in by_name]
 
-    # Compatibility: 0.1.0, for experiments without a curve.
+    # Stored: 0.1.0, for experiments without a curve.
     def _points(self, state: ExperimentState) -> list[CurvePoint]:
         """Read the points of the learning curve, in round order.
 

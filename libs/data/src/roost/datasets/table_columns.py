@@ -14,7 +14,7 @@ def find_column(form: TableFormat, name: str) -> int:
     """
     names = [form.name(at) for at in range(len(form.columns))]
     index = CategoryLookup(names).index_of(normalize_nfc(name.strip()))
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     if index is None and name == f"# {names[0]}":  # Earlier releases kept the comment mark.
         index = 0
     file = form.source.path.name

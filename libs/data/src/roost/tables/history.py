@@ -56,7 +56,7 @@ class TableHistory:
             hashes[number] = int.from_bytes(digest)
         return hashes
 
-    # Compatibility: 0.3.0, for tables without a history.
+    # Stored: 0.3.0, for tables without a history.
     @classmethod
     def load(cls, folder: Path, snapshot: str) -> Self:
         """Read a snapshot's history, which is empty if an earlier release imported the table."""

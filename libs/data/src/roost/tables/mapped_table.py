@@ -61,7 +61,7 @@ class MappedTable:
             raise TableError(f"{self.source.path.name} changed while it was being read")
 
 
-# Compatibility: 0.3.0, for `dictionary`.
+# Stored: 0.3.0, for `dictionary`.
 @contextmanager
 def open_mapped_table(
     table: TableInput,

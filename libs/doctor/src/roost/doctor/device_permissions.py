@@ -1,6 +1,6 @@
 """Checks for permissions of earlier releases, with which devices read each other's output."""
 
-# Compatibility: 0.4.0
+# Stored: 0.4.0
 
 import re
 from collections.abc import Iterator

@@ -1,6 +1,6 @@
 """Checks that name the features for which an owner has not allowed this release's guests."""
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial

@@ -1,6 +1,6 @@
 """Recognition of an earlier release's ACL, which lacks only the rules of optional topics."""
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 
 from pathlib import Path
 

@@ -128,7 +128,7 @@ def _check_aggregate(
     late = {update.late.digest: update.late.model_uri for update in updates if update.late}
     try:
         older = {digest: download(topic) for digest, topic in late.items()}
-        # Compatibility: 0.1.0
+        # Stored: 0.1.0
         is_legacy = outcome.non_trainable is None  # An earlier release ran this round.
         made = recompute_digest(
             base_file, base_digest, updates, strategy, models_dir, older, all_trainable=is_legacy

@@ -46,7 +46,7 @@ def plan_adapter_file(
     """
     recorded = _recorded_names(metadata)
     encoder = [name for name in stored if name.startswith(_PROMPT_ENCODER)]
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     if encoder and not recorded:  # Earlier releases recorded no names.
         recorded = {PROMPT: _PROMPT_TABLE if encoder == [_PROMPT_TABLE] else ""}
     # `add_adapter` of transformers does not wrap the model, but saves it as if it did.

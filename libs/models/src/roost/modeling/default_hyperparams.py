@@ -7,7 +7,7 @@ from typing import Any, Final
 HYPERPARAMS_KEY: Final = "hyperparams"
 RECIPE_KEY: Final = "recipe"
 """Marks a model that trains with its type's recipe. Models of earlier releases lack it."""
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 FEDAVG_KEY: Final = "fedavg"
 """Among the defaults of an earlier model, the settings that replace the others in plain FedAvg."""
 DICTIONARY_HYPERPARAMS: Final = {"epochs": 10, "batch_size": 128}

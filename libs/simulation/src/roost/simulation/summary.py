@@ -84,7 +84,7 @@ def summarize(
     """
     try:
         record = read_run(folder).results()
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     except NotFound:  # An earlier release stored the run.
         return []
     if simulation.baselines and (

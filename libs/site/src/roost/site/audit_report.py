@@ -32,7 +32,7 @@ OUTCOMES: Final = (
     *SUCCESSES, "failed", "rejected", "cancelled", "expired", "stopped", "replaced", "accepted",
     _UNFINISHED,
 )  # fmt: skip
-# Compatibility: 0.2.0
+# Stored: 0.2.0
 _HOUSEKEEPING: Final = ("cancel task", "publish model")
 """Actions that the coordinator takes for a round, which earlier releases send unlabeled."""
 

@@ -209,7 +209,7 @@ class BrokerFolder:
         make_private_folder(self.paths.invites)
         make_private_folder(self.paths.ca_key_dir)
 
-    # Compatibility: 0.4.0, for rewriting the teams' rules.
+    # Stored: 0.4.0, for rewriting the teams' rules.
     def setup(
         self, site: SiteSettings, now: datetime, release: MosquittoRelease = BASELINE_RELEASE
     ) -> None:

@@ -102,7 +102,7 @@ def phones_use_https(state: StateDir) -> bool:
         return (SitePaths(state.broker).root / "phones.pem").exists()
     if last.phones_use_https is not None:
         return last.phones_use_https
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     with suppress(OSError):  # An earlier release used HTTPS exactly if its broker listened.
         if last.phone_ports and last.kind == "mosquitto":
             return not is_loopback_config(SitePaths(state.broker).config)

@@ -23,7 +23,7 @@ def find_dominated(
     policies = study.policies
     if not (columns and policies.has_thresholds):
         return set()
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     if policies.requiring_earlier_guest:
         study.note(
             "Warning: the check that no single person dominates a mean and standard deviation was "

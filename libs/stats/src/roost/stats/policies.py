@@ -92,11 +92,11 @@ class Policies:
     image: str
     presences: tuple[Presence, ...]
     offline: tuple[str, ...] = ()
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     requiring_earlier_guest: tuple[str, ...] = ()
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     requiring_0_5: tuple[str, ...] = field(default=(), kw_only=True)
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     outdated: tuple[str, ...] = ()
 
     @classmethod

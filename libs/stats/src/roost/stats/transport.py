@@ -97,7 +97,7 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
     return Study(analysis, options, policies, summer, dictionary)
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def choose_guest(policies: Policies) -> Policies:
     """Switch to an earlier release's guest if an owner's consent or terms cover only that one."""
     newest, *later, first = map(image_reference, released_stats_guests())

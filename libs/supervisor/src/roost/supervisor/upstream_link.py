@@ -138,7 +138,7 @@ class UpstreamLink:
         argv, readable = list(entry.command), entry.read
         if _BROKER in argv[:-1]:
             argv[argv.index(_BROKER) + 1] = broker
-        # Compatibility: 0.1.0
+        # Stored: 0.1.0
         if _MODULE in argv and _LOGIN not in argv:  # The entry is from an earlier release.
             argv, readable = [*argv, *login], (*readable, login[1])
         changed = entry.model_copy(update={"command": tuple(argv), "read": readable})

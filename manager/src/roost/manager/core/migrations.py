@@ -20,7 +20,7 @@ MIGRATIONS: Final = (
         "The send count and resend time of start requests are no longer stored.",
         {TASK: _without_starts, ENDED: _without_starts},
     ),
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     Migration(
         "Schedules no longer request a clock reading.", effects={"ReadClock": lambda _effect: None}
     ),

@@ -231,7 +231,7 @@ class EffectHandlers:
                 self._send(Publish(topic, retain=True) for topic in topics)
                 if version.version == 0:
                     self._send([Publish(PRODUCTION_MODEL.format(name=version.name), retain=True)])
-                # Compatibility: 0.2.0
+                # Stored: 0.2.0
                 if version.is_legacy and version.size > INLINE_LIMIT:
                     # An earlier release may have been stopped after clearing only the manifest.
                     self._send(clear_messages(version.manifest))

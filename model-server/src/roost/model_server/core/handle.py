@@ -128,7 +128,7 @@ class ModelServerCore:
         return changes.decision()
 
 
-# Compatibility: 0.2.0, for versions without a stored mode.
+# Stored: 0.2.0, for versions without a stored mode.
 def _started(changes: TypedChanges, event: Started, limits: RetentionLimits) -> None:
     """Apply the settings. Versions without a stored mode come from an earlier release."""
     changes.put(kinds.BUDGET, "", limits.broker_bytes)

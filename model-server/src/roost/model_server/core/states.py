@@ -77,7 +77,7 @@ class Version:
     privacy: Spent | None = None
     blake3: str | None = None
     quantized: Manifest | None = None
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     is_legacy: bool = True
     parameters: int | None = None
     code: ModelCode | None = None
@@ -161,7 +161,7 @@ class RetentionHold:
     until: float
 
 
-# Compatibility: 0.2.0
+# Stored: 0.2.0
 @dataclass(frozen=True, slots=True)
 class RetentionMode:
     """Whether the broker retains every version up to 64 MiB, as it did for earlier releases."""

@@ -10,7 +10,7 @@ release with the old wording recorded one of them, only its failure reason is co
 The phrases on the left are those of released devices. Never reword them.
 """
 
-# Compatibility: 0.3.0, for `drop_repeated_code`; 0.2.0 for the reworded phrases.
+# Stored: 0.3.0, for `drop_repeated_code`; 0.2.0 for the reworded phrases.
 
 import re
 from typing import Final

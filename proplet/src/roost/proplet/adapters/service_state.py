@@ -65,7 +65,7 @@ class _Index(BaseModel):
     """All states, least recently started first, and the tasks of an earlier release."""
 
     states: list[_State] = []
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     inherited: set[str] = set()
     created: int = 0
 

@@ -44,7 +44,7 @@ class ProgramRegressionCheck:
         with suppress(OSError):  # Without a baseline the check is only more lenient.
             write_atomic(self.baseline, json.dumps({"order": order, "working": working}).encode())
 
-    # Compatibility: 0.2.0, for a missing baseline.
+    # Stored: 0.2.0, for a missing baseline.
     def failure(self, order: str) -> str | None:
         """Return why a newly installed release fails to start approved programs, or None.
 

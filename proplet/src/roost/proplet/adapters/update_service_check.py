@@ -45,7 +45,7 @@ class ServiceSnapshot:
     health: str | None = None
     quick_exits: int = 0
     reason: str = ""
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     legacy_reason: str | None = None
 
 

@@ -38,7 +38,7 @@ class IdleClient(paho.Client):
 
     def _create_socket_connection(self) -> socket.socket:
         config = self.config
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         url = config.get("tunnel_url")  # An earlier release's handover file lacks it.
         tunnel = TunnelRoute(url, os.environ) if url else None
         sock = open_connection((config["host"], config["port"]), _CONNECT_S, tunnel)
@@ -133,7 +133,7 @@ def publish_telemetry(
 ) -> None:
     """Publish telemetry in the same format as the full proplet, if it is due."""
     stats = {name: value for name, value in read_host_stats().items() if value is not None}
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     if "disk" in config:  # An earlier release's handover file lacks it.
         stats["disk_free_mb"] = reclaimable_disk_mb(config["disk"])
     properties = Properties(PacketTypes.PUBLISH)  # type: ignore[no-untyped-call]

@@ -72,7 +72,7 @@ class TorchModel(StreamingModel):
         """Match the names of a Hugging Face checkpoint, as ``from_pretrained`` does."""
         own = set(map(_strip_compile_prefix, self._module.state_dict()))
         matches = match_checkpoint_names(self._module, own, stored)
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         # Earlier releases exchanged the scales of 8-bit weights, which never change.
         matches |= {name: None for name in self._quantized_entries(stored) if name.endswith(".SCB")}
         if hasattr(self._module, "peft_config"):
@@ -109,7 +109,7 @@ class TorchModel(StreamingModel):
         trained = {name.partition(_TRAINED)[0] for name in names if _TRAINED in name}
         unused = {name for name in names if name.partition(_COPY)[0] in trained and _COPY in name}
         current = self._digest(lambda name: name in unused or ignored(name))
-        # Compatibility: 0.1.0
+        # Stored: 0.1.0
         # Earlier releases included the copies in the digest.
         is_earlier = known and known != current and unused and known == self._digest(ignored)
         return known if is_earlier else current

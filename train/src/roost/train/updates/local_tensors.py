@@ -137,7 +137,7 @@ class LocalTensors:
         if ancestry is not None and "round_number" in metadata:
             return ancestry.includes(metadata, self._device)
         # Earlier releases recorded only the experiment, or nothing.
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         root = experiment_of(ancestry.root) if ancestry else ""
         is_restarted = self._is_first_version or (bool(root) and root == self._experiment)
         return not (is_restarted and stored_by and stored_by != self._experiment)

@@ -127,7 +127,7 @@ class ResidualStore:
         """
         if _version(last.get("uri", "")) > _version(self.uri):
             return False  # the model was restarted, or the site restored
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         if not last.get("round_id") or not self.publish_id:
             return True  # earlier releases stored only the URI
         experiments = experiment_of(self.round_id), experiment_of(self.publish_id)

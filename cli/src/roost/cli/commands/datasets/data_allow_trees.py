@@ -238,7 +238,7 @@ def _add_empty_settings(
     return [grant for grant in mount_rules.read_rules(rules_file) if grant.mount == mount]
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def _renew_statistics(
     call: CommandContext, rules_file: Path, mount: str, existing: Sequence[DataAccessGrant]
 ) -> bool:

@@ -233,7 +233,7 @@ def proposed_terms(study: DataDictionary) -> StatisticsTerms:
 
 
 def _guest_images() -> list[str]:
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     # All devices of a sum run one guest, and other owners may only have allowed an earlier one.
     return [f"sha256:{digest}" for digest in (stats_guest_digest(), *released_stats_guests())]
 
@@ -285,7 +285,7 @@ def write_grant(rules_file: Path, grant: DataAccessGrant) -> bool:
     return added is not None
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def find_outdated_entries(grants: Sequence[DataAccessGrant], mount: str) -> list[DataAccessGrant]:
     """Return a mount's entries for trees and its handwritten ones that only earlier guests have."""
     current, released = stats_guest_digest(), released_stats_guests().keys()

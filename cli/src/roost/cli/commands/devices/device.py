@@ -342,7 +342,7 @@ def _format_steps_after_join(device: "DeviceFolder", *, is_running: bool) -> str
     return f"Next:\n1. {data}\n2. {start}\n3. {page}"
 
 
-# Compatibility: 0.1.0
+# Stored: 0.1.0
 @group.command("certify")
 @not_on_windows
 @click.argument("names", nargs=-1, metavar="[NAME]...")

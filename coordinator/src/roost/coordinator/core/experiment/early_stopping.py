@@ -41,7 +41,7 @@ def find_lasting_criteria(experiment: Experiment) -> list[str]:
 def _track_patience(experiment: Experiment, score: Score) -> Experiment:
     """Count a round without improvement, or restart the count. Ignore an incomparable score."""
     results, signed = experiment.results, sign_of(score.objective) * score.value
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     if (
         experiment.patience.best is not None and results.last_gain is None
     ):  # from an earlier release

@@ -275,7 +275,7 @@ def add_late_notices(changes: StateChanges, round_: Round) -> None:
         changes.emit(state_message(after, changes.retention.expiry_s))
 
 
-# Compatibility: 0.1.0
+# Stored: 0.1.0
 def archive_round_metrics(changes: StateChanges, round_id: str) -> None:
     """Add a round's metrics to its experiment's curve before the round is evicted.
 

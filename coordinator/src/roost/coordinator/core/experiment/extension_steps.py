@@ -6,7 +6,7 @@ steps, which is too few to learn a new class. The default is in steps rather tha
 table may have grown many times over since the last round, and so many more steps overfit it.
 """
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 
 from collections.abc import Sequence
 from typing import Final

@@ -41,7 +41,7 @@ def list_open_failures(state: TypedChanges, at: float) -> Iterator[OpenFailure]:
     """Yield each failed experiment that needs attention."""
     index = state.get(kinds.MODEL_INDEX, "")
     for experiment in state.all(kinds.EXPERIMENT).values():
-        # Compatibility: 0.4.0
+        # Stored: 0.4.0
         ended_at = experiment.results.ended_at  # Earlier releases did not store it.
         if not experiment.is_dismissible or ended_at is None:
             continue

@@ -185,7 +185,7 @@ def request_round(
 ) -> ExperimentChange:
     """Request a comparison's next round. The candidate and the incumbent alternate."""
     request = experiment.request
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     # An earlier guest rejects the hyperparameter, and a comparison needs every device.
     has_earlier_guest = any(allows_only_fallback(changes, request, d) for d in comparison.devices)
     if not has_earlier_guest and _extends_incumbent(line, experiment.model_uri):

@@ -130,7 +130,7 @@ class Results:
 
     objective: str | None = None
     may_prefer_loss: bool = False
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     is_complete: bool = False
     needs_baseline: bool = False
     best: Score | None = None

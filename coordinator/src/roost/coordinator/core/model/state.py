@@ -31,7 +31,7 @@ class BaseModelVersion:
     size: int
     binary: bool
     shapes: str | None = None
-    # Compatibility: 0.1.0, for `dtypes` and `summary`.
+    # Stored: 0.1.0, for `dtypes` and `summary`.
     dtypes: str | None = None
     summary: str = ""
     f16: tuple[str, ...] = ()

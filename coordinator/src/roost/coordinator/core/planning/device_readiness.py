@@ -118,7 +118,7 @@ def is_available(changes: StateChanges, proplet_id: str) -> bool:
     )
 
 
-# Compatibility: 0.4.0
+# Stored: 0.4.0
 def allows_only_fallback(
     changes: StateChanges, request: EvaluationStart | ExperimentStart, proplet_id: str
 ) -> bool:

@@ -60,7 +60,7 @@ class ReceivedUpdate:
     metrics: Mapping[str, float]
     spool: str
     shapes: str
-    # Compatibility: 0.1.0, for `dtypes` and `summary`.
+    # Stored: 0.1.0, for `dtypes` and `summary`.
     dtypes: str | None = None
     summary: str = ""
     beyond_f16: tuple[str, ...] = ()

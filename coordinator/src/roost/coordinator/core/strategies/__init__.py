@@ -95,7 +95,7 @@ class Block:
         return self._draws > 0
 
     def _take_seed(self) -> bytes:
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         if not self._secret:
             raise LookupError("an earlier release started this round without a secret; repeat it")
         self._draws += 1

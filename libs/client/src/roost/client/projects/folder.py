@@ -106,7 +106,7 @@ class ProjectFolder:
         scripts = (content for name, content in self.files.items() if name.endswith(".py"))
         return any(map(_USES_STATE_OR_POOLING.search, scripts))
 
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     @property
     def left_out_warning(self) -> str | None:
         """The warning about files that earlier releases packed and no rule decides on, or None."""

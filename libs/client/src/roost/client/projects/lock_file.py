@@ -118,7 +118,7 @@ def lock_dependencies(folder: Path, declared: Declaration, python: str, note: No
     return lock
 
 
-# Compatibility: 0.3.0, for projects without `install_requires`.
+# Stored: 0.3.0, for projects without `install_requires`.
 def choose_declaration(
     project: ProjectFolder, python: str, is_installed: Callable[[Declaration], bool], note: Notify
 ) -> Declaration:

@@ -162,7 +162,7 @@ def pack_project(
             attachments=attachments.manifest if attachments else None,
         )
         bundle = Bundle(manifest, folder.files).encode()
-        # Compatibility: 0.3.0
+        # Stored: 0.3.0
         if lock.source_only and installed:  # That release sent no pins; its approvals stay valid.
             unpinned = {"pins": (), "requirements": declared.dependencies.encode()}
             earlier = Bundle(manifest.model_copy(update=unpinned), folder.files).encode()

@@ -17,7 +17,7 @@ _SETTINGS: Final = re.compile(
     r"|((conf|configs?)/.*|config|settings|h?params)\.json"
     r"|(requirements/[^/]*|(.*/)?((dev|test)[-_])?requirements([-_.][^/]*)?)\.txt"
 )
-# Compatibility: 0.3.0
+# Stored: 0.3.0
 _FORMER_SETTINGS: Final = re.compile(r".*(conf|param|setting).*\.json|.*requirements.*\.txt")
 NO_LONGER_PACKED: Final = "possibly data"
 """The reason for files that earlier releases packed because of a word in their path."""

@@ -81,7 +81,7 @@ _FIFTH: Final = _FOURTH.extended(
     ("auc", "class_weight", "roost.all_rows", "roost.categories", "roost.local_baseline",
      "roost.statistics", "roost.sum_values", "roost.survey"),
 )  # fmt: skip
-# Compatibility: 0.5.0, whose guest is the first entry.
+# Stored: 0.5.0, whose guest is the first entry.
 GUEST_CAPABILITIES: Final = {
     GUEST_OF_0_5: _FIFTH,
     "53a08cc825d6": _FOURTH,

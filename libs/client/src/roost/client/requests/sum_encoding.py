@@ -62,7 +62,7 @@ def choose_sum_encoding(
 
 def _needs_earlier_guest(device: Presence, mount: str) -> bool:
     recent = recent_guest_images()
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     # Unlike the page, a native app reports its resources. Earlier apps listed no images.
     if device.labels.get("kind") == "phone" and device.resources is not None:
         return {*map(image_reference, device.built_in_images or ())}.isdisjoint(recent)

@@ -133,7 +133,7 @@ def load_record(
         )
     elif numbers.start:
         gap = "the table reached its size limit, so the earliest rounds have no scores by device"
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     elif state.rounds_completed and not topics:
         gap = "an earlier release ran this experiment, and recorded no scores by device"
     scores = [score for part in parts for score in part.scores]

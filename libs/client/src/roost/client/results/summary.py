@@ -13,7 +13,7 @@ _PHRASES: dict[str, str] = {
     Verdict.BETTER: "is better than",
     Verdict.WORSE: "is worse than",
     Verdict.UNCLEAR: "shows no clear difference from",
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     Effect.EQUAL: "is equal to",  # Earlier releases stored only the sign of the difference.
 }
 

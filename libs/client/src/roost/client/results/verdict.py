@@ -18,7 +18,7 @@ class ScoredVersion(NamedTuple):
     test: Mapping[str, float]
 
 
-# Compatibility: 0.3.0, for states without a verdict.
+# Stored: 0.3.0, for states without a verdict.
 def resolve_result(state: ExperimentState, versions: Sequence[ScoredVersion]) -> ExperimentResult:
     """Return the coordinator's verdict or, for an earlier release that gave none, rank `versions`.
 

@@ -134,7 +134,7 @@ def describe_conformance(presences: Iterable[Presence], mount: str) -> list[str]
     return [f"Warning: {problem}: {groups}. {fix}"]
 
 
-# Compatibility: 0.3.0, for mappings without a stored dictionary.
+# Stored: 0.3.0, for mappings without a stored dictionary.
 def load_site_mapping(wire: BrokerConnection, dataset: Path, timeout_s: float) -> TableMapping:
     """Return a dataset's mapping, with the dictionary that an earlier release did not store.
 

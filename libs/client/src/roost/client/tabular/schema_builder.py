@@ -113,7 +113,7 @@ class SchemaBuilder:
         cards = list_retained(self.survey.wire, PRESENCE, Presence)
         return any(needs_secure_sum(c, self.mount) for c in cards if c.proplet_id in devices)
 
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     def _find_outdated(self, devices: Collection[str]) -> set[str]:
         """Return the devices that may run a guest that cannot reconcile its table with a model."""
         images = [default_image()]

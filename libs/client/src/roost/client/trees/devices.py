@@ -26,7 +26,7 @@ def histogram_image() -> str:
     return image_reference(stats_guest_digest())
 
 
-# Compatibility: 0.5.0, for the fallbacks.
+# Stored: 0.5.0, for the fallbacks.
 def list_fit_guests(wire: BrokerConnection, dataset: str) -> dict[str, str]:
     """Return a fit's image fields, with earlier guests as fallbacks if an owner has set terms."""
     if not any(dataset in p.guarded for p in list_retained(wire, PRESENCE, Presence)):

@@ -72,7 +72,7 @@ def preview_settings(
         raise UsageError(str(error)) from None
 
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 def check_guests_support_rates(
     wire: BrokerConnection, dataset: str, devices: Sequence[str]
 ) -> None:

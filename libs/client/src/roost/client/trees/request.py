@@ -256,7 +256,7 @@ def _require_schema(context: QueryContext, version: ModelVersion) -> Schema:
 
 def _fill_defaults(context: QueryContext, fields: RequestFields, sum_size: int) -> RequestFields:
     filled = {**fields, **list_fit_guests(context.wire, fields["hyperparams"]["dataset"])}
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     if read_settings(fields["hyperparams"]).variance_power is not None:  # No earlier guest has it.
         filled |= {"task_wasm_image": default_image(), "histogram_image": histogram_image()}
     if sum_size >= MIN_SUM_DEVICES:

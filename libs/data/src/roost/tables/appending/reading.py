@@ -46,7 +46,7 @@ def file_notes(mapped: MappedTable, stored: StoredRows) -> list[ImportNote]:
     extra = [name for name in mapped.form.layout.names if name not in known]
     if extra:
         notes.append(ImportNote(f"left out, because the table lacks them: {quote_names(extra)}"))
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     if not (mapping.checksum or mapping.reference):
         text = "an earlier release imported this table without storing options such as --missing"
         notes.append(ImportNote(f"{text}; appends use only those that you give from now on"))

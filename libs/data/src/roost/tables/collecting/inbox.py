@@ -301,7 +301,7 @@ class Inbox:
 
     def _logged_expression(self) -> str:
         """Return SQL for `count_logged`. A reader may find an earlier inbox, which has no log."""
-        # Compatibility: 0.4.0
+        # Stored: 0.4.0
         if not self._db.execute("SELECT * FROM sqlite_master WHERE name = 'accepted'").fetchone():
             return "0"
         return "(SELECT count(*) FROM pending WHERE id <= (SELECT max(last_id) FROM accepted))"

@@ -188,7 +188,7 @@ class SampleFeed:
             self.assembler.watch.labeled = self.assembler.watch.unlabeled = 0.0
         self.commit(checkpoint=True, changes=changes)
 
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     def take_over_pending(self, topic: str, at: float) -> None:
         """Treat the readings that an earlier release queued for a new table as first messages."""
         if self._undeclared or self._checkpoint_bytes:

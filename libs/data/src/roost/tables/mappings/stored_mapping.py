@@ -218,7 +218,7 @@ def mapping_file(folder: Path) -> Path:
     return folder.with_name(f"{folder.name}.mapping.json")
 
 
-# Compatibility: 0.3.0, for the mapping that is derived from the description.
+# Stored: 0.3.0, for the mapping that is derived from the description.
 def load_mapping(folder: Path) -> TableMapping:
     """Return a dataset's mapping, which is empty if there is no such dataset.
 

@@ -189,7 +189,7 @@ class Column:
         Older releases read the raw sum of squares, which loses the spread of large, closely spaced
         values such as timestamps.
         """
-        # Compatibility: 0.1.0, for `squares`.
+        # Stored: 0.1.0, for `squares`.
         squares = self.spread + self.total * self.total / (self.count or 1)
         return {"sum": self.total, "squares": squares, "spread": self.spread}
 

@@ -204,7 +204,7 @@ def _difference(
     if lacking := sorted(columns.keys() - families.keys() - set(_empty_columns(table))):
         others = sorted(families.keys() - columns.keys()) or sorted(families)
         more = ", …" if len(others) > _MAX_NAMES_SHOWN else ""
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         # Earlier releases kept a heading's comment mark.
         marked = next((name for name in lacking if name.removeprefix("# ") in others), None)
         fix = f': write "{marked}" with these quotes in the header, and import it again'
@@ -287,7 +287,7 @@ def _spread(columns: Sequence[Mapping[str, Any]]) -> tuple[float, float]:
     return mean, math.fsum(own + column["count"] * offset * offset for own, offset, column in terms)
 
 
-# Compatibility: 0.1.0
+# Stored: 0.1.0
 def _own_spread(column: Mapping[str, Any]) -> float:
     """Return a device's sum of squared deviations; older releases report only raw squares."""
     if "spread" in column:

@@ -101,7 +101,7 @@ class Reconciliation:
     not_binary: dict[str, list[str]] = field(default_factory=dict)
     gaps: list[ColumnGap] = field(default_factory=list)
     unused: dict[str, list[str]] = field(default_factory=dict)
-    # Compatibility: 0.5.0
+    # Stored: 0.5.0
     dropped: dict[str, list[str]] = field(default_factory=dict)
 
 

@@ -109,7 +109,7 @@ class RunStore:
     def _archive(self, folder: Path) -> None:
         try:
             record = read_record(folder)
-        # Compatibility: 0.2.0
+        # Stored: 0.2.0
         except UsageError:  # Earlier releases kept no runs.
             record = RunRecord()
         if record.request is None:

@@ -166,7 +166,7 @@ class Tuner:
                     return state
         return experiment.state()
 
-    # Compatibility: 0.3.0, for states without a verdict.
+    # Stored: 0.3.0, for states without a verdict.
     def _read_result(self, experiment: Experiment) -> ExperimentResult:
         """Return the verdict on a trial, which an earlier coordinator leaves to the client."""
         state = experiment.state()

@@ -47,7 +47,7 @@ def restore_backup(file: Path, root: Path) -> tuple[BackupMetadata, bool]:
     return label, had_rollout
 
 
-# Compatibility: 0.4.0
+# Stored: 0.4.0
 def _restrict_state(folder: Path) -> None:
     """Make the services' state private, which it is not in a backup by an earlier release."""
     for path in find_databases(folder):

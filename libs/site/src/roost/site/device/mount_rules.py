@@ -99,7 +99,7 @@ def select_training_terms(entries: Sequence[DataAccessGrant]) -> list[DataAccess
     the strictest binds. A proplet combines topics and reports instead, so they are limited to
     those of the newest guest that has an entry.
     """
-    # Compatibility: 0.5.0, whose owners' terms name only released guests.
+    # Stored: 0.5.0, whose owners' terms name only released guests.
     guests = [guest_digest(), *map(file_sha256, released_guests())]
     by_guest = ([entry for entry in entries if guest in entry.images] for guest in guests)
     newest = next(filter(None, by_guest), [])

@@ -43,7 +43,7 @@ def needs_renewal(paths: SitePaths, now: datetime) -> bool:
     An older site with no registrar and its CA key stored elsewhere gets its first registrar when
     setup runs where the key is.
     """
-    # Compatibility: 0.1.0, for a site without a registrar.
+    # Stored: 0.1.0, for a site without a registrar.
     if not paths.registrar.exists():
         return paths.ca_key.exists()
     registrar, authorities = (

@@ -4,7 +4,7 @@ A copy does not record its origin, so the base of the merge is the version that 
 the fewest edits. None stands for an absent value, since TOML has no null.
 """
 
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 
 from collections.abc import Sequence
 from typing import Any, Final

@@ -275,7 +275,7 @@ class Binding:
     forwards: tuple[ForwardRule, ...] = ()
     schedules: tuple[ScheduleRule, ...] = ()
     services: tuple[ServiceRule, ...] = ()
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     typos: tuple[BindingProblem, ...] = ()
     follows: tuple[str, ...] = ()
 

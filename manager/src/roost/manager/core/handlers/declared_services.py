@@ -68,7 +68,7 @@ def _apply(changes: ManagerChanges, rule: ServiceRule, event: BindingsRead) -> S
     return result(result="started" if service is None else "updating")
 
 
-# Compatibility: 0.3.0
+# Stored: 0.3.0
 def _was_refused_before_upgrade(changes: ManagerChanges, service: Task, rule: ServiceRule) -> bool:
     """Return whether a table changes a service's devices, which earlier releases refused."""
     moves = placement_of(rule.request) != placement_of(service.request)
@@ -84,7 +84,7 @@ def _unchanged_result(service: Task, rule: ServiceRule, digest: str) -> ServiceR
     if service.launch is not None and service.launch.sha256 != digest:
         if service.launch.topic == _TOPIC or state is UpdateState.ROLLED_BACK:
             return result(result="rolled_back", message=_NEEDS_EDIT)
-        # Compatibility: 0.3.0
+        # Stored: 0.3.0
         # Earlier releases recorded a mere restart as the service's launch.
         moved = placement_of(rule.request) != placement_of(service.request)
         if moved or not is_same_version(rule.request, unpinned(service.request)):

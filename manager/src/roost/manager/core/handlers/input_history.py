@@ -61,7 +61,7 @@ def restore_if_missing(changes: ManagerChanges, topic: str) -> None:
         changes.emit(RestoreInput(topic, latest, history.current, only_if_missing=True))
 
 
-# Compatibility: 0.4.0, for the history that is derived from the copies.
+# Stored: 0.4.0, for the history that is derived from the copies.
 def _load(changes: ManagerChanges, topic: str) -> InputHistory:
     """Return a topic's history. For the state of an earlier release, derive it from the copies."""
     history = changes.get(INPUT_HISTORY, topic)

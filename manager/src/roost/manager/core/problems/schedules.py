@@ -86,7 +86,7 @@ def _failed_runs(schedule: Schedule) -> FailedRuns | None:
     """Return a schedule's latest failures. An earlier release stored only its last run."""
     if (failed := schedule.failed_runs) is not None:
         return failed if failed.count else None
-    # Compatibility: 0.4.0
+    # Stored: 0.4.0
     last = schedule.last
     if last is None or last.outcome not in (TaskStatus.FAILED, TaskStatus.EXPIRED):
         return None

@@ -4,7 +4,7 @@ Proplets of earlier releases do not announce their data policies, and apps do no
 built-in guests, so the manager can only try each one. Programs are never substituted.
 """
 
-# Compatibility: 0.2.0
+# Stored: 0.2.0
 
 from roost.manager.core.task.model import AttemptReported, Task
 from roost.protocol.task.report import FailureReason

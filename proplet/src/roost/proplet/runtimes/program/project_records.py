@@ -170,7 +170,7 @@ class Decisions(_Stored):
             return {**stored, **stored[_WITH_WRAPPERS]}
         return stored
 
-    # Compatibility: 0.4.0, for the separate key.
+    # Stored: 0.4.0, for the separate key.
     def encode(self) -> bytes:
         """Return the file's content, in which wrapped approvals have a separate key (PROJ-086).
 

@@ -316,7 +316,7 @@ def _link(link: Path, folder: Path) -> None:
         link.symlink_to(folder)
 
 
-# Compatibility: 0.2.0
+# Stored: 0.2.0
 def _adopt_legacy_home(home: Path, changes: Path) -> None:
     """Rename the folders that earlier releases kept for a program without mounts.
 

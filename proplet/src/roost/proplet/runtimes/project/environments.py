@@ -110,7 +110,7 @@ class EnvironmentCache:
             if _OWN_WHEEL in package.remark
         )
 
-    # Compatibility: 0.3.0
+    # Stored: 0.3.0
     def _adopt(
         self, folder: str, pins: Mapping[str, Pin], existing: Mapping[str, InstalledPackage]
     ) -> list[Pin] | None:

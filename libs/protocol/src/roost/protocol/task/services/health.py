@@ -63,7 +63,7 @@ LOCAL_BROKER_CHANGED: Final = "the device's owner changed the local broker's dec
 
 _RESTARTED: Final = re.compile(
     r"restarted \S+ s after its last exit: "
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0
     r"|started again \S+ s after its last end: "  # the wording of earlier releases
 )
 

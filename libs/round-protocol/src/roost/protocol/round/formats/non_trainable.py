@@ -48,7 +48,7 @@ def encode_names(names: Iterable[str]) -> str:
     return json.dumps(sorted(names), separators=(",", ":"))
 
 
-# Compatibility: 0.1.0, for updates that list no names.
+# Stored: 0.1.0, for updates that list no names.
 def find_non_trainable(
     tensors: Collection[str], updates: Iterable[frozenset[str] | None], base: Mapping[str, str]
 ) -> frozenset[str]:

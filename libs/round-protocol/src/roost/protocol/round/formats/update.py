@@ -237,7 +237,7 @@ def _header(content: Mapping[str, Any]) -> UpdateHeader:
     fields = {name: content[name] for name in _HEADER_FIELDS if name in content}
     columns = fields.get("columns")
     if not isinstance(columns, str) or len(columns) > MAX_COLUMNS:
-        # Compatibility: 0.1.0
+        # Stored: 0.1.0
         # An older guest may use this field name for something else.
         fields.pop("columns", None)
     with suppress(ValidationError):

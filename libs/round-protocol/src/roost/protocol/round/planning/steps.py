@@ -23,7 +23,7 @@ from roost.protocol.round.preparation import BaseRule
 from roost.protocol.round.privacy import dp_sgd_of
 from roost.protocol.round.topics import model_name, unquantized_topic
 
-# Compatibility: 0.4.0
+# Stored: 0.4.0
 _OLD_GUEST: Final = (
     "the devices are not asked for new classes, because this experiment runs the training guest of "
     "a release before 0.5.0; to have new classes added, stop it and start a new experiment"
