@@ -20,6 +20,7 @@ RELEASES = {
     "800f087e": "0.3.0",
     "30ccddfa": "0.4.0",
     "f58996fd": "0.5.0",
+    "cc641a43c": "0.6.0",
 }
 """The version of each released commit, oldest first."""
 *_, LAST_RELEASE = RELEASES

@@ -70,7 +70,7 @@ private enum Command {
     static func run(_ options: Options) async throws {
         let sensors = Sensors()
         let phone = try Phone(
-            directory: options.state, app: "roost-phone 0.6.0", programs: [.training], mounts: options.mounts
+            directory: options.state, app: "roost-phone 0.7.0", programs: [.training], mounts: options.mounts
         ) {
             await sensors.reading
         }

@@ -7,7 +7,7 @@ import re
 from importlib.metadata import Distribution
 from pathlib import Path
 
-VERSION = "0.6.0"
+VERSION = "0.7.0"
 """The release number of every distribution. Change it with `python scripts/set_version.py`."""
 COMMIT_FILE = "commit.txt"
 """The file next to this module in which the build stores the commit."""
