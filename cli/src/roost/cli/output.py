@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from roost.client.formatting.colours import colourize, supports_colour
 from roost.client.formatting.text_table import escape_control_characters, format_table, to_json_line
+from roost.wire.notes import Note, NoteLike
 
 if TYPE_CHECKING:
     from roost.wire.message import Message
@@ -109,11 +110,16 @@ class CommandOutput:
             print(escape_control_characters(text), file=self._err, flush=True)
         self.status(text)
 
-    def note(self, text: str) -> None:
+    def note(self, note: NoteLike) -> None:
         """Print a note to stderr, as `{"note": …}` with `--json`."""
         self._clear_status()
+        text = str(note)
         line = to_json_line({"note": text}) if self.as_json else escape_control_characters(text)
         print(line, file=self._err, flush=True)
+
+    def warn(self, text: str) -> None:
+        """Print a warning, in the same way as a note."""
+        self.note(Note.warning(text))
 
     def error(self, message: str, **details: object) -> None:
         """Print the error that made the command fail."""

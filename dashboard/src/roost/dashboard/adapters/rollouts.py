@@ -12,6 +12,7 @@ from roost.client.tasks import update_task
 from roost.site.context import SiteContext
 from roost.site.fleet.rollout import prepare_rollout
 from roost.site.state_dir import StateDir
+from roost.wire.notes import NoteLike
 
 
 @dataclass
@@ -22,8 +23,8 @@ class _NoteCollector:
     as_json: bool = True
     shows_status: bool = False
 
-    def note(self, text: str) -> None:
-        self.notes.append(text)
+    def note(self, note: NoteLike) -> None:
+        self.notes.append(str(note))
 
     def line(self, text: str = "") -> None:
         """Drop a line of progress."""

@@ -5,6 +5,8 @@ from ast import literal_eval
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from roost.wire.notes import Note, format_note
+
 _OPTION = re.compile(r"""--([a-z-]+)(?: (?:('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|(?!--)(\S+)))?""")
 """Matches a command-line option and its value, either Python-quoted or a single word."""
 
@@ -14,19 +16,18 @@ class TableError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class ImportNote:
+class ImportNote(Note):
     """A note about an automatic decision, or about something worth checking.
 
     Attributes:
-        text: The message.
         option: The command-line option that overrides the decision; empty if there is none.
     """
 
-    text: str
     option: str = ""
 
     def __str__(self) -> str:
-        return f"{self.text} (override with {self.option})" if self.option else self.text
+        line = format_note(self.level, self.text)
+        return f"{line} (override with {self.option})" if self.option else line
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,6 +33,7 @@ from roost.simulation.session_state import changed_constants
 from roost.simulation.summary import format_arguments, summarize
 from roost.simulation.training import train_rounds
 from roost.site.state_dir import StateDir
+from roost.wire.notes import Note, NoteLike
 
 
 def simulate(  # noqa: PLR0913 - one for each option of `roost try`
@@ -115,7 +116,7 @@ def simulate(  # noqa: PLR0913 - one for each option of `roost try`
         else (program, read_program(Path(program), out.note))
     )
     for warning in changed_constants(sources.files) if callable(program) else ():
-        out.note(f"warning: {warning}")
+        out.note(Note.warning(warning))
     strategy_fields, strategy_sources = resolve_strategy(strategy)
     path = os.pathsep.join(os.path.abspath(folder) for folder in sys.path)  # noqa: PTH100 - of text
     config = SimulationConfig(
@@ -192,7 +193,8 @@ class _NoteReporter:
     def __init__(self) -> None:
         self._seen = set[str]()
 
-    def note(self, text: str) -> None:
+    def note(self, note: NoteLike) -> None:
+        text = str(note)
         if (pattern := re.sub(r"(?<![\w-])[\d.]+", "0", text)) not in self._seen:
             self._seen.add(pattern)
             sys.stderr.write(f"{text.replace('--isolate', 'isolate=True')}\n")

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from roost.client.formatting.transfers import format_transfer
+from roost.wire.notes import NoteLike
 from roost.wire.transfers import TransferProgress
 
 _LOG_INTERVAL_S: Final = 10.0
@@ -32,7 +33,7 @@ class Reporter(Protocol):
     def step(self, text: str) -> None:
         """Report the start of a slow step."""
 
-    def note(self, text: str) -> None:
+    def note(self, note: NoteLike) -> None:
         """Report a note or a warning."""
 
 

@@ -1,0 +1,40 @@
+"""Notes and warnings for the user, which keep their level as a field until they are displayed."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Final, Self, TypeAlias
+
+INFO: Final = "info"
+WARNING: Final = "warning"
+
+
+def format_note(level: str, text: str) -> str:
+    """Return the text for display, after its level unless it is a plain note."""
+    return text if level == INFO else f"{level}: {text}"
+
+
+@dataclass(frozen=True, slots=True)
+class Note:
+    """A message for the user. `str` gives the line to display.
+
+    Attributes:
+        text: The message, without its level.
+        level: `INFO` or `WARNING`.
+    """
+
+    text: str
+    level: str = field(default=INFO, kw_only=True)
+
+    @classmethod
+    def warning(cls, text: str) -> Self:
+        """Create a warning."""
+        return cls(text, level=WARNING)
+
+    def __str__(self) -> str:
+        return format_note(self.level, self.text)
+
+
+NoteLike: TypeAlias = Note | str
+"""A note, or only the text of a plain note."""
+NoteCallback: TypeAlias = Callable[[NoteLike], object]
+"""A receiver of notes, which displays or collects them."""
