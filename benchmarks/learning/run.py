@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from roost.cli.digits import Split, write_xy
+from roost.client.digits import Split, write_xy
 from roost.client.mqtt.connection import BrokerConnection
 from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import parse_model

@@ -16,11 +16,11 @@ from typing import Any
 import numpy as np
 import wasmtime
 from roost.client.digits import Split, write_xy
-from roost.client.requests import dp_calibration
 from roost.client_wasm import guest_path
 from roost.modeling.architectures import init_mlp
 from roost.protocol.round.formats.model import Tensors, encode_safetensors, parse_model
 from roost.protocol.round.formats.update import parse_update
+from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.privacy import DP_SGD
 
 

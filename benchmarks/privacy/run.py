@@ -12,8 +12,8 @@ from runpy import run_path
 from typing import Any
 
 import numpy as np
-from roost.cli.chart import draw
 from roost.client.digits import Split, demo_partitions, write_xy
+from roost.client.formatting.chart import draw
 from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import parse_model
 from roost.site.state_dir import StateDir

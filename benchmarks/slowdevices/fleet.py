@@ -12,7 +12,7 @@ import numpy as np
 from roost.chassis.core import Connected, Started, TimerFired
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.chassis.runner.states import EntityStates
-from roost.cli.digits import Split
+from roost.client.digits import Split
 from roost.coordinator.adapters.effect_handlers import EffectHandlers
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.update_spool import UpdateSpool

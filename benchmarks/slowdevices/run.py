@@ -11,7 +11,7 @@ from statistics import fmean
 from typing import Any, Final
 
 import numpy as np
-from roost.cli.digits import Split, load_digits, split_off_test
+from roost.client.digits import Split, load_digits, split_off_test
 from roost.modeling.architectures import accuracy, init_mlp
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentStart

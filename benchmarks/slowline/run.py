@@ -28,7 +28,7 @@ from roost.chassis.mqtt.session import Session
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
-from roost.cli.digits import load_digits, partition_non_iid, split_off_test, write_xy
+from roost.client.digits import load_digits, partition_non_iid, split_off_test, write_xy
 from roost.client_wasm import guest_path
 from roost.protocol.round import topics
 from roost.protocol.round.messages import RoundComplete, RoundStart, RoundStatus

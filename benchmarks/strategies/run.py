@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
-from roost.cli.chart import draw
-from roost.cli.digits import Split, load_digits, partition_non_iid, split_off_test
+from roost.client.digits import Split, load_digits, partition_non_iid, split_off_test
+from roost.client.formatting.chart import draw
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.core.aggregation.strategy_loader import load
 from roost.modeling.architectures import accuracy, init_mlp

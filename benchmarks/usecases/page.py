@@ -5,9 +5,9 @@ from pathlib import Path
 from statistics import mean
 from typing import Any, Final
 
-from roost.cli.chart import draw
-from roost.client.formatting.quantities import format_size
+from roost.client.formatting.chart import draw
 from roost.client.state.energy import DEFAULT_WATTS, format_joules
+from roost.wire.quantities import format_size
 
 PROXIMAL_MU: Final = 0.01
 GROUP_SIZES: Final = (1, 2, 4)

@@ -21,8 +21,9 @@ from roost.checkpoints.model_file import map_model, write_model
 from roost.checkpoints.reading import Checkpoint, read_checkpoint
 from roost.checkpoints.writing import write_directory
 from roost.client.errors import RoostError, UsageError
-from roost.client.model_download import resumable_download, save_model
+from roost.client.model_download import save_model
 from roost.client.scratch import scratch_directory
+from roost.client.version_download import resumable_download
 from roost.protocol.round.formats.model import (
     Model,
     ModelFormat,

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 from roost.client.errors import UsageError
-from roost.client.requests import dp_calibration
 from roost.client.requests.differential_privacy import check_epsilon
 from roost.protocol.round.inherited_spend import compose_spend
+from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.privacy import dp_sgd_of, merge_mechanisms
 
 MNIST = dp_calibration.PrivacyTarget(

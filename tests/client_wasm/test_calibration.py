@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from roost.client.requests import dp_calibration
 from roost.client_wasm.reference import Layer
 from roost.modeling.architectures import init_mlp
 from roost.protocol.round.formats.update import parse_update
 from roost.protocol.round.metric_aggregation import mean_evaluation, weighted_metrics
+from roost.protocol.round.planning import dp_calibration
 
 from .runner import Job, json_model, layers_of, mount, random_layers, run, safetensors_model
 from .test_dp_sgd import evaluation_metrics, job

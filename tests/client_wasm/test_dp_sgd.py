@@ -11,10 +11,10 @@ import pytest
 import wasmtime
 from numpy.typing import NDArray
 from roost import client_wasm
-from roost.client.requests import dp_calibration
 from roost.client_wasm.reference import Layer
 from roost.protocol.round.formats.secure_aggregation_total import HEADER_VALUES, read_total
 from roost.protocol.round.formats.update import parse_update
+from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.privacy import DpSgd
 from roost.protocol.task.privacy_budgets import Cost
 

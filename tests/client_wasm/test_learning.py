@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
-from roost.cli.digits import load_digits
+from roost.client.digits import load_digits
 from roost.client_wasm import reference
 from roost.client_wasm.reference import Layer
 

@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.client.formatting.quantities import format_rough_duration, format_size
+from roost.client.formatting.quantities import format_rough_duration
 from roost.client.requests.guest_compatibility import earlier_guest_images, table_query_images
 from roost.client.state.accuracy_trend import detect_trend
 from roost.client.state.read_model import ReadModel
 from roost.dashboard.core.model_version_history import experiment_version_history
 from roost.protocol.task.report import Usage
+from roost.wire.quantities import format_size
 
 from tests.support.model_versions import version
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import IO, Any
 
 import pytest
-from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import OPERATOR, BrokerConnection
+from roost.client.mqtt.reachability import is_port_open
 from roost.protocol.round.messages import CoordinatorState, ModelIndex
 from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
 from roost.protocol.task.topics import WORKLOADS_STATE

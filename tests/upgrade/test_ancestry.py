@@ -7,8 +7,8 @@ import numpy as np
 from pydantic import TypeAdapter
 from roost.checkpoints.adapter_names import plan_adapter_file
 from roost.coordinator.core.handle import CoordinatorCore
-from roost.train.ancestry import Ancestry
-from roost.train.local_tensors import LocalTensors
+from roost.train.updates.local_tensors import LocalTensors
+from roost.train.weights.ancestry import Ancestry
 from safetensors.numpy import save_file
 
 from tests.system.faults.leftovers import entities

@@ -14,9 +14,9 @@ import numpy as np
 import pytest
 from roost.checkpoints import attachments
 from roost.protocol.round.formats.model import Model, ModelFormat, encode_model, parse_model
-from roost.train import checkpoint_file
-from roost.train.dtypes import BF16
-from roost.train.tensors import as_views
+from roost.train.checkpoints import checkpoint_file
+from roost.train.weights.dtypes import BF16
+from roost.train.weights.tensors import as_views
 
 FOLDER = Path(__file__).parent / "checkpoints"
 RECORDED = pytest.mark.parametrize(

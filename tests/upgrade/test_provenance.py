@@ -1,8 +1,8 @@
 """Code records and source snapshots that an earlier release stored stay readable."""
 
 from roost.protocol.round.provenance import ModelCode
-from roost.train.provenance import digest_sources
-from roost.train.source_snapshots import SourceSnapshot
+from roost.train.project.provenance import digest_sources
+from roost.train.project.source_snapshots import SourceSnapshot
 
 # Never change these records.
 DIGEST = "7c18f1c5f1dcda2f3d3a1ac6156608f1e93f906d49dbc60ea4393c657dcdb0c8"

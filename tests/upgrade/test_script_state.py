@@ -8,8 +8,8 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.train.local_tensors import LocalTensors
-from roost.train.topk import ResidualStore
+from roost.train.updates.local_tensors import LocalTensors
+from roost.train.updates.topk import ResidualStore
 
 FOLDER = Path(__file__).parent / "script_state"
 ZEROS = {"w": np.zeros(2, np.float32)}

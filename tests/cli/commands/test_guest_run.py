@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import wasmtime
-from roost.cli.digits import Split, write_xy
+from roost.client.digits import Split, write_xy
 from roost.client_wasm import guest_path
 from roost.modeling.architectures import init_mlp
 from safetensors.numpy import save

@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.client.errors import NoBroker, UsageError
-from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.reachability import is_port_open
 from roost.site.broker import BrokerLaunchPlan, parse_broker_url, plan_broker
 from roost.site.broker_config.mosquitto import find_mosquitto, mosquitto_config
 from roost.site.ports import PortOwner, find_port_owner, free_port

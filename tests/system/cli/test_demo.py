@@ -19,15 +19,16 @@ from typing import Any
 
 import numpy as np
 import pytest
-from roost.cli.digits import load_digits
 from roost.cli.output import CommandOutput
 from roost.cli.simulation import demo as demo_run
 from roost.cli.simulation.demo import choose_port
 from roost.cli.simulation.demo_progress import DemoProgress
+from roost.client.digits import load_digits
 from roost.client.formatting.quantities import format_percent
 from roost.client.models import create_model
-from roost.client.mqtt.broker_discovery import LocalInstance, is_port_open
+from roost.client.mqtt.broker_discovery import LocalInstance
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.mqtt.reachability import is_port_open
 from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import encode_model, parse_model
 from roost.protocol.round.messages import (

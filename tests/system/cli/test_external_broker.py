@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from roost.client.mqtt.broker_discovery import is_port_open
+from roost.client.mqtt.reachability import is_port_open
 from roost.simulation.digits_data import partition_digits
 from roost.site.accounts.users import hash_password
 from roost.site.state_dir import StateDir

@@ -3,7 +3,3 @@
 Each command lives in a module of `roost.cli.commands` and is imported on demand. Output goes
 through `roost.cli.output`; exceptions and exit codes are in `roost.client.errors`.
 """
-
-from roost.cli._aliases import ALIASES
-
-ALIASES.install()

@@ -1,14 +1,5 @@
-"""An alias of `roost.client.digits` for programs written against earlier releases."""
+"""The public names of `roost.client.digits`, with which the examples partition their data."""
 
-# Compatibility: 0.1.0
+from roost.client.digits import Split, partition_non_iid
 
-from roost.client.digits import (
-    CLASSES,
-    Split,
-    load_digits,
-    partition_non_iid,
-    split_off_test,
-    write_xy,
-)
-
-__all__ = ["CLASSES", "Split", "load_digits", "partition_non_iid", "split_off_test", "write_xy"]
+__all__ = ["Split", "partition_non_iid"]

@@ -16,7 +16,6 @@ import os
 import sys
 
 from roost.train import metrics
-from roost.train._aliases import ALIASES
 from roost.train.datasets.label_statistics import class_shares
 from roost.train.datasets.people import split_by_person
 from roost.train.datasets.table_split import split_table
@@ -35,10 +34,7 @@ from roost.train.serving import serve
 from roost.train.simulated.caching import cache
 from roost.train.task_setup import begin_task
 from roost.train.tasks import TaskSource
-from roost.train.tracebacks import (
-    install_traceback_hooks,
-    print_script_traceback,  # noqa: F401 - Compatibility: 0.2.0
-)
+from roost.train.tracebacks import install_traceback_hooks
 from roost.train.trainer import Trainer
 
 __all__ = [
@@ -74,7 +70,6 @@ __all__ = [
     "version",
 ]
 
-ALIASES.install()
 
 _trainer = Trainer(os.environ, begin_task)
 atexit.register(_trainer.finish)

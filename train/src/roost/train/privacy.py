@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 from roost.train.errors import UsageError
-from roost.train.weights.model_files import Array
+from roost.train.weights.tensors import Array
 
 DP_SGD = "dp_sgd"
 """The hyperparameter's name, which also marks a submitted result as private."""

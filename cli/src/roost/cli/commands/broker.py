@@ -16,7 +16,6 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.client.errors import UsageError
-from roost.client.formatting.quantities import format_count
 from roost.site import mdns, site_file
 from roost.site.accounts.users import Role
 from roost.site.broker_config.mosquitto import detect_release, find_mosquitto
@@ -35,6 +34,7 @@ from roost.site.workload_folders import find_workload_folders, require_bindings_
 from roost.supervisor.credentials import write_client_credentials
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
 from roost.supervisor.site_options import SiteOptions, resolve_site_settings
+from roost.wire.quantities import format_count
 
 
 @click.group(name="broker")

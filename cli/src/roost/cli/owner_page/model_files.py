@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from roost.checkpoints.attachments import is_archive_model
+from roost.checkpoints.archive_names import is_archive_model
 from roost.checkpoints.model_file import map_model
 from roost.client.errors import NotFound
 from roost.client.scratch import scratch_directory

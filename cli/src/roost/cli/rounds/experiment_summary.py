@@ -3,10 +3,8 @@
 from typing import Final
 
 from roost.client.errors import RoostError
-from roost.client.formatting.quantities import format_count
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.dp_calibration import privacy_cost
 from roost.client.requests.guest_compatibility import is_training_guest
 from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.trees.devices import suggest_trees
@@ -19,12 +17,14 @@ from roost.protocol.round.model_types.tree_progress import (
 )
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.objective import Split
+from roost.protocol.round.planning.dp_calibration import privacy_cost
 from roost.protocol.round.privacy import dp_sgd_of, format_epsilon, subtract_mechanisms
 from roost.protocol.round.topics import model_name
 from roost.protocol.task import accounting
 from roost.tables import TableError, schema_from_json
 from roost.tables.series_rows import is_anomaly_label
 from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.quantities import format_count
 
 _FETCH_TIMEOUT_S: Final = 5.0
 _NO_HOLDOUT: Final = (

@@ -7,12 +7,10 @@ from typing import Final
 from roost.cli import success_messages
 from roost.cli.output import CommandOutput
 from roost.cli.rounds.training_step_summary import format_device_steps
-from roost.client.formatting.quantities import format_count
-from roost.client.formatting.quantities import format_percent as format_percent  # noqa: PLC0414 - re-exported for programs
 from roost.client.formatting.text_table import format_number
 from roost.client.formatting.transfers import format_slowest_transfer
 from roost.client.state.device_metrics import Metrics
-from roost.client.state.participant_failures import abbreviate_names, rejection_reason_name
+from roost.client.state.participant_failures import rejection_reason_name
 from roost.client.state.reserve_devices import describe_reserve_calls
 from roost.client.state.time_left import append_time_left, estimate_time_left
 from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
@@ -45,6 +43,8 @@ from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.state import TaskState
 from roost.wire.blob import INLINE_LIMIT
+from roost.wire.name_lists import abbreviate_names
+from roost.wire.quantities import format_count
 from roost.wire.transfers import TransferProgress
 
 NOISY: Final = " (noisy)"

@@ -17,8 +17,8 @@ from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.text_table import format_number
 from roost.client.ids import generate_id
 from roost.client.models import create_model, find_version, publish_initial_version
-from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.mqtt.reachability import is_port_open
 from roost.client.state.queries import experiment_states, model_index
 from roost.modeling.architectures import accuracy
 from roost.protocol.round.formats.model import parse_model

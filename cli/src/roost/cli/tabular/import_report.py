@@ -6,8 +6,8 @@ from typing import Final
 
 from roost.cli.options import CommandContext
 from roost.client.formatting.column_values import format_category_counts, format_column_values
-from roost.client.formatting.quantities import format_count
 from roost.tables import Column, ImportedTable, StoredTable
+from roost.wire.quantities import format_count
 
 _MAX_LINES: Final = 15
 _POLICY_LINES: Final = 8

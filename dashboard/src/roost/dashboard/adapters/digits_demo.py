@@ -102,7 +102,8 @@ def _ensure_dataset(machine: LocalStorage, devices: Sequence[str]) -> str:
 
 def _ensure_model(connection: BrokerConnection) -> str:
     """Publish the demo's model unless it exists, and return its name."""
-    from roost.client.models import create_model, model_versions, publish_initial_version  # noqa: PLC0415 - NumPy
+    from roost.client.models import create_model, publish_initial_version  # noqa: PLC0415 - NumPy
+    from roost.client.version_selection import model_versions  # noqa: PLC0415 - NumPy
     from roost.protocol.round.formats.model import digest  # noqa: PLC0415
 
     model, index = create_model("mlp", demo.LAYERS, demo.SEED), model_index(connection)

@@ -68,9 +68,9 @@ def _file(
 ) -> Response:
     """The stored format is safetensors, or JSON for a model that was published as JSON."""
     # These imports load NumPy.
-    from roost.client.model_download import temporary_download  # noqa: PLC0415
     from roost.client.models import find_version  # noqa: PLC0415
     from roost.client.trainable_models import open_for_inference  # noqa: PLC0415
+    from roost.client.version_download import temporary_download  # noqa: PLC0415
     from roost.modeling.onnx_export import export_onnx  # noqa: PLC0415
 
     with ExitStack() as resources:

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from roost.client.formatting.quantities import format_count, format_size
 from roost.client.state.entity_summaries import EntitySummary
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.table_queries import is_table_query
@@ -22,6 +21,7 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.quantities import format_count, format_size
 
 _MAX_NAMES_SHOWN: Final = 5
 _DEFAULT_MIN_GROUP_SIZE: Final = 3

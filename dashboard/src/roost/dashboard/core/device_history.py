@@ -5,7 +5,6 @@ from statistics import median
 from typing import Final
 
 from pydantic import Field
-from roost.client.formatting.quantities import format_count
 from roost.client.state.entity_summaries import EntitySummary
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.reserve_devices import parent_id
@@ -18,6 +17,7 @@ from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.report import Usage
 from roost.protocol.task.state import TaskStatus
+from roost.wire.quantities import format_count
 
 MAX_ROUNDS: Final = 50
 

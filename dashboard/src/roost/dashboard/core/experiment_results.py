@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Literal
 
-from roost.client.formatting.quantities import format_count, format_percent
+from roost.client.formatting.quantities import format_percent
 from roost.client.results.verdict import may_recommend
 from roost.client.state.accuracy_trend import (
     describe_metrics,
@@ -35,6 +35,7 @@ from roost.protocol.round.objective import applicable_objective, metric_of, obje
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
 from roost.protocol.round.promotion import PromotionDecision, PromotionOutcome
 from roost.protocol.round.topics import EXPERIMENT_STATE
+from roost.wire.quantities import format_count
 from roost.wire.redaction import HIDDEN
 
 _HEADLINES: Final = {

@@ -5,7 +5,6 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from pydantic import Field
-from roost.client.formatting.quantities import format_count
 from roost.client.state.accuracy_trend import describe_metrics, describe_quality, describe_samples
 from roost.client.state.entity_summaries import RoundResult, natural_sort_key, spent_epsilon
 from roost.client.state.read_model import EntityKind, ReadModel
@@ -24,6 +23,7 @@ from roost.protocol.round.privacy import explain_epsilon
 from roost.protocol.round.publish_ids import is_rollback_publish_id
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.quantities import format_count
 
 MAX_DEVICES_LISTED: Final = 100
 

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from pydantic import Field
-from roost.client.formatting.quantities import format_count
 from roost.client.formatting.transfers import format_transfer
 from roost.client.state.entities import Round
 from roost.client.state.entity_summaries import natural_sort_key
@@ -21,6 +20,7 @@ from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
 from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.quantities import format_count
 from roost.wire.transfers import TransferDirection
 
 MAX_SHOWN: Final = 24

@@ -14,7 +14,6 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from roost.client._aliases import ALIASES
 from roost.client.errors import (
     ForbiddenError,
     NoBroker,
@@ -76,6 +75,3 @@ def connect_with(broker: str | None, state: str | Path, make: Callable[[str], Ro
             f"{roost.broker}: pass the folder where `roost up` was started, connect(state=FOLDER), "
             "or a broker URL, connect('mqtt://HOST')"
         ) from error
-
-
-ALIASES.install()

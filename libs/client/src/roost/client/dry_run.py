@@ -5,7 +5,7 @@ from typing import Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.model_download import fetch_header
-from roost.client.models import inherit_spend, production_alias_name
+from roost.client.models import inherit_spend
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.projects.requests import TrainingDelivery
@@ -36,6 +36,7 @@ from roost.client.tabular.model_extension import (
     read_table_traits,
 )
 from roost.client.training_requests import plan_request, report_experiment_notes, resolve_alias
+from roost.client.version_selection import production_alias_name
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, ModelIndex, RefitPart
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.planning.approvals import RECEIVING, Approval, assess_approval

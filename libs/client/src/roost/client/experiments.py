@@ -1,7 +1,5 @@
 """Experiments: sequences of training rounds, and their learning curves."""
 
-# Compatibility: 0.4.0, for the imports that are marked as released.
-
 from __future__ import annotations
 
 import inspect
@@ -16,20 +14,11 @@ from roost.client.dry_run import plan_experiment
 from roost.client.errors import NotFound, UsageError
 from roost.client.experiment_control import resume_experiment, stop_experiment
 from roost.client.formatting.text_table import TabularList
-from roost.client.ids import generate_id, require_id  # noqa: F401 - released
-from roost.client.mqtt.connection import (
-    BrokerConnection,  # noqa: F401 - released
-    decode_received,
-    get_retained,
-)
+from roost.client.ids import require_id
+from roost.client.mqtt.connection import decode_received, get_retained
 from roost.client.projects.packing import Project
 from roost.client.projects.requests import print_note
-from roost.client.requests.defaults import (
-    RequestFields,
-    apply_defaults,  # noqa: F401 - released
-    build_request,  # noqa: F401 - released
-    resolve_program,  # noqa: F401 - released
-)
+from roost.client.requests.defaults import RequestFields
 from roost.client.requests.idempotency import require_unused_id
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.results.record import ExperimentRecord, load_record
@@ -59,7 +48,6 @@ from roost.protocol.round.messages import (
     ExperimentStatus,
     RoundComplete,
 )
-from roost.protocol.round.model_types.base import DEFAULT_ROUNDS  # noqa: F401 - released
 from roost.protocol.round.publish_ids import is_extension_publish_id, is_rollback_publish_id
 from roost.protocol.round.topics import (
     EXPERIMENT_CURVE,

@@ -1,7 +1,5 @@
 """The model API: create models, list and download their versions, and run inference on tables."""
 
-# Compatibility: 0.4.0, for the imports that are marked as released.
-
 from __future__ import annotations
 
 import os
@@ -19,7 +17,7 @@ from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
 from roost.client.model_choice import TableArchitecture, check_architecture
-from roost.client.model_download import resumable_download, save_model
+from roost.client.model_download import save_model
 from roost.client.model_serving import check_deployment, serving_request
 from roost.client.model_storage import (
     delete_model,
@@ -37,7 +35,6 @@ from roost.client.models import (
     require_unused_name,
     roll_back,
 )
-from roost.client.privacy_protection import PrivacyProtection  # noqa: F401 - released
 from roost.client.projects.packing import Project
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.production import list_serving_devices, promotion_history
@@ -51,15 +48,11 @@ from roost.client.tabular.dictionary_model import (
     check_scaling_options,
     model_from_dictionary,
 )
-from roost.client.tabular.model_builder import (
-    HIDDEN_SIZES,
-    QueryContext,
-    model_from_sample,
-    publish_tabular_model,  # noqa: F401 - released
-)
+from roost.client.tabular.model_builder import HIDDEN_SIZES, QueryContext, model_from_sample
 from roost.client.tabular.model_extension import publish_extension
 from roost.client.tasks import Tasks
 from roost.client.trees.initial_model import publish_model_from_devices
+from roost.client.version_download import resumable_download
 from roost.modeling.architectures import MAX_WIDTH
 from roost.modeling.example_input import InputOptions
 from roost.modeling.inference import Prediction, predict, with_decision_rule

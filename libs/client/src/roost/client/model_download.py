@@ -11,9 +11,7 @@ from roost.checkpoints.writing import check_complete, link_or_copy, write_direct
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
-from roost.client.version_download import names_directory as names_directory  # noqa: PLC0414 - also exported here
-from roost.client.version_download import resumable_download as resumable_download  # noqa: PLC0414 - also exported here
-from roost.client.version_download import temporary_download as temporary_download  # noqa: PLC0414 - also exported here
+from roost.client.version_download import names_directory, temporary_download
 from roost.protocol.round.formats.model import Model, ModelFormat, parse_model
 from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES, header_end, read_header
 from roost.protocol.round.messages import ModelVersion

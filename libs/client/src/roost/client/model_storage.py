@@ -6,7 +6,8 @@ from typing import Final
 
 from pydantic import ValidationError
 from roost.chassis.received_message import ReceivedMessage
-from roost.checkpoints.attachments import archive_model_of, is_archive_model
+from roost.checkpoints.archive_names import is_archive_model
+from roost.checkpoints.attachments import archive_model_of
 from roost.client.errors import ForbiddenError, NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header

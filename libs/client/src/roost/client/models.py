@@ -16,9 +16,7 @@ from roost.client.mqtt.connection import (
     get_retained,
 )
 from roost.client.state.queries import experiment_states, model_index
-from roost.client.version_selection import model_versions as model_versions  # noqa: PLC0414 - also exported here
-from roost.client.version_selection import production_alias_name as production_alias_name  # noqa: PLC0414 - also exported here
-from roost.client.version_selection import select_version as select_version  # noqa: PLC0414 - also exported here
+from roost.client.version_selection import model_versions, select_version
 from roost.modeling.architectures import init_linear, init_mlp
 from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import Model, ModelFormat, digest

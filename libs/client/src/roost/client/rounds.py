@@ -1,7 +1,5 @@
 """Listing, starting and watching training rounds."""
 
-# Compatibility: 0.2.0, for the imports that are marked as released.
-
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -12,15 +10,10 @@ from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutErr
 from roost.client.formatting.notices import NoticePrinter
 from roost.client.formatting.reporter import log_notice
 from roost.client.formatting.text_table import TabularList, escape_control_characters
-from roost.client.ids import generate_id, require_id  # noqa: F401 - released
+from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.projects.packing import Project
-from roost.client.requests.defaults import (
-    RequestFields,
-    apply_defaults,  # noqa: F401 - released
-    build_request,  # noqa: F401 - released
-    resolve_program,  # noqa: F401 - released
-)
+from roost.client.requests.defaults import RequestFields
 from roost.client.requests.idempotency import require_unused_id
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.entities import Round

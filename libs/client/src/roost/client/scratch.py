@@ -10,7 +10,7 @@ from typing import Final
 
 from roost.chassis.file_locks import try_lock
 from roost.client.errors import RoostError
-from roost.client.formatting.quantities import format_size
+from roost.wire.quantities import format_size
 
 _PREFIX: Final = "roost-transfer-"
 _LOCK: Final = ".lock"

@@ -1,7 +1,5 @@
 """Checks for which models Roost's built-in training guest can train."""
 
-# Compatibility: 0.5.0, for the imports that are marked as released.
-
 import re
 from collections.abc import Mapping
 from typing import Any, Final
@@ -10,7 +8,7 @@ from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header, open_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
-from roost.modeling.dense_layers import Layer, ScriptModelError, dense_layers  # noqa: F401 - released
+from roost.modeling.dense_layers import ScriptModelError
 from roost.protocol.round.formats.model import Model, ModelFormat
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model_types.registry import type_of_version

@@ -13,7 +13,7 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import GeneratedId, generate_id, require_id
 from roost.client.model_choice import check_masked_sum_size, resolve_architecture
 from roost.client.model_references import split_model_reference
-from roost.client.models import find_version, production_alias_name
+from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.packing import Project
 from roost.client.projects.requests import TrainingDelivery, await_approvals, plan_training_delivery
@@ -63,6 +63,7 @@ from roost.client.tabular.model_extension import (
     takes_present_scales,
 )
 from roost.client.trees.request import check_tree_options, draft_fit
+from roost.client.version_selection import production_alias_name
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, ModelIndex, RoundStart
 from roost.protocol.round.model_types.base import DEFAULT_ROUNDS as DEFAULT_ROUNDS  # noqa: PLC0414

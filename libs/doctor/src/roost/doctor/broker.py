@@ -14,8 +14,7 @@ from roost.chassis.mqtt.mdns_records import BROKER, ServiceRecord
 from roost.chassis.network.connector import open_connection
 from roost.chassis.network.errors import TunnelError
 from roost.client.errors import RoostError, UsageError
-from roost.client.formatting.quantities import format_count
-from roost.client.mqtt.broker_discovery import is_port_open
+from roost.client.mqtt.reachability import is_port_open
 from roost.doctor import disk_space, success_messages
 from roost.doctor.device_permissions import check_generated_permissions
 from roost.doctor.finding import (
@@ -46,6 +45,7 @@ from roost.site.tls import certificates as certificates_
 from roost.site.tls.certificate_renewal import RENEW_BEFORE, certificate_expiries
 from roost.supervisor.upstream_link import UpstreamLink
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.quantities import format_count
 
 _REMOTE_TIMEOUT_S = 3.0
 """The connection timeout for a remote broker, which may be behind a slow link."""

@@ -20,7 +20,7 @@ from roost.chassis.network.connector import open_connection
 from roost.chassis.network.errors import TunnelError
 from roost.chassis.network.route import TunnelRoute, proxy_variables
 from roost.chassis.settings import BrokerSettings, format_url_host
-from roost.client.mqtt.broker_discovery import is_port_open
+from roost.client.mqtt.reachability import is_port_open
 from roost.doctor import packet_loss, success_messages
 from roost.doctor.enrolled_device import EnrolledDevice
 from roost.doctor.finding import (

@@ -19,7 +19,6 @@ from urllib.parse import urlsplit
 
 from roost.chassis.logs import LAST_LOG_FILE
 from roost.client.errors import UsageError
-from roost.client.formatting.quantities import format_count
 from roost.doctor import disk_space, log_parser, service_logs, success_messages
 from roost.doctor.earlier_guests import check_own_rules
 from roost.doctor.finding import (
@@ -42,6 +41,7 @@ from roost.site.device_enrollment import DeviceFolder
 from roost.site.state_dir import SYSTEM_DEVICE_DIR, lock_holder_pid
 from roost.site.systemd_unit import SYSTEMD_UNIT_DIR, UNIT
 from roost.updater.launch import find_release_store
+from roost.wire.quantities import format_count
 
 _JOURNAL_LINES = 1000
 _JOURNAL_TIMEOUT_S = 10.0

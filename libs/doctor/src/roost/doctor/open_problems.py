@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from roost.client.formatting.quantities import format_count
 from roost.client.formatting.timestamps import unix_seconds
 from roost.client.state.read_model import ReadModel
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding
@@ -15,6 +14,7 @@ from roost.protocol.task.reason_codes import OfflineCode
 from roost.protocol.task.topics import PROPLET_STATE
 from roost.wire.name_lists import abbreviate_names
 from roost.wire.problems import Problem, ProblemList
+from roost.wire.quantities import format_count
 
 _SEVERE: Final = frozenset(
     {

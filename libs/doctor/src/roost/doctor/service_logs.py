@@ -13,7 +13,6 @@ from typing import Final
 
 from roost.chassis.alerts.channels import SUBJECT_KIND
 from roost.chassis.version import roost_version
-from roost.client.formatting.quantities import format_count
 from roost.client.formatting.timestamps import format_local_time
 from roost.doctor import disk_space, log_parser
 from roost.doctor.finding import (
@@ -31,6 +30,7 @@ from roost.site.ports import find_port_owner
 from roost.site.state_dir import StateDir
 from roost.site.supervision import restart_site_advice
 from roost.supervisor.processes.log_sink import PROCESS_ENDED_EVENT
+from roost.wire.quantities import format_count
 
 _LOOKBACK: Final = timedelta(hours=1)
 # Extra time to allow for the next occurrence of a recurring event.

@@ -23,7 +23,7 @@ from roost.client.deployment import Roost
 from roost.client.errors import RoostError
 from roost.client.ids import SITE_PROGRAM
 from roost.client.model_download import fetch_header, open_version
-from roost.client.models import find_version, model_versions, publish_next_version
+from roost.client.models import find_version, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.client.rounds import Policy, round_options_to_fields
@@ -35,6 +35,7 @@ from roost.client.tabular.device_queries import (
     find_incompatible_devices,
     query_devices,
 )
+from roost.client.version_selection import model_versions
 from roost.hierarchy.round_cancellation import cancel_closed_rounds
 from roost.hierarchy.update_acceptance import was_update_aggregated
 from roost.hierarchy.update_encoding import open_base_model, write_site_update

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import numpy as np
 from roost.chassis.user_errors import RoostError
-from roost.checkpoints.archive_names import is_archive_model as is_archive_model  # noqa: PLC0414 - also exported here
+from roost.checkpoints.archive_names import is_archive_model
 from roost.protocol.round.formats.model import Model, ModelFormat
 
 CONFIG: Final = "config.json"

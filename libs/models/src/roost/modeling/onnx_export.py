@@ -1,13 +1,10 @@
 """Exporting a model to ONNX, including Roost's preprocessing and postprocessing."""
 
-# Compatibility: 0.5.0, for the import that is marked as released.
-
 from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
 from roost.chassis.user_errors import UsageError
-from roost.modeling.dense_layers import dense_layers  # noqa: F401 - released
 from roost.modeling.export_options import ExportOptions
 from roost.modeling.inference import require_schema
 from roost.modeling.log_link import add_onnx_amounts

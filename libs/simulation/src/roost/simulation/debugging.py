@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.state.participant_failures import abbreviate_names
 from roost.coordinator.core.planning.client_sampling import sample_uniformly, sampling_id, seed_of
 from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.cross_platform_process import environ_without_roost
@@ -30,6 +29,7 @@ from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
 from roost.train.tasks import DIAGNOSED_VARIABLE
 from roost.wire.ids import derive_id
+from roost.wire.name_lists import abbreviate_names
 
 _CAPTURE_S: Final = 150.0
 

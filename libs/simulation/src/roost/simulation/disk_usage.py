@@ -5,9 +5,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from roost.client.formatting.quantities import format_count, format_size
 from roost.site.state_dir import StateDir
 from roost.wire.blob import INLINE_LIMIT
+from roost.wire.quantities import format_count, format_size
 
 MAX_HISTORY_BYTES: Final = 100 * 10**6
 """A run whose versions fit in this size keeps them all, with its updates and strategy states."""

@@ -13,7 +13,7 @@ from roost.checkpoints.model_file import map_file, map_model
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.experiments import Experiment
 from roost.client.formatting.notices import NoticePrinter
-from roost.client.model_download import save_model, temporary_download
+from roost.client.model_download import save_model
 from roost.client.model_storage import delete_model
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
@@ -22,6 +22,7 @@ from roost.client.requests.initial_model_creation import create_initial_model
 from roost.client.results.record import ExperimentRecord
 from roost.client.results.summary import format_comparison
 from roost.client.training_requests import parse_request, prepare_experiment
+from roost.client.version_download import temporary_download
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.round.improvement import stated_total
 from roost.protocol.round.messages import (

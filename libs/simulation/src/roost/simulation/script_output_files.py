@@ -4,12 +4,12 @@ import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from roost.client.state.participant_failures import abbreviate_names
 from roost.proplet.runtimes.program.layers import BRANCH_VARIABLE
 from roost.proplet.runtimes.program.overlay_filesystem import overlay_upper_directory
 from roost.proplet.runtimes.program.sandbox_mounts import SYSTEM_DIR_NAMES
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
+from roost.wire.name_lists import abbreviate_names
 
 # Suffixes of environment variables that name cache folders. `_DATA` lists non-hidden ones in home.
 _CACHE_SUFFIXES = ("_HOME", "_CACHE", "_CACHE_DIR", "_DATA")

@@ -6,7 +6,6 @@ from importlib.util import find_spec
 from typing import TypeAlias
 
 from roost.client.errors import UsageError
-from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.connection import BrokerConnection
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.simulation.config import SimulationConfig, code_folder
@@ -19,6 +18,7 @@ from roost.simulation.workers.local_workers import LocalWorkers
 from roost.simulation.workers.script_workers import ScriptWorkers
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
+from roost.wire.quantities import format_count
 
 Connect: TypeAlias = Callable[[], AbstractContextManager[BrokerConnection]]
 

@@ -13,8 +13,8 @@ from roost.chassis.effects import Publish
 from roost.chassis.mqtt.oneshot_publish import publish_once
 from roost.chassis.settings import BrokerSettings
 from roost.client.errors import NoBroker, RoostError, UsageError
-from roost.client.mqtt.broker_discovery import is_port_open
 from roost.client.mqtt.connection import BrokerConnection, get_retained
+from roost.client.mqtt.reachability import is_port_open
 from roost.client.mqtt.retained_cleanup import clear_retained, retained_sizes
 from roost.protocol.task.presence import ImageSource, Presence, PresenceStatus
 from roost.protocol.task.topics import KEYS, PRESENCE, PROPLET_STATE, TELEMETRY

@@ -8,7 +8,6 @@ from typing import Final
 
 from roost.chassis.settings import format_url_host
 from roost.client.errors import RoostError
-from roost.client.formatting.quantities import format_count
 from roost.site import site_file
 from roost.site.broker_config.mosquitto import is_loopback_config
 from roost.site.paths import SitePaths
@@ -16,6 +15,7 @@ from roost.site.service_registry import BRIDGE
 from roost.site.settings import SiteSettings
 from roost.site.state_dir import StateDir, lock_holder_pid
 from roost.site.supervision import RoostUp, find_supervisor
+from roost.wire.quantities import format_count
 
 _PHONE_KIND: Final = "phone"
 _EASILY_MISSED: Final = ("backups", "alert_command", "alert_url")

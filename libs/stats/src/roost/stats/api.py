@@ -7,9 +7,10 @@ from typing import Final, Unpack
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
-from roost.client.models import check_model_name, find_version, model_versions, publish_new_model
+from roost.client.models import check_model_name, find_version, publish_new_model
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
 from roost.client.state.queries import model_index
+from roost.client.version_selection import model_versions
 from roost.protocol.round.formats.model import Model
 from roost.protocol.round.messages import ModelIndex
 from roost.stats import classification, correlation, description, frequencies

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from roost.client.errors import UsageError
-from roost.client.requests.dp_calibration import BudgetExhaustedError, PrivacyTarget
+from roost.protocol.round.planning.dp_calibration import BudgetExhaustedError, PrivacyTarget
 from roost.protocol.round.privacy import merge_mechanisms
 from roost.protocol.task import accounting
 from roost.stats.study import Study

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
 from roost.client.formatting.column_values import format_value
-from roost.client.formatting.quantities import format_count
 from roost.client.formatting.text_table import format_number
 from roost.stats.policies import list_devices
+from roost.wire.quantities import format_count
 
 Fields: TypeAlias = Mapping[str, Any]
 

@@ -22,13 +22,13 @@ with gc_paused_for_imports():
     from roost.chassis.received_message import ReceivedMessage
     from roost.chassis.settings import BrokerSettings
     from roost.client.errors import NoBroker, RoostError, UsageError
-    from roost.client.mqtt.broker_discovery import is_port_open
     from roost.client.mqtt.connection import (
         BrokerConnection,
         broker_settings,
         decode_received,
         image_reference,
     )
+    from roost.client.mqtt.reachability import is_port_open
     from roost.client.state.queries import list_rounds, model_index, online_proplets
     from roost.client.wasm_images import publish_image
     from roost.client_wasm import (

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from roost.client.errors import NoBroker, UsageError
-from roost.client.mqtt.broker_discovery import is_port_open
+from roost.client.mqtt.reachability import is_port_open
 from roost.manager.binding_layers import BindingLayers
 from roost.site.acl import OPERATOR, SERVICES
 from roost.site.broker import BrokerLaunchPlan

@@ -29,7 +29,7 @@ from roost.train.dp.dp_probe_modes import constant_randomness, traced_parameters
 from roost.train.dp.per_sample_gradients import SampleGradients
 from roost.train.process.debugging import ignore_breakpoints
 from roost.train.seeds import seed_all
-from roost.train.weights.model_files import Array
+from roost.train.weights.tensors import Array
 
 Sketch = dict[str, Array]
 """For each tensor's name, a linear projection of its per-sample gradients, one row per sample."""

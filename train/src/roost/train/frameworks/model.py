@@ -5,8 +5,8 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 
 from roost.train.diagnostics.unchanged_parameters import OTHER_MODEL_HINT, UnchangedDiagnosis
-from roost.train.weights.model_files import Array, Tensors
-from roost.train.weights.tensors import Tensor, Views, as_views, to_arrays
+from roost.train.weights.model_files import Tensors
+from roost.train.weights.tensors import Array, Tensor, Views, as_views, to_arrays
 
 
 class Model(ABC):

@@ -117,35 +117,6 @@ def compact_weight(samples: float, environ: Mapping[str, str]) -> float:
     return min(1.0, samples / (_COMPACT_CAP if max_samples >= _MAX_SAMPLES else max_samples))
 
 
-def write_total(
-    file: Path,
-    shares: tuple[float, float],
-    metrics: Mapping[str, float],
-    measured: Mapping[str, float],
-    base: AnyTensors,
-    new: AnyTensors,
-    *,
-    is_private: bool = False,
-) -> None:
-    """Write a device's secure aggregation input in the compact encoding only.
-
-    There is no range check; prefer `write_contribution`.
-
-    Args:
-        file: The output file.
-        shares: The weights of the training data and of the held-out data, from `compact_weight`.
-        metrics: Training metrics by name.
-        measured: Metrics of the base model by name.
-        base: The round's model.
-        new: The trained model; empty if the device only evaluates.
-        is_private: Whether it was made with differential privacy.
-    """
-    with file.open("wb") as out:
-        _write_compact(
-            out, SecureAggregationInput(0, metrics, measured, base, new, is_private), *shares
-        )
-
-
 def write_contribution(
     file: Path, result: SecureAggregationInput, environ: Mapping[str, str]
 ) -> None:

@@ -1,15 +1,11 @@
 """Selection, compatibility checks and encoding of the tensors that a device exchanges."""
 
-# Compatibility: 0.2.0, for the imports that are marked as released.
-
 import hashlib
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from roost.train.errors import InvalidModelError, ModelMismatchError, NonFiniteError, UsageError
 from roost.train.updates.local_tensors import LocalTensors
-from roost.train.updates.quantization import ROUNDING_MARGIN as ROUNDING_MARGIN  # noqa: PLC0414 - released here
-from roost.train.updates.quantization import is_f16_saturated as is_f16_saturated  # noqa: PLC0414 - released here
 from roost.train.updates.quantization import stream_deltas
 from roost.train.weights.dtypes import is_finite, is_float
 from roost.train.weights.tensors import (

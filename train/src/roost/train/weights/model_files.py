@@ -17,8 +17,15 @@ import numpy as np
 from roost.train.errors import InvalidModelError
 from roost.train.weights.dtypes import BF16
 from roost.train.weights.stored_tensors import StoredTensor
-from roost.train.weights.tensors import AnyTensors, Tensor, Views, as_views, map_blocks, to_arrays
-from roost.train.weights.tensors import Array as Array  # noqa: PLC0414 - part of this module's API
+from roost.train.weights.tensors import (
+    AnyTensors,
+    Array,
+    Tensor,
+    Views,
+    as_views,
+    map_blocks,
+    to_arrays,
+)
 from roost.train.weights.writeback import write_blocks
 from safetensors import safe_open
 

@@ -12,11 +12,11 @@ from roost.cli.commands.datasets.stats_allow import proposed_terms, study_term_o
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.tabular.parsing_options import convert_table_errors
-from roost.client.formatting.quantities import format_count
 from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.table_schema import format_table_schema
 from roost.tables.dictionary.visits import expand_forms
+from roost.wire.quantities import format_count
 
 
 @click.group("dictionary")

@@ -13,11 +13,11 @@ from roost.cli.options import CommandContext, with_local_options
 from roost.cli.spellings import on_option
 from roost.cli.time_parsing import seconds_ago
 from roost.client.errors import UsageError
-from roost.client.formatting.quantities import format_count
 from roost.client.ids import require_id
 from roost.client_wasm import released_stats_guests, stats_guest_digest
 from roost.site.device import local_proplets
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.quantities import format_count
 from roost.wire.requester import SHARED_NAMES
 
 if TYPE_CHECKING:

@@ -1,13 +1,10 @@
 """Human-readable formatting of counts, sizes, durations and digests."""
 
-# Compatibility: 0.5.0, for the imports that are marked as released.
-
 import math
 import re
 from typing import Final
 
-from roost.wire.quantities import format_count as format_count  # noqa: PLC0414 - released
-from roost.wire.quantities import format_size as format_size  # noqa: PLC0414 - released
+from roost.wire.quantities import format_count
 
 _DIGEST: Final = re.compile(r"(?=[0-9a-f]{64})((?<=program:).{12}|.{8})[0-9a-f]{52,56}")
 """Matches a SHA-256 digest in an image reference, capturing the prefix that is displayed."""

@@ -3,7 +3,8 @@
 import math
 from collections.abc import Mapping
 
-from roost.client.formatting.quantities import format_rough_duration, format_size
+from roost.client.formatting.quantities import format_rough_duration
+from roost.wire.quantities import format_size
 from roost.wire.transfers import TransferProgress
 
 

@@ -9,8 +9,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from roost.client.errors import NoBroker
-from roost.client.mqtt.reachability import is_port_open as is_port_open  # noqa: PLC0414 - public here too
-from roost.client.mqtt.reachability import make_no_broker_error as make_no_broker_error  # noqa: PLC0414 - public here too
 
 DEFAULT_BROKER = "mqtt://127.0.0.1:1883"
 DEFAULT_STATE = ".roost"

@@ -44,7 +44,6 @@ from roost.client.requests.validation import (
     check_devices,
     check_feature_conflicts,
     check_required_secure_aggregation,
-    dataset_name,
 )
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
@@ -68,7 +67,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model_types.registry import find_base_conflict, type_of_version
 from roost.protocol.round.planning.base_version import restarts_accounting, select_base_topic
 from roost.protocol.round.planning.device_speeds import find_step_budget_error
-from roost.protocol.round.planning.quorum import choose_quorum, exclude_spare_devices
+from roost.protocol.round.planning.quorum import choose_quorum, dataset_name, exclude_spare_devices
 from roost.protocol.round.planning.row_count import RowCount
 from roost.protocol.round.protection import describe_skipped_proposal
 from roost.protocol.round.topics import quantized_topic, unquantized_topic

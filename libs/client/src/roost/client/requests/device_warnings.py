@@ -7,7 +7,6 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.readiness_rule import has_readiness_rule
-from roost.client.state.participant_failures import abbreviate_names
 from roost.client.state.queries import list_proplets
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart, UpdateType
@@ -15,6 +14,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
 from roost.sums.plan import MAX_COMMITTEE_SIZE, unmask_threshold
+from roost.wire.name_lists import abbreviate_names
 
 
 def warn_offline_devices(

@@ -1,25 +1,21 @@
 """Differentially private requests: checking the budget, counting rows and explaining the cost."""
 
-# Compatibility: 0.3.0, for the import that is marked as released.
-
 import warnings
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.formatting.quantities import format_count  # noqa: F401 - released
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
-from roost.client.requests.budget_checks import PrivacyBudgetCheck
 from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_unit import privacy_unit
 from roost.client.requests.step_errors import raise_client_errors
-from roost.client.requests.validation import TrainingRequest, dataset_name, warn_excluded
+from roost.client.requests.validation import TrainingRequest, warn_excluded
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
@@ -32,6 +28,8 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.notices import WARNING
 from roost.protocol.round.planning import dp_planning
+from roost.protocol.round.planning.budget_limits import BudgetLimits
+from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.request_validation import find_promotion_error
 from roost.protocol.round.planning.row_count import RowCount
 from roost.protocol.round.privacy import DP_SGD, explain_epsilon
@@ -152,7 +150,7 @@ def plan_row_count(
     count = RowCount(
         order,
         epsilon,
-        PrivacyBudgetCheck(preview or order, _budgets(wire, order)),
+        BudgetLimits(preview or order, _budgets(wire, order)),
         base,
         state.spent_beside.get(base.topic, ()) if base and state and not is_fresh else (),
         is_fresh=is_fresh,

@@ -12,9 +12,9 @@ from roost.boosting.objective import OBJECTIVE_HYPERPARAMS
 from roost.client.errors import RoostError
 from roost.client.formatting.text_table import to_json_line
 from roost.client.model_references import split_model_reference
-from roost.client.models import production_alias_name
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.model_defaults import read_model_defaults
+from roost.client.version_selection import production_alias_name
 from roost.protocol.round.messages import (
     ExperimentStart,
     ExperimentState,

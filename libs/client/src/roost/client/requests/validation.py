@@ -1,7 +1,5 @@
 """Validation of training requests against the compatibility table and the devices' policies."""
 
-# Compatibility: 0.3.0, for the import that is marked as released.
-
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -22,8 +20,7 @@ from roost.protocol.round.feature_compatibility import (
 )
 from roost.protocol.round.messages import ExperimentStart, RoundStart
 from roost.protocol.round.planning.model_fit import FitProblem
-from roost.protocol.round.planning.quorum import dataset_name as dataset_name  # noqa: PLC0414 - released
-from roost.protocol.round.planning.quorum import has_quorum
+from roost.protocol.round.planning.quorum import dataset_name, has_quorum
 from roost.protocol.task.presence import Presence, image_reader_id
 from roost.protocol.task.projects import project_digest
 from roost.protocol.task.runtimes import can_run_image

@@ -11,9 +11,10 @@ from collections.abc import Mapping, Sequence
 from math import sqrt
 from typing import Final, Literal, NamedTuple
 
-from roost.client.formatting.quantities import format_count, format_percent
+from roost.client.formatting.quantities import format_percent
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.significance import standardized_gain
+from roost.wire.quantities import format_count
 
 Direction = Literal["early", "better", "same", "worse"]
 Metrics = Mapping[str, float]

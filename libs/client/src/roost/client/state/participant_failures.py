@@ -15,7 +15,7 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
 from roost.wire.ids import ID_PATTERN
-from roost.wire.name_lists import abbreviate_names as abbreviate_names  # noqa: PLC0414 - re-exported for existing callers
+from roost.wire.name_lists import abbreviate_names
 
 _NON_FAILURE_VERDICTS = ("accepted", "missing", "masked", "not_asked")
 _MAX_LOOKUPS = 20

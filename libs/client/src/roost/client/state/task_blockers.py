@@ -6,7 +6,6 @@ from enum import StrEnum
 from typing import Final
 
 from roost.client._legacy_messages import is_disk_full, is_over_budget
-from roost.client.formatting.quantities import format_count
 from roost.client.formatting.timestamps import unix_seconds
 from roost.protocol.phone.messages import PhoneLine
 from roost.protocol.phone.readiness_policy import ENOUGH_BATTERY, Why
@@ -15,6 +14,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.quantities import format_count
 
 
 class BlockerCause(StrEnum):

@@ -5,11 +5,12 @@ from dataclasses import dataclass
 from math import ceil
 from typing import Final, NamedTuple
 
-from roost.client.formatting.quantities import format_count, format_rough_duration
+from roost.client.formatting.quantities import format_rough_duration
 from roost.client.state.read_model import EntityKind, ReadModel, format_topic
 from roost.protocol.round.messages import ExperimentState, RoundState, RoundStatus
 from roost.protocol.round.topics import ROUND_STATE
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.quantities import format_count
 
 _PROGRESS_KEYS: Final = (("epoch", "epochs"), ("step", "steps"), ("step", "of"))
 """The pairs of progress keys in which programs report their position and their total."""

@@ -1,7 +1,5 @@
 """Tasks that ask devices about their tables: a summary, a fit check, or a secure sum."""
 
-# Compatibility: 0.2.0, for the imports that are marked as released.
-
 import json
 import time
 from collections.abc import Container, Mapping, Sequence
@@ -12,7 +10,7 @@ from typing import Any, Final
 from roost.client.errors import RoostError
 from roost.client.ids import SITE_PROGRAM, generate_id
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
-from roost.client.requests.defaults import SITE_IMAGE, default_image  # noqa: F401 - a released name
+from roost.client.requests.defaults import SITE_IMAGE
 from roost.client.requests.guest_compatibility import (
     GuestFeature,
     explain_guest_not_allowed,

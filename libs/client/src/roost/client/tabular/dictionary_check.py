@@ -10,8 +10,8 @@ from itertools import chain
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.draft import QueryContext
 from roost.client.tabular.dictionaries import REFERENCE, fetch_dictionary
-from roost.client.tabular.schema_builder import QueryContext
 from roost.protocol.task.presence import Presence
 from roost.tables import Schema
 from roost.tables.dictionary.importer import conformance_tag

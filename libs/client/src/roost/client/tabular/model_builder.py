@@ -1,7 +1,5 @@
 """Models for tables: building the first version, and finding the devices whose tables fit."""
 
-# Compatibility: 0.5.0, for the import that is marked as released.
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -19,7 +17,7 @@ from roost.client.models import (
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
 from roost.client.requests.defaults import default_image, select_trainers
-from roost.client.requests.draft import Draft
+from roost.client.requests.draft import Draft, QueryContext
 from roost.client.requests.model_defaults import complete_hyperparams
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.recipe import NEW_MODEL_METADATA, find_recipe
@@ -35,10 +33,9 @@ from roost.client.tabular.device_queries import (
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns, fetch_common_dictionary
 from roost.client.tabular.left_out import report_left_out
-from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
+from roost.client.tabular.schema_builder import SchemaBuilder
 from roost.client.tabular.table_disagreements import describe_zero_one
 from roost.client.trainable_models import check_guest_can_train
-from roost.modeling.architectures import init_mlp  # noqa: F401 - released
 from roost.modeling.default_hyperparams import RECIPE_KEY
 from roost.modeling.runtimes.registry import choose_runtime
 from roost.modeling.series_models import describe_task

@@ -1,7 +1,5 @@
 """Building a new model's schema from the devices' tables, within a request's privacy protection."""
 
-# Compatibility: 0.5.0, for the imports that are marked as released.
-
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -10,18 +8,13 @@ from typing import Any, Final
 from roost.client.errors import RoostError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
-from roost.client.mqtt.connection import (
-    BrokerConnection,  # noqa: F401 - released
-    image_reference,
-    list_retained,
-)
+from roost.client.mqtt.connection import image_reference, list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import default_image
-from roost.client.requests.draft import QueryContext as QueryContext  # noqa: PLC0414 - released
+from roost.client.requests.draft import QueryContext
 from roost.client.requests.guest_compatibility import needs_secure_sum
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import online_proplets
-from roost.client.state.service_faults import Notify  # noqa: F401 - released
 from roost.client.tabular.device_queries import (
     TableQuery,
     TableQueryReplies,

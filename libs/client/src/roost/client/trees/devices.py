@@ -8,11 +8,11 @@ from roost.client.ids import SITE_PROGRAM
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import default_image
+from roost.client.requests.draft import QueryContext
 from roost.client.requests.guest_compatibility import recent_guest_images, statistics_images
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
 from roost.client.tabular.device_queries import find_devices_without_mount
 from roost.client.tabular.left_out import report_left_out
-from roost.client.tabular.schema_builder import QueryContext
 from roost.client_wasm import stats_guest_digest
 from roost.protocol.round.model_types.tree_terms import find_tree_refusal
 from roost.protocol.task.presence import Presence

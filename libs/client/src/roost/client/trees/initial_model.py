@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from roost.client.errors import UsageError
 from roost.client.model_choice import check_architecture
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.requests.draft import QueryContext
 from roost.client.state.queries import online_proplets
 from roost.client.tabular.model_builder import publish_tabular_model
-from roost.client.tabular.schema_builder import QueryContext
 from roost.client.trees.devices import choose_sum_size, select_capable_devices, setup_protection
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model_types.registry import find_model_type

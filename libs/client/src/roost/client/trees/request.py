@@ -22,7 +22,7 @@ from roost.client.requests.defaults import (
     resolve_labels,
     select_trainers,
 )
-from roost.client.requests.draft import Draft
+from roost.client.requests.draft import Draft, QueryContext
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
 from roost.client.requests.guest_compatibility import is_training_guest, needs_secure_sum
 from roost.client.requests.model_fit import find_base_version
@@ -38,7 +38,6 @@ from roost.client.requests.validation import check_devices
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.tabular.dictionaries import describe_conformance
 from roost.client.tabular.dictionary_check import check_model_columns
-from roost.client.tabular.schema_builder import QueryContext
 from roost.client.trees.devices import (
     check_owner_terms,
     choose_sum_size,

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
-from roost.client.formatting.quantities import format_size
 from roost.simulation.isolation.copy_plan import CopyPlan
 from roost.simulation.isolation.folder_copies import reflink
+from roost.wire.quantities import format_size
 
 FILES_PER_GB: Final = 5000
 """The number of files that take about as long as a gigabyte, since each task checks them."""

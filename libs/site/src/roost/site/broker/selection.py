@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from roost.chassis.settings import split_broker_url
 from roost.client.errors import NoBroker, UsageError
-from roost.client.mqtt.broker_discovery import is_port_open, make_no_broker_error
+from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
 from roost.site.broker_config.mosquitto import (
     detect_release,
     find_mosquitto,

@@ -3,13 +3,13 @@
 import time
 
 from roost.client.errors import WaitTimeoutError
-from roost.client.formatting.quantities import format_count
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_requests import DrainProplet
 from roost.site.reporting import Reporter
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.quantities import format_count
 
 _RETRY_S = 3.0
 

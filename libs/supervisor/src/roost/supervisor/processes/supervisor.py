@@ -24,7 +24,7 @@ from pathlib import Path
 from types import FrameType
 
 from roost.client.errors import NoBroker
-from roost.client.mqtt.broker_discovery import is_port_open
+from roost.client.mqtt.reachability import is_port_open
 from roost.site.broker_config.mosquitto_store import set_aside_damaged_store
 from roost.site.process_info import StartupTimeout
 from roost.supervisor.processes.child_process import ChildProcess, ProcessSpec

@@ -1,0 +1,1 @@
+"""The public functions of `roost.modeling`, which is otherwise private."""
