@@ -22,6 +22,7 @@ from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.publish_ids import experiment_id_of, is_rollback_publish_id
 from roost.site.device.device_models import download_model, list_models
 from roost.site.device.local_proplets import LocalProplet
+from roost.wire.notes import NoteLike
 
 PARAMETERS: Final = "parameters"
 _TITLES: Final = {"onnx": "ONNX", "xgboost": "XGBoost", PARAMETERS: "Parameters"}
@@ -88,10 +89,10 @@ def _write_file(
         return ModelFile(_zip_folder(path), f"{stem}.zip", ())
     if file_format == PARAMETERS:
         return ModelFile(path, stem + suffix, ())
-    model, notes, exported = map_model(path).widened(), list[str](), folder / "exported"
+    model, notes, exported = map_model(path).widened(), list[NoteLike](), folder / "exported"
     exported.write_bytes(export_model(model, stem, file_format, ExportOptions(note=notes.append)))
     suffix = runtime_of(model).format_suffixes.get(file_format, "")
-    return ModelFile(exported, f"{stem}.{file_format}{suffix}", tuple(notes))
+    return ModelFile(exported, f"{stem}.{file_format}{suffix}", tuple(map(str, notes)))
 
 
 def _zip_folder(folder: Path) -> Path:

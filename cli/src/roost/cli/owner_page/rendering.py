@@ -14,6 +14,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 from roost.client.formatting.quantities import shorten_digests
 from roost.site.device.project_review import reveal
+from roost.wire.notes import NoteLike
 from roost.wire.quantities import format_count, format_size
 from starlette.responses import HTMLResponse
 
@@ -51,8 +52,9 @@ def _format_code(line: str) -> Markup:
     return _wrap_matches(line, _REVEALED, Markup("<mark>{}</mark>"))
 
 
-def _format_sentence(message: str) -> Markup:
+def _format_sentence(note: NoteLike) -> Markup:
     """Turn a message for the terminal into a sentence, with its commands in code style."""
+    message = str(note)
     text = message[:1].upper() + message[1:] + ("" if message.endswith(".") else ".")
     lines = (_wrap_matches(line, _COMMAND, Markup("<code>{}</code>")) for line in text.split("\n"))
     return Markup("<br>").join(lines)

@@ -17,6 +17,7 @@ from roost.site.device.local_proplets import (
 )
 from roost.tables import ReadOptions, Schema
 from roost.tables.prediction_input import find_dataset
+from roost.wire.notes import NoteLike
 
 SECTION = {"A device's own format": "--dataset --dir --on --data-dir --no-mapping"}
 options = combine_options(
@@ -74,7 +75,7 @@ class SiteSelection:
         return cls(device, data, dataset and require_id("dataset", dataset))
 
     def find(
-        self, table: Path, schema: Schema, reading: ReadOptions, model: str, notes: list[str]
+        self, table: Path, schema: Schema, reading: ReadOptions, model: str, notes: list[NoteLike]
     ) -> Path | None:
         """Return the folder of the dataset whose mapping applies to a table, if any."""
         if self.data is None:

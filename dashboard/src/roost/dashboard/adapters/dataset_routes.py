@@ -30,6 +30,7 @@ from roost.protocol.round.messages import ModelName
 from roost.tables.importing.preview import TablePreview as ParsedPreview
 from roost.tables.importing.preview import preview_table
 from roost.tables.mappings.stored_mapping import copy_mapping
+from roost.wire.notes import format_note
 
 MAX_TABLE_BYTES: Final = 100 << 20
 _DEVICE_DIR: Final = "/var/lib/roost"
@@ -244,7 +245,9 @@ def _look(
         label=preview.label,
         predict=_prediction_type(imported),
         questions=[_question(question) for question in preview.questions],
-        notes=[] if imported is None else [note.text for note in imported.notes],
+        notes=[]
+        if imported is None
+        else [format_note(note.level, note.text) for note in imported.notes],
         command=options.to_import_command(file.name, label, name),
     )
 
@@ -308,7 +311,7 @@ def _give(
         proplets=[
             Partition(proplet=device, rows=n) for device, n in zip(devices, rows, strict=True)
         ],
-        notes=[*left_out, *(note.text for note in imported.notes)],
+        notes=[*left_out, *(format_note(note.level, note.text) for note in imported.notes)],
         experiment=None if label is None else suggestion,
     )
 

@@ -25,6 +25,7 @@ from roost.dashboard.core.prediction_models import (
 )
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.tables import InputColumn, TableError
+from roost.wire.notes import NoteLike
 
 if TYPE_CHECKING:
     from roost.protocol.round.formats.model import Model
@@ -100,7 +101,7 @@ def _predict(
         inputs = body.numbers if body.row is None else body.row
         if inputs is None:
             raise UsageError("this model takes `row` or `numbers`")
-        notes: list[str] = []
+        notes: list[NoteLike] = []
         try:
             prediction = predict_one(model, inputs, notes)
         except TableError as error:
@@ -115,7 +116,7 @@ def _predict(
         positive_class=rule.positive if rule else None,
         threshold=rule.threshold if rule else None,
         probability=prediction.probabilities[rule.positive] if rule else None,
-        notes=notes
+        notes=[*map(str, notes)]
         + [
             f"unknown category {word!r} in column {column!r}: it matches none of the model's "
             "categories"

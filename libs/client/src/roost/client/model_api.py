@@ -68,6 +68,7 @@ from roost.tables import PredictionType, PublicColumns, ReadOptions, open_table,
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.model_dictionary import columns_from_dictionary
 from roost.tables.public_columns import COLUMNS_KEY
+from roost.wire.notes import NoteLike
 
 if TYPE_CHECKING:
     import torch
@@ -671,7 +672,7 @@ class Models:
         """
         pulled = self.pull(which, name)
         model = with_decision_rule(pulled.model, positive, threshold)
-        notes: list[str] = []
+        notes: list[NoteLike] = []
         mapping = None
         with self._connect() as wire:
             for advice in advise_on_version(model_index(wire), pulled.version, model):
@@ -681,7 +682,7 @@ class Models:
         with _as_file(table, answers) as (file, reading):
             predictions = predict(model, file, reading, notes, mapping)
         for note in notes:
-            warnings.warn(note, stacklevel=2)
+            warnings.warn(str(note), stacklevel=2)
         return predictions
 
 

@@ -1,7 +1,7 @@
 """Downloading model versions to files and directories, in bounded memory."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -17,6 +17,7 @@ from roost.protocol.round.formats.tensorfile import MAX_HEADER_BYTES, header_end
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model_types.registry import find_model_type
 from roost.protocol.round.topics import MODEL
+from roost.wire.notes import Note, NoteCallback
 from roost.wire.refusal import RejectedError
 
 _MAX_VERIFIED_FOR_HEADER: Final = 8 * 2**20
@@ -80,11 +81,7 @@ def open_version(wire: BrokerConnection, version: ModelVersion, timeout_s: float
 
 
 def save_model(
-    wire: BrokerConnection,
-    file: Path,
-    target: str | Path,
-    timeout_s: float,
-    warn: Callable[[str], None],
+    wire: BrokerConnection, file: Path, target: str | Path, timeout_s: float, warn: NoteCallback
 ) -> bool:
     """Save a downloaded model as a file or as a Hugging Face directory.
 
@@ -140,8 +137,10 @@ def save_model(
     has_tokenizer = any(map(_TOKENIZER_FILE.match, [*files, *(f.name for f in path.glob("*"))]))
     if b'"vocab_size"' in files.get(CONFIG, b"") and not has_tokenizer:
         warn(
-            f"warning: {path} has no tokenizer, and `AutoTokenizer` may load an empty one from it; "
-            "load the tokenizer from the original model, as the training script does"
+            Note.warning(
+                f"{path} has no tokenizer, and `AutoTokenizer` may load an empty one from it; "
+                "load the tokenizer from the original model, as the training script does"
+            )
         )
     write_directory(file, files, path, warn)
     return True

@@ -1,13 +1,13 @@
 """Saving a model version as `roost model pull` does, with or without NumPy."""
 
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 from roost.chassis.files import open_atomic
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.version_download import names_directory, resumable_download
 from roost.protocol.round.messages import ModelVersion
+from roost.wire.notes import NoteCallback
 
 
 def pull_version(
@@ -15,7 +15,7 @@ def pull_version(
     version: ModelVersion,
     output: str | None,
     timeout_s: float,
-    note: Callable[[str], None],
+    note: NoteCallback,
 ) -> Path:
     """Save a version as `output`, or for None under its own name, and return the path.
 

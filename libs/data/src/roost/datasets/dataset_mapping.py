@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
+from roost.tables.diagnostics import ImportNote
 from roost.tables.inference.reader import ReadOptions, TableFormat, detect_layout
 from roost.tables.inference.table_source import TableSource
 from roost.tables.mappings.changes import change_notes, inherited_notes
@@ -46,7 +47,7 @@ class MappingUpdate:
 
     def record(
         self, source: TableSource, form: TableFormat, given: ReadOptions, **columns: str | None
-    ) -> list[str]:
+    ) -> list[ImportNote]:
         """Record how a table was read, and return notes on stored answers and on changes."""
         mapping = self.recorded = record_mapping(source, form, **columns)
         mapping.kind = self.kind
@@ -55,7 +56,7 @@ class MappingUpdate:
             mapping.types[source.options.label] = "empty"
         changes = change_notes(self.stored, mapping, form, source.options.leave_out)
         inherited = inherited_notes(given, source.options, self.folder) if self.folder else ()
-        return [str(note) for note in (*inherited, *changes)]
+        return [*inherited, *changes]
 
     def save(self, folder: Path) -> None:
         """Store the recorded mapping, if there is one."""

@@ -11,6 +11,7 @@ from roost.datasets.model_input import ModelInput
 from roost.datasets.writer import class_name
 from roost.tables.parsing.categories import CategoryLookup
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import Note, NoteLike
 
 _SYSTEM_NAMES: Final = frozenset(
     {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "__pycache__", "icon\r"}
@@ -120,7 +121,7 @@ class DirectoryLayout:
         model: ModelInput | None = None,
         leave_out: Collection[str] = (),
     ) -> None:
-        self.notes: list[str] = []
+        self.notes: list[NoteLike] = []
         self.skipped = SkippedFiles()
         self._is_sample = is_sample
         self._classes = CategoryLookup(model.classes if model else ())
@@ -175,9 +176,11 @@ class DirectoryLayout:
         shared = self._shared_subdirectories(training)
         if sum(not _DATED.match(name) for name in shared) > 1:
             self.notes.append(
-                f"warning: the classes {quote_names([path.name for path in training])} all "
-                f"contain {quote_names(shared)}. If those are the classes or the splits, arrange "
-                "the files as CLASS/, or as train/CLASS/ and val/CLASS/"
+                Note.warning(
+                    f"the classes {quote_names([path.name for path in training])} all contain "
+                    f"{quote_names(shared)}. If those are the classes or the splits, arrange the "
+                    "files as CLASS/, or as train/CLASS/ and val/CLASS/"
+                )
             )
 
     def _shared_subdirectories(self, folders: list[Path]) -> list[str]:

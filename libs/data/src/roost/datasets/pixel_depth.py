@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from roost.datasets.errors import DatasetError
 from roost.tables.stored_checks import FLAT_LEVELS
+from roost.wire.notes import Note
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -69,7 +70,7 @@ class DepthConverter:
             self._degraded += darkest == brightest if self._range else is_lossy
         return result
 
-    def check(self) -> list[str]:
+    def check(self) -> list[Note]:
         """Return a warning if images lost their contrast.
 
         Raises:
@@ -84,4 +85,4 @@ class DepthConverter:
         )
         if self._blank == self._images:
             raise DatasetError(problem)
-        return [f"warning: {problem}"]
+        return [Note.warning(problem)]

@@ -20,7 +20,7 @@ def split_rows(
     if not usable:
         longest = max(map(len, segments), default=0)
         problem = f"a window needs {length} consecutive rows, but the longest run has {longest}"
-        raise DatasetError("; ".join([problem, *series.notes]))
+        raise DatasetError("; ".join([problem, *map(str, series.notes)]))
     if not holdout:
         return [range(len(series))], []
     tail = min(len(series) - round(holdout * len(series)), usable[-1].stop - length)
@@ -29,7 +29,7 @@ def split_rows(
             f"the series is too short for a training window and a held-out window of {length} rows "
             "each; add rows, or use --holdout 0"
         )
-        raise DatasetError("; ".join([problem, *series.notes]))
+        raise DatasetError("; ".join([problem, *map(str, series.notes)]))
     classes = _find_class_runs(series.labels, usable, length)
     ends = [rows for runs in classes for rows in _end_of_class(runs, length, holdout)]
     if not ends or all(

@@ -13,6 +13,7 @@ from typing import Final
 
 from roost.datasets import recordings
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import Note, NoteLike
 
 NO_SOURCE: Final = "none"
 """The value of `--source` that treats all rows as one recording."""
@@ -46,7 +47,7 @@ class Series:
     is_utc: bool = False
     units: tuple[str, ...] = ()
     labels: list[str | None] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
+    notes: list[NoteLike] = field(default_factory=list)
     keys: dict[str, array[float]] = field(default_factory=dict)
     breaks: list[int] = field(default_factory=list)
     has_business_days: bool = False
@@ -118,9 +119,11 @@ def _find_sources(series: Series, source: str | None) -> tuple[list[str], list[S
     names, groups = recordings.split_by_source(keys, series.columns, rows)
     if names:
         series.notes.append(
-            f"warning: the table has {len(groups)} sources in {quote_names(names)}, and each "
-            "window stays within one. If they measure different quantities, give each its own "
-            f"column or file (override with --source COLUMN or --source {NO_SOURCE})"
+            Note.warning(
+                f"the table has {len(groups)} sources in {quote_names(names)}, and each "
+                "window stays within one. If they measure different quantities, give each its own "
+                f"column or file (override with --source COLUMN or --source {NO_SOURCE})"
+            )
         )
     return names, groups
 
@@ -136,9 +139,11 @@ def _find_recordings(series: Series, groups: list[Sequence[int]]) -> list[Sequen
         return groups
     if restarts := [rows[0] for parts in splits for rows in parts[1:]]:
         series.notes.append(
-            f"warning: restarts of {'the time' if times else repr(counter)}: {len(restarts)}, "
-            f"first in row {min(restarts) + 1}. Each begins a new recording, and no window spans "
-            f"two (override with --source {NO_SOURCE})"
+            Note.warning(
+                f"restarts of {'the time' if times else repr(counter)}: {len(restarts)}, first in "
+                f"row {min(restarts) + 1}. Each begins a new recording, and no window spans two "
+                f"(override with --source {NO_SOURCE})"
+            )
         )
     return list(chain.from_iterable(splits))
 

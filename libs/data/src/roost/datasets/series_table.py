@@ -38,6 +38,7 @@ from roost.tables.parsing.columns import CellReader, make_cell_parser
 from roost.tables.parsing.dates import is_month
 from roost.tables.parsing.numbers import is_missing
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import Note, NoteLike
 
 NO_TIME: Final = "none"
 """The value of `--time-column` that keeps the rows in file order."""
@@ -167,7 +168,7 @@ def read_series(
         label = find_column(form, options.label) if options.label else None
         wanted = [find_column(form, name) for name in columns]
         clock = _find_time_columns(form, time, {*wanted, label}, options.leave_out)
-        notes = [str(note) for note in opened.notes(form)]
+        notes: list[NoteLike] = [*opened.notes(form)]
         wanted = wanted or _find_numeric_columns(sink, {*clock, label}, options.leave_out, notes)
     names = columns or [form.name(at) for at in wanted]
     series = Series({name: sink.values[at] for name, at in zip(names, wanted, strict=True)})
@@ -184,7 +185,7 @@ def read_series(
         notes += _check_values(form.columns[at], sink.values[at], path.name)
     if label is not None:
         series.labels = _read_labels(form.columns[label], sink.values[label])
-        notes += map(str, marker_notes([form.columns[label]]))
+        notes += marker_notes([form.columns[label]])
     fields = _find_calendar(form, time, clock, options)
     if combined := _set_calendar_times(series, sink, fields, clock, source):
         clock = combined
@@ -324,7 +325,7 @@ def _set_calendar_times(
 
 
 def _find_numeric_columns(
-    sink: _ColumnSink, taken: set[int | None], skip: frozenset[str], notes: list[str]
+    sink: _ColumnSink, taken: set[int | None], skip: frozenset[str], notes: list[NoteLike]
 ) -> list[int]:
     form, numeric, others = sink.form, [], []
     for at, column in enumerate(form.columns):
@@ -342,7 +343,7 @@ def _find_numeric_columns(
     return numeric
 
 
-def _check_values(column: Column, values: array[float], file: str) -> list[str]:
+def _check_values(column: Column, values: array[float], file: str) -> list[Note]:
     """Check that a column has numbers, and return notes about any that may mean "missing"."""
     if column.kind not in _NUMERIC:
         raise DatasetError(f"{file}: column {column.name!r} must hold numbers, not {column.kind}")
@@ -350,7 +351,7 @@ def _check_values(column: Column, values: array[float], file: str) -> list[str]:
         column.update_statistics(tuple(values[start : start + _BATCH_ROWS]))
     if not column.count:
         raise DatasetError(f"{file}: column {column.name!r} has no values")
-    return [str(note) for note in sentinel_notes([column])]
+    return list(sentinel_notes([column]))
 
 
 def _read_labels(column: Column, codes: array[float]) -> list[str | None]:

@@ -28,6 +28,7 @@ from roost.tables.inference.reader import TableFormat, apply_missing_markers, de
 from roost.tables.mappings.stored_options import open_with_mapping
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import NoteLike
 
 DEFAULT_WINDOW: Final = 64
 MAX_WINDOW: Final = 1 << 16
@@ -107,7 +108,7 @@ def read_table_documents(
     path: Path,
     column: str | None,
     options: ReadOptions,
-    notes: list[str],
+    notes: list[NoteLike],
     id_column: str | None = None,
     mapping: MappingUpdate | None = None,
 ) -> Iterator[Document]:
@@ -149,7 +150,7 @@ def read_table_documents(
         if form.name(text) in nested:
             notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
         form = replace(form, layout=_keep_first_texts(form, text))
-        notes += map(str, source.notes(form))
+        notes += source.notes(form)
         if options.separator != _NO_SEPARATOR:  # A lone column of texts leaves nothing to decide.
             notes += mapping.record(source, form, given, text=form.name(text))
         for block in form.source.iter_row_blocks(form.layout):
@@ -162,7 +163,7 @@ def read_table_documents(
                     unlabeled += 1
                 else:
                     yield Document([content], class_name(cells[label][row]), row_id=row_id)
-    notes += map(str, marker_notes(form.columns))
+    notes += marker_notes(form.columns)
     if unlabeled:
         notes.append(f"rows skipped because they have no {options.label!r}: {unlabeled}")
 

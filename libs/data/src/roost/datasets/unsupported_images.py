@@ -7,6 +7,7 @@ from typing import Final
 
 from roost.datasets.directories import Source, walk_files
 from roost.datasets.errors import DatasetError
+from roost.wire.notes import Note
 
 _FILES_EXAMINED: Final = 100
 _IMAGE_FOLDERS: Final = ("image", "images", "img", "imgs", "jpegimages")
@@ -34,7 +35,7 @@ def reject_dicom(folder: Path) -> None:
         )
 
 
-def check_masks(sources: Sequence[Source], classes: Collection[str]) -> list[str]:
+def check_masks(sources: Sequence[Source], classes: Collection[str]) -> list[Note]:
     """Return a warning if a class that the model does not name may hold segmentation masks.
 
     Raises:
@@ -47,5 +48,5 @@ def check_masks(sources: Sequence[Source], classes: Collection[str]) -> list[str
             f"{masks}/ holds segmentation masks, but this import supports only one class per "
             f"image. Skip it with --leave-out {masks!r}, or rename it if it is a class"
         )
-    warning = f"warning: {masks}/ is imported as a class; if it holds segmentation masks, skip it"
-    return [f"{warning} with --leave-out {masks!r}"] if masks else []
+    text = f"{masks}/ is imported as a class; if it holds segmentation masks, skip it"
+    return [Note.warning(f"{text} with --leave-out {masks!r}")] if masks else []

@@ -21,6 +21,7 @@ from roost.tables.npy_writer import NpyWriter
 from roost.tables.parsing.categories import CategoryLookup, group_spellings, normalize_nfc
 from roost.tables.stored_checks import StoredSummary
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import NoteLike
 
 DESCRIPTION_FILE: Final = "dataset.json"
 MAX_CLASSES: Final = 10_000
@@ -91,7 +92,7 @@ class DatasetWriter:
     """
 
     def __init__(self, staging: Path, files: ExitStack, model: ModelInput | None) -> None:
-        self.notes: list[str] = []
+        self.notes: list[NoteLike] = []
         self.summary = StoredSummary()
         self.preview: list[str] = []
         self._staging, self._files, self._model = staging, files, model
@@ -170,7 +171,7 @@ class DatasetWriter:
     def commit(self, folder: Path, kind: str, **details: Any) -> ImportedDataset:
         """Replace the data in `folder`. `details` are added to `dataset.json` unless empty."""
         if self.samples == self._held_out:
-            raise DatasetError("; ".join(["there is no sample to train on", *self.notes]))
+            raise DatasetError("; ".join(["there is no sample to train on", *map(str, self.notes)]))
         counts: dict[str, int] = {}
         if self._labels:
             details["classes"], indexes = self._resolve_classes()
@@ -182,7 +183,7 @@ class DatasetWriter:
             self.summary.held_out_classes = {details["classes"][at] for at in labels[split:]}
             if len(counts) == 1:
                 self.notes.append(f"all samples have the class {quote_names(counts)}")
-        self.notes += map(str, self.summary.check())
+        self.notes += [finding.to_note() for finding in self.summary.check()]
         details["held_out"] = self._held_out
         description = {"v": 1, "kind": kind, "samples": self.samples, "shape": self._shape}
         description |= {key: value for key, value in details.items() if value}
@@ -195,7 +196,8 @@ class DatasetWriter:
                 f"training loads all {self._size >> 20} MB of samples into memory; the task's "
                 "memory limit must allow that"
             )
-        return ImportedDataset(json.loads(text), counts, tuple(self.notes), tuple(self.preview))
+        notes = tuple(map(str, self.notes))
+        return ImportedDataset(json.loads(text), counts, notes, tuple(self.preview))
 
 
 def _replace_files(staging: Path, folder: Path) -> None:

@@ -4,8 +4,9 @@ import re
 from ast import literal_eval
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Self
 
-from roost.wire.notes import Note, format_note
+from roost.wire.notes import WARNING, Note, format_note
 
 _OPTION = re.compile(r"""--([a-z-]+)(?: (?:('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|(?!--)(\S+)))?""")
 """Matches a command-line option and its value, either Python-quoted or a single word."""
@@ -24,6 +25,11 @@ class ImportNote(Note):
     """
 
     option: str = ""
+
+    @classmethod
+    def warning(cls, text: str, option: str = "") -> Self:
+        """Create a warning."""
+        return cls(text, option, level=WARNING)
 
     def __str__(self) -> str:
         line = format_note(self.level, self.text)

@@ -8,6 +8,7 @@ from typing import Any, Final
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary, PublicColumns
 from roost.tables.schemas.input_gaps import format_input
 from roost.tables.schemas.schema import InputColumn, Schema
+from roost.wire.notes import Note
 
 MAX_DEVIATIONS: Final = 10
 
@@ -47,15 +48,17 @@ class RangeCheck:
                 self._first.setdefault(column, (self._rows + rows[0] + 1, values[rows[0]]))
         self._rows += len(inputs[0])
 
-    def notes(self) -> list[str]:
+    def notes(self) -> list[Note]:
         """Return a warning for each column that had such values."""
         notes = []
         for column, (row, scaled) in self._first.items():
             where = f" in row {row} ({self._counts[column]} of {self._rows} rows are affected)"
             notes.append(
-                f"warning: {column.name!r} is {format_input(column, scaled)}"
-                f"{where if self._rows > 1 else ''}, outside the range that the model knows "
-                f"(around {format_input(column, 0)}); check the unit and missing-value codes"
+                Note.warning(
+                    f"{column.name!r} is {format_input(column, scaled)}"
+                    f"{where if self._rows > 1 else ''}, outside the range that the model knows "
+                    f"(around {format_input(column, 0)}); check the unit and missing-value codes"
+                )
             )
         return notes
 

@@ -24,6 +24,7 @@ from roost.tables.schemas.input_gaps import InputGaps, UnreadableRows
 from roost.tables.schemas.schema import Schema
 from roost.tables.schemas.table_encoding import encode_table
 from roost.wire.name_lists import abbreviate_names, quote_names
+from roost.wire.notes import Note, NoteLike
 
 
 @dataclass(frozen=True)
@@ -39,7 +40,7 @@ class PredictionInput:
 
     form: TableFormat
     blocks: Iterator[list[list[float]]]
-    notes: list[str]
+    notes: list[NoteLike]
 
 
 @contextmanager
@@ -70,14 +71,14 @@ def open_prediction_input(
                 open_with_mapping(table, mapping, options, model_types=types)
             )
             form, encoded = encode_table(source.path, schema, source.options, unknown, gaps)
-            notes = list(map(str, source.notes(form)))
+            notes: list[NoteLike] = [*source.notes(form)]
         else:
             mapped = stack.enter_context(_convert(table, schema, options, mapping, dictionary))
             _, encoded = encode_table(
                 mapped.form.source.path, schema, mapped.options, unknown, gaps
             )
             skipped = mapped.skipped
-            form, notes = mapped.source_form, [*map(str, mapped.notes), *mapped.proposals]
+            form, notes = mapped.source_form, [*mapped.notes, *mapped.proposals]
 
         def blocks() -> Iterator[list[list[float]]]:
             start, no_prediction = 0, math.inf if schema.inputs[0].is_raw else math.nan
@@ -104,11 +105,11 @@ def open_prediction_input(
         yield PredictionInput(form, blocks(), notes)
 
 
-def _describe_skipped(skipped: SkippedRows, *, has_mapping: bool) -> str:
+def _describe_skipped(skipped: SkippedRows, *, has_mapping: bool) -> Note:
     """Warn of the rows that a dataset's dictionary, or else the model's own copy, rejected."""
     subject = "the dataset's dictionary" if has_mapping else "the model"
-    return (
-        f"warning: no prediction for {skipped.describe(subject)}; correct the file, or "
+    return Note.warning(
+        f"no prediction for {skipped.describe(subject)}; correct the file, or "
         f"{'import the dataset and ' if has_mapping else ''}train a new model with a version of "
         "the dictionary that has the category "
         "(`roost model init --dictionary NAME --label COLUMN --model NEW`)"
@@ -118,8 +119,8 @@ def _describe_skipped(skipped: SkippedRows, *, has_mapping: bool) -> str:
 def _describe_unreadable(cells: Sequence[Mismatch]) -> UnreadableRows:
     """Warn of the rows with a cell that does not conform to the dictionary."""
     shown = [f"line {c.line}: {c.value!r} in {c.column!r} {c.problem}" for c in cells]
-    return UnreadableRows(
-        f"warning: no prediction for {len(cells):,} row{'s' * (len(cells) > 1)} "
+    return UnreadableRows.warning(
+        f"no prediction for {len(cells):,} row{'s' * (len(cells) > 1)} "
         f"({abbreviate_names(shown)}); correct the file"
     )
 
@@ -180,7 +181,7 @@ def _harmonized(column: PublicColumn) -> ColumnMapping:
 
 
 def find_dataset(
-    data: Path, table: Path, schema: Schema, options: ReadOptions, model: str, notes: list[str]
+    data: Path, table: Path, schema: Schema, options: ReadOptions, model: str, notes: list[NoteLike]
 ) -> Path | None:
     """Return the dataset in `data` whose mapping yields a model's inputs from a table, if any.
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import Note
 
 _MIN_ROWS: Final = 20
 _MANY_COLUMNS: Final = 32
@@ -40,8 +41,9 @@ class Finding(NamedTuple):
     code: str
     text: str
 
-    def __str__(self) -> str:
-        return f"warning: {self.text}"
+    def to_note(self) -> Note:
+        """Return the finding as a warning for the user."""
+        return Note.warning(self.text)
 
 
 class ValueRange(NamedTuple):

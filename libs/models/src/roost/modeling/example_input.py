@@ -31,6 +31,7 @@ from roost.modeling.packed_inputs import PackedInput, describe_packing, pack_inp
 from roost.protocol.round.formats.model import Model
 from roost.tables import ReadOptions, TableError
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import NoteLike
 
 _MAX_SAMPLES: Final = 8
 _MAX_SAMPLE_VALUES: Final = 1 << 20
@@ -79,7 +80,7 @@ class Example:
     mean: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
     units: tuple[str, ...] = ()
-    notes: tuple[str, ...] = ()
+    notes: tuple[NoteLike, ...] = ()
     tokenizer: PretrainedTokenizer | None = None
     resize: Resizing | None = None
     inputs: tuple[PackedInput, ...] = ()
@@ -216,7 +217,7 @@ def check_shape(shape: Sequence[int]) -> tuple[int, ...]:
 
 def _from_media(path: Path, options: InputOptions) -> Example:
     kind, reading = detect_kind([path]), options.get("read_options") or ReadOptions()
-    notes: list[str] = []
+    notes: list[NoteLike] = []
     if kind == "image":
         first = next(filter(has_image_suffix, walk_files(path)))
         shape = check_shape(options.get("shape") or image_shape(first))
@@ -240,7 +241,7 @@ def _from_media(path: Path, options: InputOptions) -> Example:
 
 
 def _directory_classes(
-    path: Path, is_sample: Callable[[Path], bool], reading: ReadOptions, notes: list[str]
+    path: Path, is_sample: Callable[[Path], bool], reading: ReadOptions, notes: list[NoteLike]
 ) -> tuple[str, ...]:
     if not path.is_dir():
         return ()
@@ -263,7 +264,7 @@ def _from_table(path: Path, options: InputOptions, reading: ReadOptions) -> Exam
     mean = tuple(float(f"{statistics.fmean(values):.9g}") for values in present)
     deviations = zip((float(f"{np.std(values):.9g}") for values in present), mean, strict=True)
     scale = tuple(sd if sd > _ROUNDING_NOISE * abs(at) else max(sd, 1.0) for sd, at in deviations)
-    notes = (*series.notes, *map(str, summarize_series(series, None).check()))
+    notes = (*series.notes, *(f.to_note() for f in summarize_series(series, None).check()))
     # Scaled data has about this distribution, and the table may be shorter than a window.
     batch = np.random.default_rng(0).normal(size=(_MAX_SAMPLES, *layout.shape))
     classes = _sort_classes(set(series.labels))

@@ -1,11 +1,11 @@
 """The options of a model's export."""
 
-from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from roost.tables import ReadOptions
 from roost.tables.inference.table_source import TableInput
 from roost.tables.mappings.stored_mapping import TableMapping
+from roost.wire.notes import NoteCallback
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,5 +36,5 @@ class ExportOptions:
 
     positive: str | None = None
     plain_names: bool = False
-    note: Callable[[str], object] = lambda _: None
+    note: NoteCallback = lambda _: None
     background: Background | None = None

@@ -36,6 +36,7 @@ from roost.datasets.text_losses import TextLosses
 from roost.modeling.loaded_graph import input_of, run_prediction
 from roost.protocol.round.formats.model import Model
 from roost.tables import ReadOptions
+from roost.wire.notes import NoteLike
 
 DEFAULT_TOP: Final = 5
 MAX_TOP: Final = 98
@@ -75,7 +76,7 @@ def predict_images(
     model: Model,
     images: Iterable[str | Path | BinaryIO],
     top: int = DEFAULT_TOP,
-    notes: list[str] | None = None,
+    notes: list[NoteLike] | None = None,
 ) -> list[GraphPrediction]:
     """Run inference on image files. See `predict_samples`. `notes` receives warnings.
 
@@ -98,7 +99,7 @@ def predict_images(
 
 
 def predict_texts(
-    model: Model, texts: Iterable[str], top: int = DEFAULT_TOP, notes: list[str] | None = None
+    model: Model, texts: Iterable[str], top: int = DEFAULT_TOP, notes: list[NoteLike] | None = None
 ) -> list[GraphPrediction]:
     """Predict each text's class or next token. See `predict_samples`.
 
@@ -136,7 +137,7 @@ def predict_series(
     top: int = DEFAULT_TOP,
     options: SeriesOptions | None = None,
     read_options: ReadOptions | None = None,
-    notes: list[str] | None = None,
+    notes: list[NoteLike] | None = None,
 ) -> list[GraphPrediction]:
     """Run inference on each window of a time series, adding its last row's `time`.
 
@@ -174,10 +175,10 @@ def predict_series(
         predictions += [{"time": t, **result} for t, result in zip(times, results, strict=True)]
     if not predictions:
         problem = f"{file.name} has no run of {inputs.rows} complete rows, which the model takes"
-        raise DatasetError("; ".join([problem, *series.notes]))
+        raise DatasetError("; ".join([problem, *map(str, series.notes)]))
     if notes is not None:
         findings = summarize_series(series, spec).check()
-        notes += [*series.notes, *(str(f) for f in findings if f.code == "extreme")]
+        notes += [*series.notes, *(f.to_note() for f in findings if f.code == "extreme")]
     return predictions
 
 

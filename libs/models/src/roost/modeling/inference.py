@@ -32,6 +32,7 @@ from roost.tables.mappings.stored_mapping import TableMapping
 from roost.tables.model_dictionary import decode_record, read_model_dictionary
 from roost.tables.prediction_input import open_prediction_input
 from roost.tables.series_rows import is_anomaly_label
+from roost.wire.notes import NoteLike
 
 _PLACES: Final = 3
 _MIN_ROWS_FOR_ADVICE: Final = 50
@@ -129,7 +130,7 @@ def predict(
     model: Model,
     file: TableInput,
     answers: ReadOptions,
-    notes: list[str] | None = None,
+    notes: list[NoteLike] | None = None,
     mapping: TableMapping | None = None,
 ) -> list[Prediction]:
     """Return a prediction for each row of a table. See `predict_rows` for arguments and errors."""
@@ -143,7 +144,7 @@ def predict_rows(
     answers: ReadOptions,
     out: BinaryIO,
     unknown: dict[str, str] | None = None,
-    notes: list[str] | None = None,
+    notes: list[NoteLike] | None = None,
     mapping: TableMapping | None = None,
     *,
     all_probabilities: bool = False,
@@ -186,13 +187,13 @@ def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, obje
         UsageError: If a value is too large for the model.
     """
     schema = require_schema(model)
-    notes, unknown = list[str](), dict[str, str]()
+    notes, unknown = list[NoteLike](), dict[str, str]()
     inputs = [[value] for value in _encode_record(model, record, schema, unknown, notes)]
     notes += [
         f"{name!r} is {value!r}, a category that the model does not know; it counts as missing"
         for name, value in unknown.items()
     ]
-    record = {**record, "model notes": notes} if notes else record
+    record = {**record, "model notes": [*map(str, notes)]} if notes else record
     rule = read_decision_rule(model)
     with np.errstate(all="ignore"):
         (prediction,) = _predict_block(model, inputs, schema, rule)
@@ -215,7 +216,7 @@ def default_class_names(outputs: int) -> tuple[str, ...]:
 
 
 def predict_one(
-    model: Model, about: Mapping[str, object] | Sequence[float], notes: list[str] | None = None
+    model: Model, about: Mapping[str, object] | Sequence[float], notes: list[NoteLike] | None = None
 ) -> DetailedPrediction:
     """Run inference on one table row or, with a non-tabular model, on one feature vector.
 
@@ -285,7 +286,7 @@ def _encode_record(
     record: Mapping[str, object],
     schema: Schema,
     unknown: dict[str, str],
-    notes: list[str],
+    notes: list[NoteLike],
 ) -> list[float]:
     dictionary = read_model_dictionary(model.metadata)
     inputs = encode_record(decode_record(record, dictionary), schema, unknown)
@@ -301,7 +302,7 @@ def _predict_table(
     file: TableInput,
     answers: ReadOptions,
     unknown: dict[str, str] | None,
-    notes: list[str] | None,
+    notes: list[NoteLike] | None,
     mapping: TableMapping | None,
 ) -> Iterator[tuple[TableFormat, Iterator[Prediction]]]:
     """Yield a table's format and predictions, and add to `notes` once the block has read them."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Unpack
@@ -21,6 +21,7 @@ from roost.modeling.example_input import (
 from roost.modeling.graph_models import graph_model
 from roost.modeling.torch_graph.converter import convert_module, require_torch
 from roost.modeling.training_memory import estimate_tab_bytes, estimate_training_memory
+from roost.wire.notes import Note, NoteCallback, NoteLike
 
 if TYPE_CHECKING:
     import torch
@@ -42,7 +43,7 @@ def model_from_torch(
     ignore_index: int = IGNORE_INDEX,
     seed: int = 0,
     output_index: int | None = None,
-    notify: Callable[[str], None] = lambda _: None,
+    notify: NoteCallback = lambda _: None,
     **input_options: Unpack[InputOptions],
 ) -> Model:
     """Convert a PyTorch module, and check that the training guest trains it as PyTorch does.
@@ -87,7 +88,7 @@ def model_from_torch(
 
 
 def _adapt_inputs(
-    module: torch.nn.Module, example: Example, options: InputOptions, notify: Callable[[str], None]
+    module: torch.nn.Module, example: Example, options: InputOptions, notify: NoteCallback
 ) -> Example:
     """Make a module take one tensor, and return the example with the module's own tokenizer."""
     from roost.modeling import torch_inputs  # noqa: PLC0415 - needs torch
@@ -112,7 +113,7 @@ def convert_and_compare(
     example: Example,
     loss: str,
     options: InputOptions,
-    notify: Callable[[str], None],
+    notify: NoteCallback,
     *,
     ignore_index: int = IGNORE_INDEX,
     metadata: Mapping[str, str] | None = None,
@@ -134,14 +135,14 @@ def convert_and_compare(
     return model
 
 
-def _describe_memory(model: Model) -> str:
+def _describe_memory(model: Model) -> NoteLike:
     hyperparams = {"batch_size": _DEFAULT_BATCH_SIZE} | with_model_defaults({}, model.metadata)
     batches = f"batches of {hyperparams['batch_size']}"
     advice = "set a smaller batch_size with --set when you train it"
     try:
         memory = estimate_training_memory(model, hyperparams)
     except UsageError as error:
-        return f"warning: with {batches}, {error}; {advice}"
+        return Note.warning(f"with {batches}, {error}; {advice}")
     needed = memory.total_mb
     report = f"training with {batches} needs {needed:,} MB of memory on a device, plus its data"
     if tab_bytes := estimate_tab_bytes(memory.model_bytes, memory.working_bytes):

@@ -7,9 +7,10 @@ from roost.datasets import ModelInput
 from roost.datasets.pretrained_tokenizer import PretrainedTokenizer
 from roost.modeling.torch_graph.converted import ConvertedModel
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import Note
 
 
-def gradient_warnings(module: torch.nn.Module, converted: ConvertedModel) -> Iterator[str]:
+def gradient_warnings(module: torch.nn.Module, converted: ConvertedModel) -> Iterator[Note]:
     """Yield a warning if the loss does not reach some trainable parameters."""
     unreached = [
         name
@@ -24,12 +25,12 @@ def gradient_warnings(module: torch.nn.Module, converted: ConvertedModel) -> Ite
             f"the module returns {converted.output_count} outputs, and the loss uses only output "
             f"0, of shape {converted.output_shape}. Select another with --output-index N"
         )
-    yield f"warning: {quote_names(unreached)} will not be trained: {cause}"
+    yield Note.warning(f"{quote_names(unreached)} will not be trained: {cause}")
 
 
 def tokenizer_warnings(
     module: torch.nn.Module, model: ModelInput, *, has_foreign_weights: bool
-) -> Iterator[str]:
+) -> Iterator[Note]:
     """Yield a warning if a pretrained embedding would receive tokens that it was not trained on.
 
     Args:
@@ -46,8 +47,8 @@ def tokenizer_warnings(
         if isinstance(part, torch.nn.Embedding)
     )
     if is_from_hub or (model.tokenizer.type == "hash" and (is_frozen or has_foreign_weights)):
-        yield (
-            "warning: the embedding is frozen or pretrained, but imported text gets Roost's "
+        yield Note.warning(
+            "the embedding is frozen or pretrained, but imported text gets Roost's "
             f"{model.tokenizer.type} tokenizer, whose ids refer to other rows. For word vectors, "
             "pass --vocabulary with the words from row 2 on; for WordPiece or BPE, pass a "
             "classifier's Hugging Face name as --tokenizer, or give devices token ids as x.npy"

@@ -10,6 +10,7 @@ from roost.modeling.export_options import Background
 from roost.protocol.round.formats.model import Model
 from roost.tables import Schema
 from roost.tables.prediction_input import open_prediction_input
+from roost.wire.notes import NoteLike
 
 _EMPTY_COVER: Final = 1e-6
 """The cover of a leaf without rows. It must be positive, because SHAP divides by covers."""
@@ -30,7 +31,7 @@ class NodeStatistics(NamedTuple):
 
 
 def read_background(
-    model: Model, schema: Schema, background: Background, notes: list[str]
+    model: Model, schema: Schema, background: Background, notes: list[NoteLike]
 ) -> NDArray[np.float64]:
     """Return a background's rows as the model's inputs. It needs no label and no exposure.
 
@@ -48,7 +49,7 @@ def read_background(
     x = x[~np.isinf(x).all(axis=1)]
     if not len(x):
         problem = "the background has no row that the model can predict"
-        raise UsageError("\n".join([problem, *table.notes]))
+        raise UsageError("\n".join([problem, *map(str, table.notes)]))
     if schema.exposure is None:
         return x
     return np.insert(x, schema.inputs.index(schema.exposure), np.nan, axis=1)

@@ -18,6 +18,7 @@ from roost.tables import InputColumn, OutputColumn, Schema, TableError
 from roost.tables.decision_rule import DecisionRule
 from roost.tables.parsing.categories import SYNONYM_PAIRS, CategoryLookup
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note, NoteLike
 
 _TWO_CLASSES: Final = 2
 _PLAIN_CHARACTERS: Final = str.maketrans({"[": "(", "]": ")", "<": "lt"})
@@ -97,13 +98,15 @@ def _measure_background(
     """Return the nodes' statistics in the background, and warn of them; None without one."""
     if options.background is None:
         return None
-    x = read_background(model, schema, options.background, notes := list[str]())
+    x = read_background(model, schema, options.background, notes := list[NoteLike]())
     for note in notes:
         options.note(note)
     options.note(
-        f"warning: the export reveals how many of the background's {len(x):,} rows reach each "
-        "node, and such a count can single out one row; share the export only with those who may "
-        "see the background"
+        Note.warning(
+            f"the export reveals how many of the background's {len(x):,} rows reach each node, and "
+            "such a count can single out one row; share the export only with those who may see the "
+            "background"
+        )
     )
     return measure_nodes(trees, x)
 
@@ -124,11 +127,14 @@ def _order_classes(rule: DecisionRule | None, options: ExportOptions) -> tuple[s
         raise UsageError(str(error)) from None
     text = f"the file gives the probability of {chosen!r}"
     if options.positive is None and chosen != rule.positive:
-        text = (
-            f"warning: {text}, but `roost model predict` gives that of {rule.positive!r}; for the "
-            f"same value, add --positive {quote(rule.positive)}"
+        options.note(
+            Note.warning(
+                f"{text}, but `roost model predict` gives that of {rule.positive!r}; for the "
+                f"same value, add --positive {quote(rule.positive)}"
+            )
         )
-    options.note(text)
+    else:
+        options.note(text)
     return classes if chosen == classes[1] else classes[::-1]
 
 
@@ -146,8 +152,10 @@ def _feature_names(columns: Sequence[str], options: ExportOptions) -> dict[str, 
         options.note(f"in the file, {abbreviate_names(renamed)}")
     elif rejected:
         options.note(
-            f"warning: XGBoost's DMatrix rejects the column {rejected[0]!r}, because of `[`, `]` "
-            "or `<`; add --plain-names to replace those characters"
+            Note.warning(
+                f"XGBoost's DMatrix rejects the column {rejected[0]!r}, because of `[`, `]` "
+                "or `<`; add --plain-names to replace those characters"
+            )
         )
     return names
 

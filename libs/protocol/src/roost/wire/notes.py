@@ -4,6 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, Self, TypeAlias
 
+from roost.wire.notes import WARNING, Note, NoteCallback, NoteLike, format_note
+
 INFO: Final = "info"
 WARNING: Final = "warning"
 
@@ -36,5 +38,5 @@ class Note:
 
 NoteLike: TypeAlias = Note | str
 """A note, or only the text of a plain note."""
-NoteCallback: TypeAlias = Callable[[NoteLike], object]
+NoteCallback: TypeAlias = Callable[[NoteLike], None]
 """A receiver of notes, which displays or collects them."""

@@ -25,6 +25,7 @@ from roost.simulation.runs.store import RunStore
 from roost.simulation.training import train_rounds
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
+from roost.wire.notes import NoteLike
 
 _FOLDER: Final = "pooled"
 _FEDERATED_ONLY: Final = ("proximal_mu", "scaffold")
@@ -181,4 +182,7 @@ class _SilentReporter:
     def result(self, value: Mapping[str, object], text: str | None = None) -> None:
         """Ignore a result."""
 
-    note = status = step = line
+    def note(self, note: NoteLike) -> None:
+        """Ignore a note."""
+
+    status = step = line

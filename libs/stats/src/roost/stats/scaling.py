@@ -9,7 +9,6 @@ from typing import Final, TypeVar, cast
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import image_reference, list_retained
 from roost.client.rounds import ConnectionFactory
-from roost.client.state.service_faults import Notify
 from roost.client.tabular.dictionary_model import MIDPOINTS_NOTICE
 from roost.client_wasm import stats_guest_digest
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -26,6 +25,7 @@ from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
 from roost.wire.name_lists import quote_names
+from roost.wire.notes import Note, NoteCallback
 from roost.wire.requester import name_of
 
 ColumnT = TypeVar("ColumnT", InputColumn, OutputColumn)
@@ -41,7 +41,7 @@ def measure_scaling(
     connect: ConnectionFactory,
     schema: Schema,
     dictionary: DataDictionary,
-    tell: Notify,
+    tell: NoteCallback,
     dataset: str | None,
     devices: Sequence[str],
 ) -> Schema:
@@ -83,9 +83,11 @@ def measure_scaling(
         raise
     except RoostError as error:
         tell(
-            f"warning: {MIDPOINTS_NOTICE}. For the means of the data, build it under a new name "
-            f"once {MIN_SUM_DEVICES} devices have imported their tables and allow `describe` "
-            f"without a privacy budget. Reason: {error}"
+            Note.warning(
+                f"{MIDPOINTS_NOTICE}. For the means of the data, build it under a new name "
+                f"once {MIN_SUM_DEVICES} devices have imported their tables and allow `describe` "
+                f"without a privacy budget. Reason: {error}"
+            )
         )
         return schema
 
@@ -95,7 +97,7 @@ def select_tables(
     dictionary: DataDictionary,
     dataset: str | None,
     user: str | None,
-    tell: Notify,
+    tell: NoteCallback,
 ) -> Options:
     """Select the online, conforming tables whose terms allow `describe` without noise.
 
@@ -147,7 +149,9 @@ def _choose_dataset(holders: Collection[str], name: str, dataset: str | None) ->
     return dataset
 
 
-def scale_schema(schema: Schema, start: Callable[[Sequence[str]], Study], tell: Notify) -> Schema:
+def scale_schema(
+    schema: Schema, start: Callable[[Sequence[str]], Study], tell: NoteCallback
+) -> Schema:
     """Describe a schema's numbers, given a function that starts the analysis of some columns.
 
     Raises:
@@ -172,9 +176,11 @@ def scale_schema(schema: Schema, start: Callable[[Sequence[str]], Study], tell: 
         scales |= _read_scales(analysis, result, columns, tell)
     if unmeasured := [name for name in columns if name not in scales]:
         tell(
-            f"warning: there is no mean for {quote_names(unmeasured)}, because it has too few "
-            f"values or the owners' terms withhold it. A blank there counts as the middle of the "
-            "allowed range; consider --leave-out"
+            Note.warning(
+                f"there is no mean for {quote_names(unmeasured)}, because it has too few values or "
+                "the owners' terms withhold it. A blank there counts as the middle of the allowed "
+                "range; consider --leave-out"
+            )
         )
 
     def scaled(column: ColumnT) -> ColumnT:
@@ -206,7 +212,7 @@ def _describe(
 
 
 def _read_scales(
-    study: Study, result: Result, columns: dict[str, InputColumn], tell: Notify
+    study: Study, result: Result, columns: dict[str, InputColumn], tell: NoteCallback
 ) -> dict[str, tuple[float, float]]:
     """Return the published mean and standard deviation of each column that has them."""
     scales = {
@@ -227,7 +233,7 @@ def _read_scales(
     devices = len(study.policies.devices)
     for name, column in study.columns.items():
         if blank := column.empty + column.absent:
-            tell(f"warning: {name!r} is blank in every row on {blank} of {devices} devices")
+            tell(Note.warning(f"{name!r} is blank in every row on {blank} of {devices} devices"))
         if name in scales and devices - blank < MIN_SUM_DEVICES:
             scales[name] = _round(*scales[name])
     return scales

@@ -11,6 +11,7 @@ from roost.site.lockout import describe_restored_options, find_lockout
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
 from roost.supervisor.detach import DetachedConsole
+from roost.wire.notes import Note
 
 
 @dataclass
@@ -46,7 +47,9 @@ class Startup:
             try:
                 site_file.store_options(self.state.site_file, self._with_hosts(self.changes))
             except (RoostError, OSError) as error:
-                self.out.note(f"warning: cannot store the options, so give them again: {error}")
+                self.out.note(
+                    Note.warning(f"cannot store the options, so give them again: {error}")
+                )
 
     def _with_hosts(self, changes: site_file.Options) -> site_file.Options:
         """Add the hosts to a new listener, so that the file owns them from now on.
@@ -73,8 +76,9 @@ class Startup:
             )
         if self.changes is not None:
             if note := describe_restored_options(state):
-                out.note(f"warning: {note}")
+                out.note(Note.warning(note))
             if lockout := find_lockout(state):
-                out.result({"event": "lockout", "command": lockout.command}, f"warning: {lockout}")
+                warning = Note.warning(str(lockout))
+                out.result({"event": "lockout", "command": lockout.command}, str(warning))
         if self.console is not None:
             self.console.release_terminal()

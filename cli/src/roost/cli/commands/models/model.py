@@ -103,6 +103,7 @@ from roost.site.output_file import open_output_file, open_table_output
 from roost.tables import TableError
 from roost.tables.schemas.input_gaps import UnreadableRows
 from roost.tables.schemas.schema import MIN_CATEGORY_ROWS, schema_from_json
+from roost.wire.notes import NoteLike
 
 MIN_LAYERS, MAX_LAYERS = 2, 64
 _DETAILS = (
@@ -495,7 +496,8 @@ def export(
                 _export(call, version, loaded, output, file_format, chosen)
                 return
             with convert_table_errors(background):
-                table, notes = Background(background, build_parse_options(options)), list[str]()
+                table = Background(background, build_parse_options(options))
+                notes: list[NoteLike] = []
                 schema, name = require_schema(loaded).without_exposure(), model_name(version.topic)
                 if dataset := site.find(background, schema, table.options, name, notes):
                     mapping = load_site_mapping(connection, dataset, call.timeout_s)
@@ -592,7 +594,7 @@ def predict(
         with convert_table_errors(path), nullcontext() if path.is_dir() else path.open("rb"):
             pass  # Open it now, or the error would be blamed on the output file.
     site = site_mapping.SiteSelection.pop(call, reading)
-    options, mapping, notes = build_parse_options(reading), None, list[str]()
+    options, mapping, notes = build_parse_options(reading), None, list[NoteLike]()
     with call.connect_to_read(site.device) as connection, convert_table_errors(*paths):
         version = select_to_read(call, connection, index := model_index(connection), selection)
         name = model_name(version.topic)

@@ -23,6 +23,7 @@ from roost.modeling import graph_inference
 from roost.modeling.graph_inference import DEFAULT_TOP, MAX_TOP, GraphPrediction
 from roost.protocol.round.formats.model import Model
 from roost.tables import ReadOptions
+from roost.wire.notes import NoteLike
 
 SECTIONS: Final = {
     "Graph models": "--prompt --text --id-column --top",
@@ -73,7 +74,7 @@ def predict(
     spec, rest = ModelInput.from_metadata(model.metadata), dict(given)
     top = rest.pop("top", DEFAULT_TOP if call.out.as_json or spec.predicts_next_token else 1)
     names: Sequence[object]
-    notes: list[str] = []
+    notes: list[NoteLike] = []
     if "prompt" in rest:
         names = [rest.pop("prompt")]
         results = graph_inference.predict_texts(model, [given["prompt"]], top, notes)
@@ -106,7 +107,7 @@ def predict(
 
 
 def _predict_rows(
-    model: Model, rows: Sequence[Document], top: int, notes: list[str]
+    model: Model, rows: Sequence[Document], top: int, notes: list[NoteLike]
 ) -> tuple[list[str], list[GraphPrediction]]:
     """Return the texts that are not empty, and their predictions with any row ids."""
     spec = ModelInput.from_metadata(model.metadata)

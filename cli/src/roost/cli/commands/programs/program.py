@@ -189,12 +189,10 @@ def allow(
             "While the program runs, other users can see its secret in the process list. Pass it "
             "in a file instead; `roost kafka` has --config FILE"
         )
-    if warning := allowed_programs.outdated_library_warning(entry):
-        call.out.note(f"warning: {warning}")
-    for warning in (
-        unit_access.describe_inaccessible_paths(call.state, entry) if is_confined else ()
-    ):
-        call.out.note(warning)
+    if outdated := allowed_programs.outdated_library_warning(entry):
+        call.out.warn(outdated)
+    for note in unit_access.describe_inaccessible_paths(call.state, entry) if is_confined else ():
+        call.out.note(note)
     if isolated != entry and call.state.programs in files:
         call.out.note(
             f"Each simulated device on this machine gets a private overlay of "

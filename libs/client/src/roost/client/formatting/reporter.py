@@ -6,11 +6,12 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
 from roost.protocol.round.notices import INFO, Notice, NoticeCode, merge_notices
+from roost.wire.notes import NoteLike
 
 
-def log_notice(text: str) -> None:
+def log_notice(note: NoteLike) -> None:
     """Log a notice to stderr, or to the `roost.client` logger if it is configured."""
-    logging.getLogger("roost.client").warning("%s", text)
+    logging.getLogger("roost.client").warning("%s", str(note))
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,6 @@ from typing import Final
 
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.state.service_faults import Notify
 from roost.client.tabular.model_builder import model_from_schema, with_public_columns
 from roost.modeling.default_hyperparams import DICTIONARY_HYPERPARAMS, HYPERPARAMS_KEY
 from roost.modeling.runtimes.mlp import init_risk_mlp
@@ -16,10 +15,11 @@ from roost.protocol.round.formats.model import Model
 from roost.protocol.round.model_types.registry import DEFAULT_ARCHITECTURE, find_model_type
 from roost.tables import PublicColumns, Schema
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
+from roost.wire.notes import NoteCallback
 
 _Connect = Callable[[], AbstractContextManager[BrokerConnection]]
 MeasureScaling = Callable[
-    [_Connect, Schema, DataDictionary, Notify, str | None, Sequence[str]], Schema
+    [_Connect, Schema, DataDictionary, NoteCallback, str | None, Sequence[str]], Schema
 ]
 """The type of `roost.stats.scaling.measure_scaling`, which is built on this package."""
 

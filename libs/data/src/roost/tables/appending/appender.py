@@ -235,7 +235,7 @@ class _Append:
             self._skipped, self._has_footnotes = skipped.lines, bool(mapped.source.footnotes)
             if skipped.lines:
                 proposals.append(f"skip {skipped}")
-                self._notes.append(ImportNote(f"warning: skipped {skipped}; {_RETRY}"))
+                self._notes.append(ImportNote.warning(f"skipped {skipped}; {_RETRY}"))
             mapped.feed(new)
             if skipped.lines and not new:
                 raise TableError(f"nothing was appended: skipped {skipped}; {_RETRY}")
@@ -358,8 +358,8 @@ class _Append:
                 f"them would move other {units} between training and held-out data"
             )
         if plan.split.moved:
-            yield ImportNote(
-                f"warning: {units} moved between training and held-out data: {plan.split.moved}. "
+            yield ImportNote.warning(
+                f"{units} moved between training and held-out data: {plan.split.moved}. "
                 f"Training holds out a tenth of the {units} from {MIN_ROWS} labeled rows on, and "
                 "none below that. Train a new model for unbiased held-out scores"
             )

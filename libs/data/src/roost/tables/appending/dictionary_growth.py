@@ -72,7 +72,7 @@ def _update_rules(
         meanings |= {normalized_spelling_key(level): level for level in added}
         for value, stored in rules.recodes.items():
             if level := meanings.get(value) or meanings.get(normalized_spelling_key(value)):
-                yield ImportNote(
-                    f"warning: {value!r} in {after.name!r} is still read as {stored or 'missing'}",
+                yield ImportNote.warning(
+                    f"{value!r} in {after.name!r} is still read as {stored or 'missing'}",
                     f"--recode {f'{after.name}:{value}={level}'!r}",
                 )

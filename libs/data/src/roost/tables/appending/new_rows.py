@@ -128,7 +128,7 @@ class NewRows:
             text = "the last row is left out because it is the sum of the rows above"
             # Repeating this file with --keep-totals would skip it by its digest.
             fix = "if it is data, append that row separately, and use --keep-totals for later files"
-            self.notes.append(ImportNote(f"warning: {text}; {fix}"))
+            self.notes.append(ImportNote.warning(f"{text}; {fix}"))
 
     def identify_people(self) -> None:
         """Match the ids with the table's people, and add the new people to its history."""

@@ -29,7 +29,7 @@ def check_values(stored: StoredRows, new: NewRows, exempt: Collection[str]) -> l
     filled = (n for n, entry in stored.columns.items() if entry["kind"] != "empty")
     blank = [name for name in filled if not any(map(is_present, new.values[name]))]
     if blank and len(new) - new.restated > 1:
-        notes.append(ImportNote(f"warning: blank in every new row: {quote_names(blank)}"))
+        notes.append(ImportNote.warning(f"blank in every new row: {quote_names(blank)}"))
     return notes
 
 
@@ -47,8 +47,8 @@ def _find_outliers(
         low = min(column.minimum, mean - MAX_DEVIATIONS * scale)
         high = max(column.maximum, mean + MAX_DEVIATIONS * scale)
         if far := [value for value in new.values[column.name] if value < low or value > high]:
-            notes[column.name] = ImportNote(
-                f"warning: {column.name!r} is {far[0]:g}, far outside the stored values "
+            notes[column.name] = ImportNote.warning(
+                f"{column.name!r} is {far[0]:g}, far outside the stored values "
                 f"({column.minimum:g} to {column.maximum:g}; {len(far):,} of "
                 f"{len(new) - new.restated:,} rows are affected); check the unit and "
                 "missing-value codes"

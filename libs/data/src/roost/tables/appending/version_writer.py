@@ -107,8 +107,10 @@ class VersionWriter:
         if not (stored.people or gaps):
             (self.folder / files.FEATURES).rename(self.folder / plain)
         elif (stored.folder / plain).exists():
-            text = f"warning: {quote_names(gaps)} now has missing values, so {files.FEATURES}"
-            self.notes.append(ImportNote(f"{text} replaces {plain}, and models need a schema"))
+            text = f"{quote_names(gaps)} now has missing values, so {files.FEATURES}"
+            self.notes.append(
+                ImportNote.warning(f"{text} replaces {plain}, and models need a schema")
+            )
 
     def _encode_classes(self, values: Values) -> Sequence[int]:
         """Return the labels' codes. A new class can also change the stored labels' codes."""
@@ -135,5 +137,7 @@ class VersionWriter:
         output.pop("numbers", None)
         output |= collect_classes(column, Counter(values)).description()
         added = quote_names([word for word in output["classes"] if word not in known])
-        text = f"warning: new classes in {name!r}: {added}"
-        self.notes.append(ImportNote(f"{text}; a model without them may refuse to train here"))
+        text = f"new classes in {name!r}: {added}"
+        self.notes.append(
+            ImportNote.warning(f"{text}; a model without them may refuse to train here")
+        )

@@ -47,8 +47,8 @@ class UnansweredCheckboxes:
     def notes(self) -> Iterator[ImportNote]:
         """Yield a warning for each checked column that is neither a choice nor a missing code."""
         for at, code in self._unexplained.items():
-            yield ImportNote(
-                f"warning: {self._headings[at]} is not a choice in the dictionary, so its rows "
+            yield ImportNote.warning(
+                f"{self._headings[at]} is not a choice in the dictionary, so its rows "
                 f"count as answered; if it is a missing data code, add --missing {quote(code)}"
             )
 

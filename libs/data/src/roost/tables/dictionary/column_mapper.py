@@ -282,14 +282,14 @@ class ColumnMapper:
             if (known and used != known) or (
                 given and not (known or factor) and is_known_unit(stated)
             ):
-                text = f"warning: {name}: your answer overrides the file's unit, {stated}"
-                self.notes.append(ImportNote(text, f"--unit {quote(f'{name}={stated}')}"))
+                text = f"{name}: your answer overrides the file's unit, {stated}"
+                self.notes.append(ImportNote.warning(text, f"--unit {quote(f'{name}={stated}')}"))
 
     def _note_unchecked_unit(self) -> None:
         stated = unit_in_brackets(self.rules.source) if self._is_renamed else ""
         if stated and self.column.kind == "number" and not self._target_unit:
             text = f"values in {stated} are not converted, since the dictionary has no known unit"
-            self.notes.append(ImportNote(f"warning: {self.column.name}: {text}"))
+            self.notes.append(ImportNote.warning(f"{self.column.name}: {text}"))
 
     def _resolve_dates(self, given: DateOrder | None) -> None:
         name, example = self.column.name, min(self._dates)

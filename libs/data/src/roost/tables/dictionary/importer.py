@@ -128,10 +128,10 @@ def import_with_dictionary(
         ]
         if not predict and label_type not in (None, used_type := prediction_type(table)):
             text = (
-                f"warning: the table predicts {reading.label!r} as {used_type}, but a model "
+                f"the table predicts {reading.label!r} as {used_type}, but a model "
                 f"from the dictionary predicts it as {label_type}"
             )
-            notes.append(ImportNote(text, f"--replace --predict {label_type}"))
+            notes.append(ImportNote.warning(text, f"--replace --predict {label_type}"))
         notes += [ID_DROPPED] if has_person_ids(folder) and not reading.id else []
         (staging / TAG).write_text(conformance_tag(dictionary), encoding="utf-8")
         confirm(mapper.report)

@@ -3,7 +3,6 @@
 import csv
 import io
 import json
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,12 +11,13 @@ from roost.tables.dictionary.redcap import convert_redcap
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.files.text_encoding import find_encoding
 from roost.tables.public_columns import DataDictionary
+from roost.wire.notes import NoteCallback
 
 MAX_FILE_MB: Final = 4
 _TOO_LARGE: Final = f"it is too large: a dictionary has at most {MAX_FILE_MB} MB"
 
 
-def read_dictionary(path: Path, warn: Callable[[str], None] = lambda _: None) -> DataDictionary:
+def read_dictionary(path: Path, warn: NoteCallback = lambda _: None) -> DataDictionary:
     """Read a Frictionless Table Schema or a REDCap data dictionary; `warn` gets the omissions.
 
     Raises:
@@ -34,7 +34,7 @@ def read_dictionary(path: Path, warn: Callable[[str], None] = lambda _: None) ->
     return dictionary
 
 
-def _load(path: Path, warn: Callable[[str], None]) -> Any:
+def _load(path: Path, warn: NoteCallback) -> Any:
     if path.stat().st_size > MAX_FILE_MB * 10**6:
         raise TableError(_TOO_LARGE)
     text = path.read_text(find_encoding(path, set())).lstrip("\ufeff")
@@ -66,7 +66,7 @@ def _parse_yaml(text: str) -> Any:
     return json.loads(expanded.getvalue())
 
 
-def _unpack(document: Any, folder: Path, warn: Callable[[str], None]) -> Any:
+def _unpack(document: Any, folder: Path, warn: NoteCallback) -> Any:
     """Return the Table Schema of a data package or a resource, or else the document itself."""
     if not isinstance(document, dict) or "fields" in document:
         return document

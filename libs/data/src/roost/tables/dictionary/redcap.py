@@ -2,7 +2,7 @@
 
 import html
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from roost.tables.diagnostics import TableError
@@ -15,6 +15,7 @@ from roost.tables.dictionary.table_schema import (
 )
 from roost.tables.dictionary.units import is_known_unit, unit_in_brackets
 from roost.tables.files.layout_detection import split_rows
+from roost.wire.notes import Note, NoteCallback
 
 _HEADERS: Final = {
     "name": ("variablefieldname", "fieldname"),
@@ -43,7 +44,7 @@ _INLINE_TAG: Final = re.compile(
 _ENTITY: Final = re.compile(r"&#?\w{1,10};")
 
 
-def convert_redcap(text: str, warn: Callable[[str], None]) -> dict[str, Any]:
+def convert_redcap(text: str, warn: NoteCallback) -> dict[str, Any]:
     """Return the Table Schema of a REDCap dictionary, whose first field is the record id.
 
     Raises:
@@ -61,7 +62,7 @@ def convert_redcap(text: str, warn: Callable[[str], None]) -> dict[str, Any]:
                 converted = _convert_field(row, warn)
                 parse_table_schema({"fields": converted})
             except TableError as error:
-                warn(f"warning: {row['name']} is left out: {error}")
+                warn(Note.warning(f"{row['name']} is left out: {error}"))
             else:
                 fields += [field | {FORM_KEY: row["form"]} for field in converted]
     return {"fields": fields, "primaryKey": rows[0]["name"], REDCAP_KEY: True}
@@ -113,7 +114,7 @@ def _choices(row: Mapping[str, str]) -> Iterator[tuple[str, str]]:
         yield code.strip(), _strip_html(label)
 
 
-def _convert_field(row: Mapping[str, str], warn: Callable[[str], None]) -> list[dict[str, Any]]:
+def _convert_field(row: Mapping[str, str], warn: NoteCallback) -> list[dict[str, Any]]:
     name, kind = row["name"], row["type"].lower()
     field: dict[str, Any] = {"name": name, "title": row["label"]}
     if kind == "checkbox":  # An export has one column for each choice.

@@ -195,8 +195,8 @@ class StudyRows:
             gaps.update(name for name in names if not (self.is_import or row.values[name]))
             yield row
         self.report.notes += (
-            ImportNote(
-                f"warning: rows without the once-only {name!r}: {count:,}; include each person's "
+            ImportNote.warning(
+                f"rows without the once-only {name!r}: {count:,}; include each person's "
                 "first visit, or the model treats it as missing"
             )
             for name, count in gaps.items()
@@ -243,4 +243,4 @@ class StudyRows:
         if self.is_import and name not in self.mapping.outliers:
             self.mapping.outliers.append(name)
             self.report.proposals.append(f"{name}: keep {values}")
-        self.report.notes.append(ImportNote(f"warning: {name} has {values}"))
+        self.report.notes.append(ImportNote.warning(f"{name} has {values}"))

@@ -224,7 +224,7 @@ class TableMapper:
             self.report.questions += mapper.questions
             self.report.notes += mapper.notes
         if absent := abbreviate_names(self._absent):
-            self.report.notes.append(ImportNote(f"warning: the export lacks the fields {absent}"))
+            self.report.notes.append(ImportNote.warning(f"the export lacks the fields {absent}"))
         rows = StudyRows(
             self._form,
             self._dictionary,

@@ -3,7 +3,7 @@
 import datetime as dt
 import json
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from hashlib import sha256
 from typing import Any, Final
@@ -13,6 +13,7 @@ from roost.tables.dictionary.eligibility import Eligibility
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.parsing.dates import parse_date_as_epoch_days
 from roost.tables.public_columns import DataDictionary, PublicColumn
+from roost.wire.notes import NoteCallback
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import FieldTree, check_fields, find_near_miss, flat_fields
 
@@ -55,7 +56,7 @@ _SCHEMA_KEYS: Final[FieldTree] = {
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 
 
-def parse_table_schema(schema: Any, warn: Callable[[str], None] = lambda _: None) -> DataDictionary:
+def parse_table_schema(schema: Any, warn: NoteCallback = lambda _: None) -> DataDictionary:
     """Convert a decoded Table Schema, and report the ignored parts of its fields to `warn`.
 
     Raises:
@@ -95,7 +96,7 @@ def parse_table_schema(schema: Any, warn: Callable[[str], None] = lambda _: None
     return dictionary
 
 
-def _check_top_level(schema: Mapping[str, Any], warn: Callable[[str], None]) -> None:
+def _check_top_level(schema: Mapping[str, Any], warn: NoteCallback) -> None:
     for key, (expected, description) in _EXTENSIONS.items():
         if key in schema and not isinstance(schema[key], expected):
             raise TableError(f'"{key}" must be {description}')
@@ -122,7 +123,7 @@ def _labeled_values(parent: Mapping[str, Any], key: str) -> list[tuple[str, str]
     raise ValueError(f'"{key}" must be a list of values, or of objects with a "value"')
 
 
-def _parse_field(field: Mapping[str, Any], warn: Callable[[str], None]) -> PublicColumn:
+def _parse_field(field: Mapping[str, Any], warn: NoteCallback) -> PublicColumn:
     name, type_name = _text(field["name"]), str(field.get("type", "string"))
     if type_name not in _KINDS:
         raise ValueError(f"the type must be one of {', '.join(_KINDS)}, got {type_name!r}")

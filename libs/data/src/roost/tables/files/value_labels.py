@@ -55,8 +55,8 @@ class ValueLabels:
         for finding, codes in findings.items():
             first, *others = codes
             more = f". The same applies to {quote_names(others)}" if others else ""
-            yield ImportNote(
-                f"warning: {first} {finding} ({codes[first]:.200}); declare any missing-value "
+            yield ImportNote.warning(
+                f"{first} {finding} ({codes[first]:.200}); declare any missing-value "
                 f"code with --missing{more}"
             )
 

@@ -38,7 +38,7 @@ def holdout_notes(
         held_out_classes=[name for name, (value, _) in classes if held_out[value]],
     )
     for finding in summary.check():
-        yield ImportNote(f"warning: with the default holdout, {finding.text}")
+        yield ImportNote.warning(f"with the default holdout, {finding.text}")
 
 
 def held_out_indexes(count: int, first_section: int = 0) -> Iterator[int]:

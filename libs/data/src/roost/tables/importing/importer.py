@@ -37,8 +37,8 @@ from roost.tables.parsing.numbers import NONE
 
 __all__ = ["ImportedTable", "StoredTable", "import_table", "normalize_options"]
 
-ID_DROPPED: Final = ImportNote(
-    "warning: the replaced table had an id, but this one has none, so thresholds and epsilon now "
+ID_DROPPED: Final = ImportNote.warning(
+    "the replaced table had an id, but this one has none, so thresholds and epsilon now "
     "protect single rows instead of people. To keep that protection, import it again with --id"
 )
 

@@ -92,7 +92,7 @@ def stored_notes(columns: Sequence[Column], ignored: Collection[str] = ()) -> It
     for column in columns:
         for text in (column.name, *column.words):
             summary.add_text(text)
-    return (ImportNote(str(finding)) for finding in summary.check() if finding.code not in ignored)
+    return (ImportNote.warning(f.text) for f in summary.check() if f.code not in ignored)
 
 
 def _ambiguous_type_notes(column: Column) -> Iterator[ImportNote]:

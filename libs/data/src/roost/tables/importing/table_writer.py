@@ -234,7 +234,7 @@ class TableWriter:
             advice = (
                 "import again with --replace --predict number (--predict classes confirms them)"
             )
-            self._notes += [ImportNote(f"warning: {finding}, {advice}")] if finding else []
+            self._notes += [ImportNote.warning(f"{finding}, {advice}")] if finding else []
         self._notes += self._findings(label)
         people = self._write_training_arrays(label)
         columns = None

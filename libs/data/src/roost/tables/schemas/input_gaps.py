@@ -9,12 +9,13 @@ from roost.tables.parsing.columns import TYPE_FAMILIES
 from roost.tables.parsing.numbers import is_missing, strip_inequality_sign, strip_trailing_flag
 from roost.tables.schemas.schema import InputColumn
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note
 
 _SHOWN: Final = 8
 _EPOCH: Final = date(1970, 1, 1)
 
 
-class UnreadableRows(str):
+class UnreadableRows(Note):
     """A warning about rows with an unreadable cell, after which a command exits with an error."""
 
     __slots__ = ()
@@ -36,21 +37,25 @@ class InputGaps:
         self._problems = defaultdict[str, list[int]](list)
         self._unreadable = defaultdict[InputColumn, dict[int, str]](dict)
         self._negative = defaultdict[str, list[int]](list)
-        self._warnings: list[str] = []
+        self._warnings: list[Note] = []
 
     def ignore(self, column: InputColumn, difference: str) -> None:
         """Record that a column counts as empty. `difference` is a predicate, such as "is in lb"."""
         self._filled.add(column.name)
         self._warnings.append(
-            f"warning: {column.name!r} {difference}, so it counts as empty, as in training; "
-            "to use it, convert the column"
+            Note.warning(
+                f"{column.name!r} {difference}, so it counts as empty, as in training; "
+                "to use it, convert the column"
+            )
         )
 
     def assume_unit(self, column: InputColumn) -> None:
         """Record that a column on which the sites differed has no unit in the table."""
         self._warnings.append(
-            f"warning: {column.name!r} has no unit, so the model takes it in {column.unit}; if it "
-            "has another unit, convert the column"
+            Note.warning(
+                f"{column.name!r} has no unit, so the model takes it in {column.unit}; if it "
+                "has another unit, convert the column"
+            )
         )
 
     def observe_unreadable(self, column: InputColumn, cells: Mapping[int, str]) -> None:
@@ -83,28 +88,28 @@ class InputGaps:
                 self._problems[f"the model {problem} {name!r}"].append(row + 1)
                 self.failed.add(row)
 
-    def notes(self, filled: Collection[str] = ()) -> Iterator[str]:
+    def notes(self, filled: Collection[str] = ()) -> Iterator[Note]:
         """Yield a warning for each cause of failed rows, and each blank column but `filled`."""
         yield from self._warnings
         for column, cells in self._unreadable.items():
             values = abbreviate_names([*map(repr, dict.fromkeys(cells.values()))], _SHOWN)
             expected = "yes or no" if column.kind == "yes/no" else TYPE_FAMILIES[column.kind]
-            yield UnreadableRows(
+            yield UnreadableRows.warning(
                 f"{_describe_rows(cells)}, because {column.name!r} has {values} where the model "
                 f"takes {expected}; correct the file, {_suggest_reading(cells.values())}or read "
                 "such a cell as missing with "
                 f"--missing {next(iter(cells.values()))!r}"
             )
         for name, rows in self._negative.items():
-            yield f"{_describe_rows(rows)}, because the exposure {name!r} is negative"
+            yield Note.warning(f"{_describe_rows(rows)}, because the exposure {name!r} is negative")
         for problem, rows in list(self._problems.items())[: 2 * _SHOWN]:
             fix = "" if "needs a value" in problem else "; train a new model that has this category"
-            yield f"{_describe_rows(rows)}, because {problem}{fix}"
+            yield Note.warning(f"{_describe_rows(rows)}, because {problem}{fix}")
         for column in self._rows:
             if column.name not in {*self._filled, *filled} and not column.required:
                 fill = "no category" if column.kind == "words" else format_input(column, 0)
                 effect = "treats it as missing" if column.is_raw else f"assumes {fill}"
-                yield f"warning: {column.name!r} is blank in every row; the model {effect}"
+                yield Note.warning(f"{column.name!r} is blank in every row; the model {effect}")
 
 
 def _suggest_reading(cells: Collection[str]) -> str:
@@ -119,7 +124,7 @@ def _suggest_reading(cells: Collection[str]) -> str:
 
 def _describe_rows(rows: Collection[int]) -> str:
     plural, shown = "s" * (len(rows) > 1), abbreviate_names([*map(str, rows)], _SHOWN)
-    return f"warning: no prediction for {len(rows):,} row{plural} (row{plural} {shown})"
+    return f"no prediction for {len(rows):,} row{plural} (row{plural} {shown})"
 
 
 def format_input(column: InputColumn, scaled: float) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +16,7 @@ from roost.modeling.example_input import Example, parse_names
 from roost.modeling.hugging_face import loading, read_json, require_package
 from roost.modeling.torch_graph.converter import require_torch
 from roost.modeling.torch_models import convert_and_compare
+from roost.wire.notes import NoteCallback
 
 if TYPE_CHECKING:
     from roost.modeling.pretrained.classifier import Classifier
@@ -35,7 +36,7 @@ def model_from_pretrained(
     lora: int | None = None,
     shape: Sequence[int] | None = None,
     seed: int = 0,
-    notify: Callable[[str], None] = lambda _: None,
+    notify: NoteCallback = lambda _: None,
 ) -> Model:
     """Convert a pretrained model, and check that the training guest trains it as PyTorch does.
 

@@ -20,6 +20,7 @@ from roost.site.backup.file_selection import DATABASE
 from roost.site.secret_files import make_private_folder, write_private_files
 from roost.site.state_dir import StateDir
 from roost.site.workload_folders import DEFAULT_FOLDER, SOURCE_CHECKOUT
+from roost.wire.notes import Note, NoteLike
 
 SAVED_WORKLOADS: Final = "saved-workloads"
 """The folder of a backup, and of a restored state folder, that holds the bindings."""
@@ -49,7 +50,7 @@ def save_workloads(state: StateDir, copy: Path) -> dict[Path, str]:
     return skipped
 
 
-def restore_workloads(state: StateDir) -> Iterator[str]:
+def restore_workloads(state: StateDir) -> Iterator[NoteLike]:
     """Put a restored site's bindings where `roost up` reads them, and yield notes for the user.
 
     A folder that has bindings is never changed, because another site may be using it.
@@ -63,8 +64,8 @@ def restore_workloads(state: StateDir) -> Iterator[str]:
             shutil.rmtree(saved)
             yield f"the backup's workload bindings are in {folder}"
         else:
-            yield (
-                f"warning: the backup's workload bindings are in {saved}. Copy them into your "
+            yield Note.warning(
+                f"the backup's workload bindings are in {saved}. Copy them into your "
                 f"folder of bindings, or run `roost up --workloads {saved}`; without them, the "
                 "manager cancels the services that they declare"
             )

@@ -11,6 +11,7 @@ from roost.proplet.file_names import PROGRAMS_FILE_NAME, RULES_FILE_NAME
 from roost.site.state_dir import StateDir
 from roost.updater import SETTINGS_FILE_NAME
 from roost.updater.settings_file import parse_settings
+from roost.wire.notes import Note
 
 
 @dataclass(frozen=True)
@@ -88,32 +89,32 @@ def require_enrolled_device(root: Path) -> LocalProplet:
     return device
 
 
-def unused_data_folder_warning(state: StateDir, folder: Path) -> str | None:
+def unused_data_folder_warning(state: StateDir, folder: Path) -> Note | None:
     """Return a warning if this machine is an enrolled device that reads another data folder."""
     device = read_enrolled_device(state.device_dir)
     if device is None or folder.resolve() in {
         p.data.resolve() for p in find_local_proplets(state, folder)
     }:
         return None
-    return (
-        f"warning: no proplet found on this machine reads {folder}; {device.name} reads "
+    return Note.warning(
+        f"no proplet found on this machine reads {folder}; {device.name} reads "
         f"{device.data}. Repeat the command without --data-dir to import there"
     )
 
 
-def unused_rules_file_warning(state: StateDir, file: Path) -> str | None:
+def unused_rules_file_warning(state: StateDir, file: Path) -> Note | None:
     """Return a warning if no proplet reads its data rules from this file, else None."""
     return _unread_warning(state, file, "ROOST_MOUNT_RULES", lambda proplet: [proplet.rules])
 
 
-def unused_programs_file_warning(state: StateDir, file: Path) -> str | None:
+def unused_programs_file_warning(state: StateDir, file: Path) -> Note | None:
     """Return a warning if no proplet reads its programs from this file, else None."""
     return _unread_warning(state, file, "ROOST_PROGRAMS", lambda proplet: proplet.programs)
 
 
 def _unread_warning(
     state: StateDir, file: Path, setting: str, files_of: Callable[[LocalProplet], Iterable[Path]]
-) -> str | None:
+) -> Note | None:
     proplets = find_local_proplets(state, file.parent) + find_local_proplets(
         state, file.resolve().parent
     )
@@ -123,8 +124,8 @@ def _unread_warning(
     if file.resolve() in read:
         return None
     others = "".join(f"; {name} reads {path}" for path, name in list(read.items())[-3:])
-    return (
-        f"warning: {file} has no effect, because no proplet found on this machine reads it"
+    return Note.warning(
+        f"{file} has no effect, because no proplet found on this machine reads it"
         f"{others}. Repeat the command with the proplet's file, or set its {setting} to this one"
     )
 

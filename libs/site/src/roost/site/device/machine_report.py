@@ -6,6 +6,7 @@ from roost.client.errors import UsageError
 from roost.proplet.file_modes import explain_unusable_folder
 from roost.proplet.machine_probe import SELINUX_ADVICE, probe_machine
 from roost.site.reporting import Reporter
+from roost.wire.notes import Note
 
 
 def report_limitations(
@@ -22,9 +23,9 @@ def report_limitations(
     machine = probe_machine(state)
     for feature, text in machine.limitations.items():
         if runs_programs or feature == "file_modes":
-            out.note(f"warning: {text}")
+            out.note(Note.warning(text))
     if is_service and machine.selinux == "enforcing":
-        out.note(f"warning: {SELINUX_ADVICE}")
+        out.note(Note.warning(SELINUX_ADVICE))
 
 
 def require_usable_folder(path: Path) -> None:

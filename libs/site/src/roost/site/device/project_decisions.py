@@ -43,6 +43,7 @@ from roost.site.device.project_terms import (
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 from roost.site.device.proplet_requests import is_running
 from roost.site.device.start_advice import describe_start
+from roost.wire.notes import Note, NoteLike
 
 
 @dataclass(frozen=True)
@@ -108,7 +109,7 @@ class Review:
     baseline: Version | None
     inherited: str
     problem: str | None
-    warnings: tuple[str, ...]
+    warnings: tuple[NoteLike, ...]
     needs_consent: bool
     offers: tuple[TermsOffer, ...]
 
@@ -128,7 +129,7 @@ def review_project(version: Version, *, full: bool = False) -> Review:
         full: Whether to show all files, instead of the changes since the last approved version.
     """
     baseline, inherited, problem = version.find_last_approved(), "", None
-    warnings = [describe_missing_sandbox()]
+    warnings: list[NoteLike | None] = [describe_missing_sandbox()]
     try:
         approval = prepare_approval(version, ApprovalOptions())
     except UsageError as error:
@@ -315,7 +316,9 @@ def describe_no_plan(version: Version) -> str:
     return "Roost is busy there, or does not respond. Review the project again in a few minutes"
 
 
-def describe_data_policy(version: Version, option: str, *, in_form: bool = False) -> Iterator[str]:
+def describe_data_policy(
+    version: Version, option: str, *, in_form: bool = False
+) -> Iterator[NoteLike]:
     """Yield notes on the terms that apply to a version.
 
     Args:
@@ -325,15 +328,15 @@ def describe_data_policy(version: Version, option: str, *, in_form: bool = False
     """
     if version.record.network:
         for dataset in find_restricted_datasets(version):
-            yield (
-                f"warning: with network access, this version can send '{dataset}' anywhere, "
+            yield Note.warning(
+                f"with network access, this version can send '{dataset}' anywhere, "
                 "whatever limits the data policy sets"
             )
     for blocker in find_blockers(version):
         if in_form and blocker.is_offered:
             yield f"{blocker.reason}. To allow that, select the checkbox below"
         else:
-            yield f"warning: {blocker.describe(option)}"
+            yield Note.warning(blocker.describe(option))
     for dataset in find_budgeted_datasets(version):
         yield (
             f"'{dataset}' has a privacy budget, so this project can run only if it trains with "

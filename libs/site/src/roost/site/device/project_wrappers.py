@@ -9,9 +9,10 @@ from typing import Final
 
 from roost.client.errors import UsageError
 from roost.proplet.runtimes.program.wrapper_commands import starts_engine
+from roost.wire.notes import Note
 
-SANDBOX_WARNING: Final = (
-    "warning: Roost's sandbox runs inside the wrapper only if bubblewrap works there. Otherwise "
+SANDBOX_WARNING: Final = Note.warning(
+    "Roost's sandbox runs inside the wrapper only if bubblewrap works there. Otherwise "
     "the project can read this device's keys and other datasets, unless a container hides them, "
     "and a device with a privacy budget, sum_of or partners refuses its tasks."
 )

@@ -11,6 +11,7 @@ from roost.site import systemd_unit
 from roost.site.context import SiteContext
 from roost.site.state_dir import StateDir
 from roost.site.supervision import Systemd, find_supervisor
+from roost.wire.notes import Note
 
 _NEUTRAL_FOLDER: Final = Path("/usr")
 """The working directory of a program that needs none. Every sandbox shows it already."""
@@ -38,18 +39,18 @@ def choose_default_folder(call: SiteContext, command: Sequence[str]) -> Path:
     return _NEUTRAL_FOLDER
 
 
-def describe_inaccessible_paths(state: StateDir, entry: ProgramEntry) -> Iterator[str]:
+def describe_inaccessible_paths(state: StateDir, entry: ProgramEntry) -> Iterator[Note]:
     """Yield a warning if the unit cannot read some of a program's paths."""
     paths = dict.fromkeys((entry.folder, entry.command[0], *entry.read, *entry.write))
     if denied := [path for path in paths if not _is_readable(state, Path(path))]:
-        yield (
-            f"warning: this program's tasks will fail, because roost-proplet@.service cannot read "
+        yield Note.warning(
+            f"this program's tasks will fail, because roost-proplet@.service cannot read "
             f"{', '.join(denied)}. Move its files to a folder that all users can read, such as "
             "one in /opt, and allow it there"
         )
 
 
-def describe_inaccessible_data(folder: Path, data: Path) -> Iterator[str]:
+def describe_inaccessible_data(folder: Path, data: Path) -> Iterator[Note]:
     """Yield a warning if the proplet with this data folder may be unable to read a folder."""
     if sys.platform != "linux":
         return
@@ -58,8 +59,8 @@ def describe_inaccessible_data(folder: Path, data: Path) -> Iterator[str]:
     is_unit = data.resolve().is_relative_to("/var/lib")
     is_hidden = is_unit and any(map(real.is_relative_to, _HIDDEN))
     if is_hidden or not (is_open or owner in (0, real.stat().st_uid)):
-        yield (
-            f"warning: the proplet runs as a service or as another user, and cannot read {real}. "
+        yield Note.warning(
+            f"the proplet runs as a service or as another user, and cannot read {real}. "
             "Move the folder to a place that it can read, such as /srv, and add it with --replace"
         )
 

@@ -32,6 +32,7 @@ from roost.protocol.task.topics import LAUNCH, STATE
 from roost.site.context import SiteContext
 from roost.site.signing.site_signatures import ca_key_path, load_key, sign_content
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -121,9 +122,11 @@ def _warn_skipped(
     ]
     if unable:
         call.out.note(
-            f"warning: not updated: {abbreviate_names(unable, _MAX_NAMES_SHOWN)}. Their Roost is "
-            "too old for this command, they are not enrolled Linux devices, or their owners "
-            "forbid it (ROOST_SITE_KEYS); upgrade Roost on each of them by hand"
+            Note.warning(
+                f"not updated: {abbreviate_names(unable, _MAX_NAMES_SHOWN)}. Their Roost is "
+                "too old for this command, they are not enrolled Linux devices, or their owners "
+                "forbid it (ROOST_SITE_KEYS); upgrade Roost on each of them by hand"
+            )
         )
 
 
@@ -191,9 +194,11 @@ def _reuse_pinning_service(
     )
     if is_unfinished and dropped:
         call.out.note(
-            "warning: this ends the unfinished rollout to "
-            f"{abbreviate_names(dropped, _MAX_NAMES_SHOWN)}; each keeps the release that it runs "
-            "now. Run `roost device update` without names to include them"
+            Note.warning(
+                "this ends the unfinished rollout to "
+                f"{abbreviate_names(dropped, _MAX_NAMES_SHOWN)}; each keeps the release that it "
+                "runs now. Run `roost device update` without names to include them"
+            )
         )
     cancel_task(connection, UPDATE, "the set of devices changed", call.timeout_s)
     return False
