@@ -4,8 +4,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final, Self, TypeAlias
 
-from roost.wire.notes import WARNING, Note, NoteCallback, NoteLike, format_note
-
 INFO: Final = "info"
 WARNING: Final = "warning"
 
