@@ -109,7 +109,8 @@ def survey_for_extended_model():
 
 
 def train_extended_model():
-    site = tables.start(tables._Tables(accuracy=ACCURACY, new_classes=tables.JAM), test_on=None)
+    extended = tables._Tables(accuracy=ACCURACY, new_classes=tables.NEW_CLASS_JAM)
+    site = tables.start(extended, test_on=None)
     site.pass_check(extends=True)
     return site
 

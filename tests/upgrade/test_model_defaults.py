@@ -23,6 +23,8 @@ from roost.tables.schemas.schema import SchemaSource
 from tests.support.releases import call_in_release
 
 FOLDER = Path(__file__).with_name("model_defaults")
+BEFORE_RECIPE = FOLDER / "f58996fd.safetensors"
+WITH_RECIPE = sorted(set(FOLDER.glob("*")) - {BEFORE_RECIPE})
 FIELDS = [
     {"name": "age", "type": "number", "constraints": {"minimum": 0, "maximum": 120}},
     {"name": "died", "type": "boolean"},
@@ -38,7 +40,6 @@ def write_recording(release):
         file.write(encode_model(model_from_dictionary(study, columns, schema, [2], 0)))
 
 
-@pytest.mark.parametrize("file", sorted(FOLDER.glob("*")), ids=lambda path: path.stem)
 @pytest.mark.parametrize(
     ("strategy", "expected"),
     [
@@ -46,9 +47,9 @@ def write_recording(release):
         ("fedadam", {"epochs": 10, "batch_size": 128}),
     ],
 )
-def test_a_request_gets_the_stored_defaults_for_its_strategy(file, strategy, expected):
+def test_a_request_gets_the_stored_defaults_for_its_strategy(strategy, expected):
     """DATASET-070."""
-    metadata = parse_model(file.read_bytes()).metadata
+    metadata = parse_model(BEFORE_RECIPE.read_bytes()).metadata
     assert find_recipe({"strategy": strategy}, metadata) is None
     assert complete_hyperparams({"strategy": strategy}, metadata)["hyperparams"] == expected
 
@@ -59,14 +60,15 @@ def test_a_request_gets_the_stored_defaults_for_its_strategy(file, strategy, exp
 )
 def test_only_plain_fedavg_without_explicit_settings_gets_the_stored_scaffold(fields):
     """DATASET-070."""
-    metadata = parse_model(min(FOLDER.glob("*")).read_bytes()).metadata
+    metadata = parse_model(BEFORE_RECIPE.read_bytes()).metadata
     expected = {"epochs": 10, "batch_size": 128} | fields.get("hyperparams", {})
     assert complete_hyperparams(fields, metadata)["hyperparams"] == expected
 
 
-def test_a_model_with_the_recorded_marker_trains_with_the_recipe():
-    """Never change this record."""
-    assert find_recipe({}, {"architecture": "mlp", "recipe": "1"})
+@pytest.mark.parametrize("file", WITH_RECIPE, ids=lambda path: path.stem)
+def test_a_model_with_the_recorded_marker_trains_with_the_recipe(file):
+    metadata = parse_model(file.read_bytes()).metadata
+    assert find_recipe({}, metadata) == {"clipping", "equal_steps", "scaffold"}
 
 
 def test_a_recorded_round_of_the_recipe_keeps_its_settings():

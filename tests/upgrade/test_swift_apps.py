@@ -18,6 +18,7 @@ BUILT_IN = {
     "800f087e": "c2e725bee7937502cdb13a08d826b4044164292ef4764331119d068bf3fd29d0",
     "30ccddfa": "53a08cc825d68846e09fe968dde902f536cb0f68cebce3fc0fabb966dd7c73bd",
     "f58996fd": "9d3722d72800c958ba55e082279b45ef6d0030886a60daf6f520395d336ca24b",
+    "cc641a43c": "f70c2c60f085bdcf0e1956f9058032d0a65a9e45d3748d15a8c0067c8393fe12",
 }
 # An app names neither its release nor its programs.
 APP = {"device_model": "iPhone16,2", "os": "iOS 18.5.0", "mounts": ("train",)}

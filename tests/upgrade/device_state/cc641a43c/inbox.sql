@@ -1,0 +1,15 @@
+BEGIN TRANSACTION;
+CREATE TABLE accepted (last_id INTEGER PRIMARY KEY, at REAL);
+CREATE TABLE checkpoint (id INTEGER PRIMARY KEY, content);
+INSERT INTO "checkpoint" VALUES(1,'{"declaration":{"inputs":{"heat":{"topic":"r/heat","type":"number","hold_s":600.0}},"trigger":"r/heat","label":{"input":"heat","horizon":1},"window":2,"max_gap_s":90,"publish":""},"state":{"progress":{"arrival":1800000300,"offset":0.0,"held":{"heat":[1800000300.0,20.0]},"digests":[],"due":null,"times":[1800000060.0,1800000300.0],"run":[["2027-01-15T08:05:00Z",1800000300.0,{"heat":20.0}]],"length":1,"last_id":["2027-01-15T08:05:00Z",0],"live_at":1800000300,"queued_at":0.0},"queue":null,"counts":{"samples":1,"interrupted":2},"watch":{"sensors":{},"contested":[],"values":{"heat":[1926443814]},"texts":[],"readings":3,"labeled":0.0,"unlabeled":0.0},"clocks":{"stamps":{},"steady":{},"ahead":{}}},"receipts":[],"left_out":{},"discarded":0}');
+CREATE TABLE journal (id INTEGER PRIMARY KEY, kind, topic, payload, at, receipt);
+INSERT INTO "journal" VALUES(1,'queued','r/heat',X'3231',1800001000,'');
+INSERT INTO "journal" VALUES(2,'queued','r/heat',X'3232',1800001000,'');
+CREATE TABLE pending (id INTEGER PRIMARY KEY AUTOINCREMENT, payload BLOB);
+CREATE TABLE receipts (id INTEGER PRIMARY KEY, receipt BLOB UNIQUE);
+CREATE TABLE rejected (id INTEGER PRIMARY KEY, payload BLOB, reason TEXT, class TEXT);
+CREATE TABLE spool (id INTEGER PRIMARY KEY, committed);
+CREATE TABLE state (uid, batch_end, is_first, stored, rejected);
+INSERT INTO "state" VALUES('184ABB5BB524447D',0,0,0,0);
+DELETE FROM "sqlite_sequence";
+COMMIT;
