@@ -261,7 +261,7 @@ def up(args: "list[str]") -> None:
 def join(args: "list[str]") -> None:
     """Enroll this device with an invitation."""
     sync(*USER)
-    exec_roost("proplet", "join", *args)
+    exec_roost("device", "join", *args)
 
 
 def run_tests(*args: str) -> None:

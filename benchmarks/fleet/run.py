@@ -56,11 +56,11 @@ def measure() -> list[dict[str, Any]]:
             await_all(wire)
             roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--state", state)
             # Compile the guest once: 300 concurrent compilations would starve the proplets.
-            roost("round", "start", "--participants", names[-1], "--state", state)
+            roost("round", "start", "--on", names[-1], "--state", state)
             wire.subscribe(
                 ROUND_STATE.format(round_id=_ROUND_ID), ROUND_COMPLETE.format(round_id=_ROUND_ID)
             )
-            order = ["--participants", ",".join(names), "-k", PROPLETS, "--time", _TIMEOUT_S]
+            order = ["--on", ",".join(names), "-k", PROPLETS, "--round-time", _TIMEOUT_S]
             roost("round", "start", "--detach", "--id", _ROUND_ID, *order, "--state", state)
             seconds, outcome = kill_in_the_middle(wire, pids["coordinator"])
     done = outcome.outcome == "completed" and outcome.updates == PROPLETS

@@ -90,7 +90,7 @@ def enrolled(repository: str, rounds: int, outage_s: float | None, folder: Path)
             read = {path.resolve().parent for path in checkpoint.iterdir()} | {checkpoint}
             server.add_device([PYTHON, SCRIPT, checkpoint], read=sorted(read), port=port)
         with UsageMonitor() as usage:
-            server.roost("model", "push", checkpoint, "--name", PROGRAM)
+            server.roost("model", "push", checkpoint, "--model", PROGRAM)
             outcomes = server.train(rounds, "--id", EXPERIMENT_ID)
             (folder / "result").mkdir()
             result = server.pull(folder / "result")

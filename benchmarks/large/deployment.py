@@ -140,7 +140,7 @@ class Deployment:
 
     def invite(self, name: str) -> str:
         """Return an invitation for a device or a site."""
-        return self.roost("proplet", "invite", "--name", name)[-1]["line"]
+        return self.roost("device", "invite", name)[-1]["line"]
 
     def device_folder(self, name: str) -> Path:
         """Return the folder with a device's state and data."""
@@ -159,7 +159,7 @@ class Deployment:
         name = f"device-{len(self.devices) + 1}"
         folder = self.device_folder(name)
         if self.tls_port:
-            roost("proplet", "join", self.invite(name), "--dir", folder)
+            roost("device", "join", self.invite(name), "--dir", folder)
             lines = (folder / "proplet.env").read_text().splitlines()
             env = dict(line.split("=", 1) for line in lines if line.startswith("ROOST_"))
         else:
@@ -185,7 +185,7 @@ class Deployment:
         """Wait until all devices are online."""
 
         def are_online() -> bool:
-            return json.dumps(self.roost("proplet", "list")).count('"online"') >= len(self.devices)
+            return json.dumps(self.roost("device", "list")).count('"online"') >= len(self.devices)
 
         self._wait(are_online, "the devices")
 
@@ -198,7 +198,7 @@ class Deployment:
 
     def pull(self, target: Path, version: int | str = "latest") -> Path:
         """Download a version of the model."""
-        self.roost("model", "pull", version, "--name", PROGRAM, "-o", target)
+        self.roost("model", "pull", version, "--model", PROGRAM, "-o", target)
         return target
 
     def _start(self, command: list[str], log: Path, env: Mapping[str, str]) -> None:

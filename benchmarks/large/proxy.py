@@ -40,14 +40,14 @@ def compare(millions: int, rounds: int, folder: Path, *, inspects: bool) -> list
         network.start_squid(inspects=inspects)
         network.start_site(behind_nginx=inspects)
         direct = network.add_machine("direct", "10.0.1.20")
-        direct.run(f"roost proplet join '{network.invite('direct', '--direct')}' --dir proplet")
+        direct.run(f"roost device join '{network.invite('direct', '--direct')}' --dir proplet")
         devices = direct, network.enroll("proxied")
         for device in devices:
             prepare_device(network, device, millions)
         network.server.host.limit_bandwidth(MBIT_S)
         runs = [partial(run_round, network, device) for device in devices]
         direct_s, proxied_s = alternating_medians(runs, rounds)
-        network.server.run("roost model pull latest --name proxied -o trained.safetensors")
+        network.server.run("roost model pull latest --model proxied -o trained.safetensors")
         check_mean(network.server.home / "trained.safetensors", millions, rounds, 1)
     route = "Squid with TLS inspection, and nginx" if inspects else "Squid"
     name = f"round of {4 * millions} MB through {route}"
@@ -62,12 +62,12 @@ def prepare_device(network: ProxiedNetwork, device: Machine, millions: int) -> N
     device.run(f"roost program allow synthetic {arguments}")
     network.start_proplet(device)
     save_file(make_model(millions), network.server.home / "initial.safetensors")
-    network.server.run(f"roost model push initial.safetensors --name {device.name}")
+    network.server.run(f"roost model push initial.safetensors --model {device.name}")
 
 
 def run_round(network: ProxiedNetwork, device: Machine) -> float:
     """Run a round on one device, and return its duration in seconds."""
-    options = f"--program synthetic --model {device.name} --participants {device.name}"
+    options = f"--program synthetic --model {device.name} --on {device.name}"
     started = time.monotonic()
     output = network.server.run(f"roost round start {options} --json", _ROUND_TIMEOUT_S)
     assert json.loads(output.splitlines()[-1])["verdicts"] == {device.name: "accepted"}, output

@@ -35,7 +35,7 @@ def push_model(server: Deployment, millions: int) -> None:
     """Publish version 0 from a file, so that no device has to create it."""
     path = server.folder / "initial.safetensors"
     save_file(make_model(millions), path)
-    server.roost("model", "push", path, "--name", PROGRAM)
+    server.roost("model", "push", path, "--model", PROGRAM)
     path.unlink()
 
 

@@ -92,8 +92,8 @@ def _default_queue_rows(devices: int, size: int) -> Iterator[Row]:
 
 
 def _time_commands(site: MeasuredSite) -> dict[str, float]:
-    page_s = min(site.command("proplet", "list", "--limit", "100")[0] for _ in range(3))
-    site.command("model", "init", "--arch", "mlp", "--layers", "4,2", "--name", "small")
+    page_s = min(site.command("device", "list", "--limit", "100")[0] for _ in range(3))
+    site.command("model", "init", "--arch", "mlp", "--layers", "4,2", "--model", "small")
     start_s, _ = site.command(
         "experiment", "start", "--model", "small", "--per-round", "50", "--detach"
     )

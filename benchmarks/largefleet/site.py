@@ -79,8 +79,8 @@ class MeasuredSite(Site):
         return time.perf_counter() - began, output
 
     def listed(self) -> int:
-        """Return the number of distinct online proplets in `roost proplet list`."""
-        rows = map(json.loads, self.command("proplet", "list", "--json")[1].splitlines())
+        """Return the number of distinct online proplets in `roost device list`."""
+        rows = map(json.loads, self.command("device", "list", "--json")[1].splitlines())
         return len({row["proplet"] for row in rows if row["status"] == "online"})
 
     def sampled_round(self, size: int) -> tuple[float, int]:

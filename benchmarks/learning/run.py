@@ -62,7 +62,7 @@ def await_proplets(state: StateDir) -> None:
     """Wait until all proplets are online; each takes one CPU second to start."""
     online = 0
     while online < CLIENTS:
-        listed = subprocess.run(roost(state, "proplet", "list"), capture_output=True, check=False)
+        listed = subprocess.run(roost(state, "device", "list"), capture_output=True, check=False)
         online = listed.stdout.count(b'"status":"online"')
 
 
@@ -70,7 +70,7 @@ def measure_case(
     state: StateDir, url: str, test: Split, name: str, label: str, paper: int
 ) -> dict[str, Any]:
     """Train until the target is reached, or for as many rounds as the paper took."""
-    init = ("model", "init", "--arch", "mlp", "--layers", "784,200,200,10", "--name", name)
+    init = ("model", "init", "--arch", "mlp", "--layers", "784,200,200,10", "--model", name)
     subprocess.run(roost(state, *init), check=True, capture_output=True)
     rounds, reached = 0, 0.0
     with (

@@ -75,8 +75,8 @@ def convert(site: Deployment, case: Case) -> Path:
     """Convert a pretrained model, and return its file."""
     file, classes = site.folder / "base.safetensors", ",".join(LABELS)
     options = ["--pretrained", case.source, "--classes", classes, "--shape", case.shape]
-    run_command(site, "model", "init", *options, "--name", "base")
-    run_command(site, "model", "pull", "--name", "base", "-o", file)
+    run_command(site, "model", "init", *options, "--model", "base")
+    run_command(site, "model", "pull", "--model", "base", "-o", file)
     return file
 
 
@@ -143,7 +143,7 @@ def fine_tune(
             phone.await_text("trial-answer", "confidence")
             result.predictions.append(tab.take_peak_mb())
     trained = site.folder / f"{name}.safetensors"
-    run_command(site, "model", "pull", "--name", name, "-o", trained)
+    run_command(site, "model", "pull", "--model", name, "-o", trained)
     result.digest = digest(parse_model(trained.read_bytes()).tensors)
     print(case.name, name, result, file=sys.stderr)
     return result

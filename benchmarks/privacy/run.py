@@ -89,17 +89,17 @@ def in_roost(shares: Sequence[Split], test: Split) -> Iterator[float]:
         for number, own in enumerate(shares, 1):
             write_xy(state.mount(f"proplet-{number}", "train"), own)
         with roost_up(state.root, len(shares), {"ROOST_MDNS": "off"}):
-            listed = partial(run, roost(state, "proplet", "list"), check=False)
+            listed = partial(run, roost(state, "device", "list"), check=False)
             while listed().stdout.count('"status":"online"') < len(shares):
                 pass
             for seed in range(SEEDS):
                 name, sizes = f"mnist-{seed}", ",".join(map(str, LAYERS))
-                made = ("--arch", "mlp", "--layers", sizes, "--seed", seed, "--name", name)
+                made = ("--arch", "mlp", "--layers", sizes, "--seed", seed, "--model", name)
                 run(roost(state, "model", "init", *made))
                 order = ("--model", name, "--epsilon", END_TO_END[1], "--rounds", ROUNDS)
                 output = run(roost(state, "experiment", "start", *order)).stdout
                 assert json.loads(output.splitlines()[-1])["privacy"]["epsilon"] <= END_TO_END[1]
-                run(roost(state, "model", "pull", "latest", "--name", name, "-o", file))
+                run(roost(state, "model", "pull", "latest", "--model", name, "-o", file))
                 yield accuracy(parse_model(file.read_bytes()).tensors, test.x, test.y)
                 file.unlink()
 

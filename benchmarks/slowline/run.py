@@ -94,11 +94,11 @@ def measured(url: str, state: Path, link: "Link") -> Iterator[tuple[float, int, 
     await_topics(session, [task_topics.PRESENCE.format(proplet_id=name) for name in names])
     await_topics(session, [topics.MODEL_INDEX.template, topics.COORDINATOR_STATE.template])
     image = offer_file(session, guest_path(), state)
-    roost(url, "model", "init", "--arch", "mlp", "--layers", "64,10", "--name", "tiny")
+    roost(url, "model", "init", "--arch", "mlp", "--layers", "64,10", "--model", "tiny")
     one_round(session, "fl/models/tiny_v0", "F32", image)  # it fetches the guest
     for n, (model, update) in enumerate(CASES):
         stored = "F32" if model == "I8" else model
-        options = ["--arch", "mlp", "--layers", LAYERS, "--type", stored, "--name", f"m{n}"]
+        options = ["--arch", "mlp", "--layers", LAYERS, "--type", stored, "--model", f"m{n}"]
         roost(url, "model", "init", *options)
         model_uri = topics.MODEL.format(name=f"m{n}", version=0)
         if model == "I8":
@@ -114,7 +114,7 @@ def accuracy(url: str, model_uri: str, update: str) -> float:
     hyperparams = json.dumps({"epochs": 2, "lr": 0.02, "batch_size": 10, "momentum": 0.9})
     output = roost(
         url, "experiment", "start", "--model", model_uri, "--rounds", "8",
-        "--participants", ",".join(NEAR), "--test-on", TESTER, "--update-type", update,
+        "--on", ",".join(NEAR), "--test-on", TESTER, "--update-type", update,
         "--hyperparams", hyperparams,
     )  # fmt: skip
     return float(json.loads(output.splitlines()[-1])["best_evaluation"]["accuracy"])

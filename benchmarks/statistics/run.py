@@ -52,7 +52,14 @@ def start_devices(site: Deployment, sizes: dict[str, int]) -> None:
         make_table(site.folder / "table.csv", rows, COLUMNS)
         import_table(site.folder / "table.csv", data / mount, None)
         roost(
-            "stats", "allow", "--data", mount, "--sum-of", DEVICES, "--file", data / "mounts.toml"
+            "stats",
+            "allow",
+            "--dataset",
+            mount,
+            "--sum-of",
+            DEVICES,
+            "--file",
+            data / "mounts.toml",
         )
     for number in range(1, DEVICES + 1):
         shutil.copytree(data, site.device_folder(f"device-{number}") / "data")
@@ -73,7 +80,7 @@ def measure(rows: int = 1_000_000) -> list[dict[str, Any]]:
             start_devices(site, sizes)
 
             def describe(mount: str) -> None:
-                (result,) = site.roost("stats", "describe", "--data", mount)
+                (result,) = site.roost("stats", "describe", "--dataset", mount)
                 column = result["tables"]["numeric"][0]
                 assert column["count"] == DEVICES * sizes[mount], result
                 assert column["50%"] is not None, result

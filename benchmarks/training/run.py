@@ -110,7 +110,7 @@ def run_roost(folder: Path, script: Path) -> tuple[Rounds, Rounds]:
         env = ["--env", "OMP_NUM_THREADS=1", "--env", f"ROOST_SHARD={proplets}"]
         command = [sys.executable, "-m", "roost.train", str(script.parent / IN_ROOST.name)]
         roost("program", "allow", name, "--user", getpass.getuser(), *options, *env, "--", *command)
-        wanted = ["--program", name, "--participants", proplets, "--rounds", str(rounds)]
+        wanted = ["--program", name, "--on", proplets, "--rounds", str(rounds)]
         output = roost("experiment", "start", *wanted)
         return [
             {"seconds": line["duration_s"], "own": line["metrics"]["seconds"]}
@@ -124,13 +124,13 @@ def run_roost(folder: Path, script: Path) -> tuple[Rounds, Rounds]:
         cold = learn("cold", COLD_ROUNDS)
         # In its first round the script is still being loaded on some devices.
         warm = learn("warm", ROUNDS, "--stay")[1:]
-        roost("model", "pull", "--name", "warm", "-o", str(state / "model.safetensors"))
+        roost("model", "pull", "--model", "warm", "-o", str(state / "model.safetensors"))
     return warm, cold
 
 
 def await_devices(state: Path) -> None:
     """Wait until all devices are online, which can outlast a command's own wait under load."""
-    command: list[Any] = [BIN / "roost", "proplet", "list", "--state", state, "--json"]
+    command: list[Any] = [BIN / "roost", "device", "list", "--state", state, "--json"]
     until = time.monotonic() + STARTS_WITHIN_S
     while time.monotonic() < until:
         output = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout

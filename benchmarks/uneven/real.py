@@ -36,7 +36,7 @@ def site(shares: Sequence[Split]) -> Iterator[Roost]:
         for number, share in enumerate(shares, 1):
             write_xy(state.mount(f"proplet-{number}", MOUNT), share)
         script = Path(__file__).with_name(f"{_PROGRAM}.py")
-        allow = ["program", "allow", _PROGRAM, "--stay", "--no-sandbox", "--mount", MOUNT]
+        allow = ["program", "allow", _PROGRAM, "--stay", "--no-sandbox", "--dataset", MOUNT]
         allow += ["--user", getpass.getuser(), "--state", folder, "--", sys.executable, str(script)]
         subprocess.run([sys.executable, "-m", "roost.cli", *allow], check=True, capture_output=True)
         options = ["--proplets", str(len(shares)), "--slow", str(SLOWER)]

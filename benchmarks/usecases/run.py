@@ -139,9 +139,9 @@ def measure_mixed_fleet(state: Path) -> Result:
     case = images.use_case(args, devices=3)
     scores: dict[str, list[float]] = {"mixed": [], "pytorch": []}
     with fleet.running_fleet(args, case) as site:
-        allow = ("program", "allow", "cnn", "--proplet", site.devices[1], "--folder", images.HERE)
+        allow = ("program", "allow", "cnn", "--on", site.devices[1], "--folder", images.HERE)
         script = (sys.executable, "-m", "roost.train", "train.py")
-        fleet.run_command(state, *allow, "--mount", "train", "--stay", "--", *script)
+        fleet.run_command(state, *allow, "--dataset", "train", "--stay", "--", *script)
         parts = [load(site.data_folder(device)) for device in site.devices]
         guest = f"blob:operator/{guest_digest()}"
         for run in range(page.MIXED_RUNS):

@@ -63,14 +63,14 @@ def test_help_imports_neither_numpy_nor_pydantic() -> None:
         ("model", "init", "--arch", "mlp", "--layers", "64"),
         ("model", "init", "--arch", "linear", "--layers", "64,3,2"),
         ("model", "init", "--arch", "mlp", "--layers", "a,b"),
-        ("task", "launch"),
+        ("task", "run"),
         ("image", "push", "no-such.wasm"),
         ("workload", "check", "no-such-folder"),
         ("guest", "run", "no-such.wasm"),
         ("guest", "run", guest_path(), "--out", __file__),
-        ("task", "launch", "blob:operator/x", "--proplet", ""),
-        ("task", "launch", "blob:operator/x", "--id", ""),
-        ("task", "launch", "blob:operator/x", "--deadline", "0"),
+        ("task", "run", "blob:operator/x", "--on", ""),
+        ("task", "run", "blob:operator/x", "--id", ""),
+        ("task", "run", "blob:operator/x", "--deadline", "0"),
     ],
 )
 def test_usage_errors_exit_with_2_and_print_only_to_stderr(
@@ -87,8 +87,8 @@ def test_usage_errors_exit_with_2_and_print_only_to_stderr(
     [
         (("round", "start"), '{"round_id": 5}'),
         (("experiment", "start"), '{"experiment_id": null}'),
-        (("task", "launch", "blob:operator/x"), '{"task_id": 5}'),
-        (("task", "launch", "blob:operator/x", "--memory-mb", "9"), '{"limits": 5}'),
+        (("task", "run", "blob:operator/x"), '{"task_id": 5}'),
+        (("task", "run", "blob:operator/x", "--memory-mb", "9"), '{"limits": 5}'),
     ],
 )
 def test_invalid_request_file_is_a_usage_error(
@@ -113,7 +113,7 @@ def test_unreachable_broker_exits_with_3_and_suggests_roost_up(
     roost: Callable[..., CommandResult],
 ) -> None:
     broker = f"mqtt://127.0.0.1:{free_port()}"
-    answer = roost("proplet", "list", "--broker", broker, "--json")
+    answer = roost("device", "list", "--broker", broker, "--json")
     assert answer.code == 3
     assert answer.json[0]["exit_code"] == 3
     assert "roost up" in answer.json[0]["error"]
@@ -128,7 +128,7 @@ def test_interrupt_prints_follow_up_commands_without_duplicate_options(
     monkeypatch.setattr("roost.cli.options.CommandContext.connect", lambda _: nullcontext())
     monkeypatch.setattr("roost.site.fleet.draining.request_drain", lambda *_, **__: None)
     monkeypatch.setattr("roost.site.fleet.draining.wait_until_drained", interrupted)
-    answer = roost("proplet", "drain", "p", "--state", "s")
+    answer = roost("device", "drain", "p", "--state", "s")
     assert answer.code == 130
     assert "watch: roost device list --state s ;" in answer.err
     assert answer.err.strip().endswith("stop: roost device drain p --undo --state s")

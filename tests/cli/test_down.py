@@ -67,7 +67,7 @@ def test_a_recycled_pid_gets_no_signal(roost, state: StateDir, tmp_path, monkeyp
 
 
 def test_another_command_that_uses_the_folder_is_left_alone(roost, state: StateDir) -> None:
-    with holding(state.root, "store", "move") as process:
+    with holding(state.root, "site", "move") as process:
         assert "is not `roost up`" in roost("down", "--state", state.root).err
         assert process.poll() is None
 

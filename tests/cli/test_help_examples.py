@@ -66,7 +66,7 @@ def test_examples_appear_under_both_flags_and_parse(help_page, command):
     for line in examples.splitlines():
         words = shlex.split(line.removeprefix(f"  roost {command} ").partition(" > ")[0])
         own_words = words[: words.index("--")] if "--" in words else words
-        # This also excludes former flags, and typos that `try` would pass to the script.
+        # This also excludes typos that `try` would pass to the script.
         assert {word for word in own_words if word.startswith("-")} <= listed_flags(short)
         context.command.make_context(context.info_name, words, context.parent).close()
 
@@ -85,8 +85,8 @@ def test_the_30_commands_that_the_manual_uses_most_have_examples():
     assert most_used - set(EXAMPLES) == set()
 
 
-def test_released_spelling_shows_the_documented_example(help_page):
-    assert "\n  roost device invite attic" in help_page("proplet invite", "-h")
+def test_guessed_spelling_shows_the_documented_example(help_page):
+    assert "\n  roost device invite attic" in help_page("invite", "-h")
 
 
 def test_the_first_help_flag_decides(roost):

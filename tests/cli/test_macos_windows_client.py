@@ -81,10 +81,10 @@ def test_client_commands_work_against_a_linux_deployment(
     (tmp_path / "fruit.csv").write_text("weight,kind\n0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n")
     lines = (
         "image push app.wasm", f"task run blob:operator/{sha256(app).hexdigest()}", "task list",
-        f"round start --id r-{system} --participants proplet-1", f"round show r-{system}",
-        "experiment start --rounds 1 --participants proplet-1,proplet-2", "experiment list",
+        f"round start --id r-{system} --on proplet-1", f"round show r-{system}",
+        "experiment start --rounds 1 --on proplet-1,proplet-2", "experiment list",
         "model list", "model pull latest -o model.safetensors", "proplet list", "schedule list",
-        "workload list", "data import fruit.csv --label kind --data there",
+        "workload list", "data import fruit.csv --label kind --data-dir there",
     )  # fmt: skip
     ended = play(system, SEVERAL, tmp_path, lines, ROOST_BROKER=broker_of(running))
     assert ends(ended) == dict.fromkeys(lines, 0), ended.stdout + ended.stderr
@@ -115,14 +115,14 @@ def test_linux_only_commands_fail_with_a_platform_hint(
 
 
 def test_portable_commands_of_server_groups_load_on_windows(tmp_path: Path) -> None:
-    lines = ("clean -h", "broker clean -h", "log level -h", "site -h", "phone revoke -h")
+    lines = ("broker clean -h", "site log-level -h", "site -h", "device remove -h")
     ended = play("win32", SEVERAL, tmp_path, lines)
     assert ends(ended) == dict.fromkeys(lines, 0), ended.stderr
 
 
 def test_import_for_a_proplet_on_windows_suggests_the_data_option(tmp_path: Path) -> None:
     (tmp_path / "fruit.csv").write_text("weight,kind\n0.9,pear\n0.2,apple\n")
-    line = "data import fruit.csv --label kind --proplet proplet-1"
+    line = "data import fruit.csv --label kind --on proplet-1"
     ended = play("win32", SEVERAL, tmp_path, [line])
     assert ends(ended) == {line: 2}
     assert "--data-dir DIR" in ended.stderr

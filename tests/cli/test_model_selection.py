@@ -85,7 +85,7 @@ def test_a_version_follows_the_name_in_the_argument_or_the_option(run, command, 
         ("pull --model fl/models/job_v1", "fl/models/job_v1"),
         ("promote job", "fl/models/job_v3"),
         ("promote --model job", "fl/models/job_v3"),
-        ("promote 1 --name job", "fl/models/job_v1"),
+        ("promote 1 --model job", "fl/models/job_v1"),
         ("predict new.csv --model job", "fl/models/job_v3"),
         ("predict new.csv --model job@best", "fl/models/job_v1"),
         ("promotions job", "job"),
@@ -95,18 +95,17 @@ def test_a_version_follows_the_name_in_the_argument_or_the_option(run, command, 
         ("remove job@best --yes", "job ((1,),)"),
         ("remove --model job@1 2 --yes", "job ((1, 2),)"),
         ("remove job --yes", "job (None,)"),
-        # Released meanings, which take precedence over a model that is named like a version.
+        # A version takes precedence over a model that is named like a version.
         ("pull", "fl/models/global_model_v3"),
         ("pull best", "fl/models/global_model_v1"),
-        ("pull v2 --name job", "fl/models/job_v2"),
-        ("pull --name best", "fl/models/best_v3"),
-        ("pull latest --name job@production", "fl/models/job_v2"),
-        ("pull job@production --name best", "fl/models/job_v2"),
-        ("pull fl/models/job_v1 --name best", "fl/models/job_v1"),
+        ("pull v2 --model job", "fl/models/job_v2"),
+        ("pull --model best", "fl/models/best_v3"),
+        ("pull latest --model job@production", "fl/models/job_v2"),
+        ("pull job@production --model best", "fl/models/job_v2"),
+        ("pull fl/models/job_v1 --model best", "fl/models/job_v1"),
         ("predict new.csv --model 2", "fl/models/global_model_v2"),
         ("predict new.csv --model best", "fl/models/global_model_v1"),
-        ("predict new.csv --model best --name job", "fl/models/job_v1"),
-        ("predict new.csv --name best", "fl/models/best_v3"),
+        ("predict new.csv --model best@latest", "fl/models/best_v3"),
         ("answer best", "fl/models/best_v3"),
     ],
 )
@@ -122,12 +121,8 @@ def test_selected_version(run, line, selected):
         ("pull 1 --model job@2", "give only one"),
         ("promote job --model best", "give only one"),
         ("promote", "specify what to promote"),
-        ("promote 3 --name ''", "is empty"),
+        ("promote 3 --model ''", "is empty"),
         ("promote ''", "is empty"),
-        ("promote --name job", "`roost model promote job@latest`"),
-        ("promote --model 3 --name job", "use only --model"),
-        ("pull --name job --model best", "use only --model"),
-        ("remove --model job@1 --name job --yes", "use only --model"),
         ("rollback 3 --model ''", "is empty"),
         ("adopt ''", "is empty"),
         ("rollback job", "`roost model rollback job@3`"),
@@ -181,8 +176,7 @@ def test_a_repeated_request_may_name_only_the_same_version_or_an_alias():
             reject_conflicting_request("round", "r", {"model_uri": reference}, first)
 
 
-@pytest.mark.parametrize("flags", ["--model job@best", "--model job --version best"])
-def test_roc_takes_a_version(roost, monkeypatch, flags):
+def test_roc_takes_a_version(roost, monkeypatch):
     monkeypatch.setattr(Stats, "_classifier", find := Mock(side_effect=RoostError("stop")))
-    roost("stats", "roc", "--dataset", "d", *flags.split())
+    roost("stats", "roc", "--dataset", "d", "--model", "job@best")
     find.assert_called_once_with("job", "best")

@@ -52,7 +52,7 @@ def test_accuracy_target_above_1_is_rejected_with_a_suggestion(roost: Roost) -> 
 
 
 def test_invite_without_a_listener_suggests_roost_up_listen(roost: Roost, tmp_path: Path) -> None:
-    answer = roost("proplet", "invite", "--name", "attic", "--state", tmp_path)
+    answer = roost("device", "invite", "attic", "--state", tmp_path)
     assert (answer.code, "run `roost up --listen 0.0.0.0`" in answer.err) == (2, True), answer
 
 

@@ -123,11 +123,11 @@ def test_predict_on_a_file_or_dataframe_matches_the_cli(
     file.write_text(
         "weight;redness;kind\n0,9;0,1;pear\n1,1;0,2;pear\n0,2;0,9;apple\n0,3;0,8;apple\n"
     )
-    where = ["--label", "kind", "--proplet", PROPLETS[0], "--mount", "berries"]
+    where = ["--label", "kind", "--on", PROPLETS[0], "--dataset", "berries"]
     assert roost("data", "import", file, *where, *running.at).code == 0
-    made = roost("model", "init", "--data", "berries", "--name", "berries", *running.at)
+    made = roost("model", "init", "--dataset", "berries", "--model", "berries", *running.at)
     assert made.code == 0, made.err
-    told = roost("model", "predict", file, "--name", "berries", *running.at).out.splitlines()
+    told = roost("model", "predict", file, "--model", "berries", *running.at).out.splitlines()
     expected = [row["predicted kind"] for row in csv.DictReader(told, delimiter=";")]
     models = connect(state=running.state.root).models
     answers = models.predict(file, name="berries")
@@ -138,7 +138,7 @@ def test_predict_on_a_file_or_dataframe_matches_the_cli(
 
     file.write_text('note,weight,redness\n"ripe,,\nsize 5",0.2,0.9\nfine,0.3,0.8\n')
     joined = "lines 2 to 3 are read as one row"
-    assert joined in roost("model", "predict", file, "--name", "berries", *running.at).err
+    assert joined in roost("model", "predict", file, "--model", "berries", *running.at).err
     with pytest.warns(UserWarning, match=joined) as caught:
         answers = models.predict(file, name="berries")
     assert caught[0].filename == __file__

@@ -59,7 +59,7 @@ def impatient_reader(monkeypatch, presences, *, is_manager_up):
 def test_a_busy_manager_gets_more_time_if_the_retained_topics_are_incomplete(monkeypatch) -> None:
     """The list is complete although the broker delivers no presence, as a busy RMQTT node may."""
     reader, _ = impatient_reader(monkeypatch, [], is_manager_up=True)
-    with pytest.raises(NoDirectoryError):  # `roost proplet list` first asks for a page.
+    with pytest.raises(NoDirectoryError):  # `roost device list` first asks for a page.
         reader.query()
     listed = reader.collect(["proplets/+/presence"])
     assert [found.payload for found in listed] == [presence.payload for presence in PRESENCES]

@@ -103,7 +103,7 @@ def test_stdin_inference_follows_the_latest_version_and_survives_bad_rows(
     instance, model = running.state.read_instance(), base64.b64decode(CASES["models"][0]["model"])
     assert instance is not None
     (tmp_path / "m.safetensors").write_bytes(model)
-    push = ["model", "push", tmp_path / "m.safetensors", "--name", "rows", *running.at]
+    push = ["model", "push", tmp_path / "m.safetensors", "--model", "rows", *running.at]
     assert roost(*push).code == 0
     row = json.dumps(dict(zip(CASES["columns"], CASES["rows"][0], strict=True)))
     answers: list[dict[str, Any]] = []

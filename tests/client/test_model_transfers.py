@@ -87,7 +87,7 @@ def test_pull_writes_a_directory_or_a_file(
     """A pushed directory comes back as one, unless the output names a file."""
     assert pushed.digest == digest(TENSORS)
     for output in ((), ("-o", "tuned-1.7b"), ("-o", "lm.safetensors")):
-        result = roost("model", "pull", "--name", "lm", *output, *running.at)
+        result = roost("model", "pull", "--model", "lm", *output, *running.at)
         assert result.code == 0, result.err
     assert {path.name for path in Path().iterdir()} == {"lm_v0", "tuned-1.7b", "lm.safetensors"}
     for name in ("config.json", "tokenizer.json", "tokenizer.model"):

@@ -146,7 +146,7 @@ class FrontEnds:
         """Upload a model from the working directory."""
         path = f"/api/v1/models/{name}?file={file.name}"
         return self._send(
-            f"model push {file.name} --name {name}",
+            f"model push {file.name} --model {name}",
             lambda: self.sdk.models.push(file.name, name),
             {"method": "PUT", "path": path, "content": file.read_bytes()},
             lambda payload: digest(parse_model(payload).tensors),

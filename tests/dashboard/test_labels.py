@@ -61,19 +61,19 @@ def test_a_device_moves_to_the_canary_group_and_back(
         page = harness.get("proplets", label="group=canary")
         return [online, [item["proplet"] for item in page["items"]]]
 
-    code, out, err = roost("proplet label attic group=canary rack=2")
+    code, out, err = roost("device label attic group=canary rack=2")
     assert (code, out.split()[-8:]) == (
         0,
         ["group", "canary", "operator", "stable", "rack", "2", "operator", "-"],
     )
     assert "group=canary overrides the owner's group=stable" in err
-    assert roost("proplet label attic")[1] == out
+    assert roost("device label attic")[1] == out
     assert canaries() == [["attic"], ["attic"]]
     with harness.watch.sharing.wire() as connection:
         assert list(select_devices(connection, (), {"rack": "2"})) == ["attic"]
-    assert roost("proplet label attic --remove group --remove rack")[0] == 0
+    assert roost("device label attic --remove group --remove rack")[0] == 0
     assert canaries() == [[], []]
-    row = json.loads(roost("proplet list --json")[1].splitlines()[0])
+    row = json.loads(roost("device list --json")[1].splitlines()[0])
     assert (row["labels"], row["operator_labels"]) == ({"group": "stable"}, {})
 
 
@@ -90,7 +90,7 @@ def test_a_device_moves_to_the_canary_group_and_back(
     ],
 )
 def test_an_error_names_its_cause(roost: Command, words: str, reason: str) -> None:
-    code, _, err = roost(f"proplet label {words}")
+    code, _, err = roost(f"device label {words}")
     assert code != 0
     assert reason in err
 

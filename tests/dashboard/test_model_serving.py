@@ -98,7 +98,7 @@ def test_the_command_shows_a_problem_until_it_is_over(harness, monkeypatch, caps
     monkeypatch.setattr(model_promotion, "model_index", lambda _: None)
     monkeypatch.setattr(model_promotion, "promotion_history", lambda *_: history)
     monkeypatch.setattr(model_promotion, "list_serving_devices", lambda *_: devices)
-    assert app.main(["model", "promotions", "--name", "m"]) == 0
+    assert app.main(["model", "promotions", "--model", "m"]) == 0
     output = "".join(capsys.readouterr())
     assert ("warning: a: data_refused: no local broker" in output) == bool(failed)
 
@@ -123,7 +123,7 @@ def test_a_service_with_a_fault_is_neither_serving_nor_running(harness, monkeypa
     monkeypatch.setattr(model_promotion, "model_index", lambda _: None)
     monkeypatch.setattr(model_promotion, "promotion_history", lambda *_: history)
     monkeypatch.setattr(model_promotion, "list_serving_devices", lambda *_: [ServingDevice(**item)])
-    assert app.main(["model", "promotions", "--name", "m"]) == 0
+    assert app.main(["model", "promotions", "--model", "m"]) == 0
     table, notes = capsys.readouterr()
     assert "a" not in table.split()
     assert f"warning: a: {why}; not serving (refused)" in notes

@@ -173,12 +173,12 @@ class TestDeployment:
 
     def test_invited_device_enrolls_and_trains(self, site: DockerHost) -> None:
         """JOIN-001."""
-        invite = "docker compose exec -T join-server roost proplet invite --name attic --json"
+        invite = "docker compose exec -T join-server roost device invite attic --json"
         url, folder = last_json(site.run(invite))["line"], device_folder(site, "attic")
         assert url.startswith(f"roost-join://{ADDRESS}:8885/")
         site.run(
             f"docker run --detach --name attic --network host --volume {folder}:/board "
-            f"--env ROOST_MDNS=off roost-cli roost proplet join '{url}' --dir /board --run"
+            f"--env ROOST_MDNS=off roost-cli roost device join '{url}' --dir /board --run"
         )
         await_online(site, "attic", "attic")
         assert run_round(site, "attic")["verdicts"] == {"attic": "accepted"}
@@ -295,6 +295,6 @@ class TestDeployment:
 
     def test_revoked_device_is_disconnected(self, site: DockerHost) -> None:
         """JOIN-006."""
-        site.run("docker compose exec -T join-server roost proplet revoke attic")
+        site.run("docker compose exec -T join-server roost device remove --kind proplet attic")
         assert site.run("docker wait attic").strip() == "1"
         assert "Not authorized" in site.run("docker logs attic 2>&1")

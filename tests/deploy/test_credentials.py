@@ -170,7 +170,7 @@ def test_phones_without_the_ca_key_is_an_error_that_names_it(
 def test_name_of_an_enrolled_device_is_rejected(
     state: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    user = ["broker", "user", "add", "proplet-1", "--role", "device", "--state", str(state)]
+    user = ["user", "add", "proplet-1", "--role", "device", "--state", str(state)]
     assert app.main(user) == 0
     assert hand_out(state, 1) == 2
     assert "proplet-1 is already an enrolled device" in capfd.readouterr().err

@@ -148,9 +148,9 @@ def create_digits(folder: Path) -> Path:
 
 def run_round(pod, *options):
     wait_until(
-        lambda: '"online"' in pod.exec("roost", "proplet", "list", "--json").stdout, details=pod.log
+        lambda: '"online"' in pod.exec("roost", "device", "list", "--json").stdout, details=pod.log
     )
-    output = pod.exec("roost", "round", "start", "--participants=attic", "--json", *options).stdout
+    output = pod.exec("roost", "round", "start", "--on=attic", "--json", *options).stdout
     return json.loads(output.splitlines()[-1])
 
 
@@ -170,7 +170,7 @@ def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_
         await_ready(second)
         await_role(second, 0)
 
-        invited = second.exec("roost", "proplet", "invite", "--name=attic", "--json").stdout
+        invited = second.exec("roost", "device", "invite", "attic", "--json").stdout
         invitation, device = json.loads(invited.splitlines()[0])["line"], tmp_path / "attic"
         if host:
             assert invitation.endswith(f"?via=https://{host}")
@@ -179,7 +179,7 @@ def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_
 
         def join():
             with command(
-                "proplet", "join", invitation, "--dir", device, env=minimal_environment()
+                "device", "join", invitation, "--dir", device, env=minimal_environment()
             ) as process:
                 process.communicate(timeout=DEADLINE_S)
             return process.returncode == 0
@@ -202,7 +202,7 @@ def test_a_site_enrolls_a_device_trains_and_fails_over(install, postgresql, tmp_
         assert response.headers["access-control-allow-origin"] == ORIGIN
 
         # The alert rules need these series.
-        failing = ("--participants=attic", "--rounds=1", '--hyperparams={"dataset": "missing"}')
+        failing = ("--on=attic", "--rounds=1", '--hyperparams={"dataset": "missing"}')
         assert ("roost_model_accuracy", "global_model") in metrics(second, "coordinator")
         result = second.exec("roost", "experiment", "start", *failing, check=False)
         wait_until(

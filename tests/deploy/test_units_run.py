@@ -96,7 +96,7 @@ class Host:
     def await_online(self, proplet: str) -> None:
         """Wait until a proplet's presence is at the broker."""
         wait_until(
-            lambda: self.roost("proplet", "list"),
+            lambda: self.roost("device", "list"),
             f"{proplet} is listed",
             accept=lambda listing: proplet in listing,
         )
@@ -145,7 +145,7 @@ def test_round_completes_with_the_unit_commands_and_restrictions(host: Host) -> 
     host.await_said("roost-operator", "image.offered")
     for name in PROPLETS:  # connected before it says so: a round asks for none that was never seen
         host.await_online(name)
-    host.roost("round", "start", "--participants", ",".join(PROPLETS))
+    host.roost("round", "start", "--on", ",".join(PROPLETS))
     for name, process in reversed(host.running.items()):
         process.terminate()
         expected = -15 if name == "roost-operator" else 0

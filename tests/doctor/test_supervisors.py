@@ -80,7 +80,7 @@ def test_commands_refuse_another_program_on_the_port_of_a_stopped_broker(
     declare_broker(state, listener)
     with pytest.raises(ForeignBrokerError, match=f"port {listener} is held by pid {os.getpid()}"):
         find_local_broker_url(state)
-    assert f"port {listener} is held by" in roost("proplet", "list", "--state", state.root).err
+    assert f"port {listener} is held by" in roost("device", "list", "--state", state.root).err
     assert f"port {listener} is held by" in diagnose(state)["broker"]
 
 
@@ -187,7 +187,7 @@ def test_commands_give_composes_commands_for_a_stopped_broker(
 ) -> None:
     monkeypatch.setenv("ROOST_SUPERVISOR", "compose")
     monkeypatch.setenv("ROOST_BROKER", f"mqtts://{LOOPBACK}:{free_port()}")
-    result = roost("proplet", "list", "--state", state.root)
+    result = roost("device", "list", "--state", state.root)
     assert (result.code, "`docker compose restart broker`" in result.err) == (3, True)
     assert "`docker compose restart broker`" in diagnose(state)["broker"]
 

@@ -182,7 +182,7 @@ def test_app_version_mismatch_gets_an_error_reply(site, tmp_path):
     app = Path(shutil.copytree(PROBE, tmp_path / "app"))
     project = app / "pyproject.toml"
     project.write_text(project.read_text().replace("1.0.0", "2.0.0"))
-    site.allow("outdated", PROBE, "--proplet", "proplet-2")
+    site.allow("outdated", PROBE, "--on", "proplet-2")
     reason = "proplet-2: ValueError: the server runs probe 2.0.0, the device has probe 1.0.0"
     replies = site.run("outdated", app, 'scenario="count" devices=1')
     assert replies == [{"code": LOAD_FAILED, "reason": reason}]

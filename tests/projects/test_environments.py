@@ -112,7 +112,7 @@ def test_environments_stay_within_their_limit(
     second = device.send({"requirements.txt": "beta"})
     assert "ROOST_ENVIRONMENTS_MB" in roost("program", "approve", second).err
     assert list(old.parent.glob("env-*")) == [old]
-    roost("program", "forbid", first)
+    roost("program", "remove", first)
     assert roost("program", "approve", second).code == 0
     assert not old.exists()
 

@@ -40,7 +40,7 @@ def test_an_extension_covers_only_the_same_code_and_the_named_dataset(roost, dev
         request(device, "follow-up", code="print(2)\n"),
     )
     assert [device.state(digest) for digest in others] == ["pending"] * 3
-    roost("program", "forbid", first[:12])
+    roost("program", "remove", first[:12])
     assert device.state(waiting) == "pending"
     roost("program", "approve", first[:12])
     assert device.state(waiting) == "pending"

@@ -95,7 +95,7 @@ def test_trust_covers_one_signer_and_the_granted_access(roost: Roost, device: De
             device.state(device.send({"pyproject.toml": f"tool.roost.{request}"}, key)) == "pending"
         )
     assert set(device.store.entries()) == {signed, withdrawn}
-    assert roost("program", "forbid", withdrawn[:12]).code == 0
+    assert roost("program", "remove", withdrawn[:12]).code == 0
     assert set(device.store.entries()) == {signed}
     assert "scans" in roost("program", "list").out
     assert roost("program", "distrust", "ada.pub").code == 0

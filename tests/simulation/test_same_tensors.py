@@ -69,6 +69,6 @@ def test_digests_equal_those_of_real_proplets(
             )
             assert done.code == 0, done.out + done.err
             file = reused.folder / f"m{number}.safetensors"
-            assert roost("model", "pull", "--name", f"m{number}", "-o", file, *at).code == 0
+            assert roost("model", "pull", "--model", f"m{number}", "-o", file, *at).code == 0
             real[strategy, update_type] = digest(read_model(file))
     assert real == simulated

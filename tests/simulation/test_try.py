@@ -257,7 +257,7 @@ def test_program_experiment_creates_its_model_and_trains_on_allowed_devices(
     script.write_text(SCRIPT)
     command = ("--user", login_name(), "--env", "ROOST_SHARD=1/2", "--", sys.executable, script)
     at = ("--state", state.root)
-    assert roost("program", "allow", "line", "--proplet", "proplet-2", *at, *command).code == 0
+    assert roost("program", "allow", "line", "--on", "proplet-2", *at, *command).code == 0
     with up(state, "--proplets", 2, "--port", free_port()):
         for versions in ([0, 1], [0, 1, 2]):
             done = roost("experiment", "start", "--program", "line", "--rounds", 1, "--json", *at)

@@ -66,7 +66,7 @@ def test_pooled_simulation_matches_separate_devices(
         assert done.code == 0, done.out + done.err
         (events,) = (tmp_path / "runs/try").iterdir()
         assert events.read_bytes().count(b"loss") == 3
-        assert roost("model", "pull", "--name", "train", "-o", tmp_path / "b", *at).code == 0
+        assert roost("model", "pull", "--model", "train", "-o", tmp_path / "b", *at).code == 0
     assert read_model(tmp_path / "a")["w"].tobytes() == read_model(tmp_path / "b")["w"].tobytes()
 
 

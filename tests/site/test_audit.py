@@ -217,9 +217,9 @@ def test_launches_of_an_analysis_are_grouped_into_one_row(
         ("--user", "bob"): ["g3"],
         ("--outcome", "failed"): ["g2"],
         ("--search", "G1"): ["g1"],
-        ("--data", "heart", "--device", "b"): ["g1", "g2", "g3"],
-        ("--data", "beds"): [],
-        ("--device", "c"): [],
+        ("--dataset", "heart", "--on", "b"): ["g1", "g2", "g3"],
+        ("--dataset", "beds"): [],
+        ("--on", "c"): [],
         ("--since", "1d"): [],
     }.items():
         lines = roost_audit(site, capsys, "--json", *options).splitlines()

@@ -219,7 +219,7 @@ def test_repeated_setup_keeps_users_passwords_and_certificates(
 ) -> None:
     assert roost("broker", "setup", "--listen", "192.0.2.7", "--host", "hub.example").code == 0
     folder = folder_of(tmp_path)
-    assert roost("broker", "user", "add", "p1", "--role", "device").code == 0
+    assert roost("user", "add", "p1", "--role", "device").code == 0
     kept = ["users.json", "ca.pem", "server.pem", "services/manager.env", "people/p1.env"]
     before = {name: (folder.paths.root / name).read_bytes() for name in kept}
     assert roost("broker", "setup", "--prefix", "house").code == 0
@@ -267,7 +267,7 @@ def test_external_certificate_is_validated_and_never_renewed(roost: Roost, tmp_p
 
 def test_show_lists_users_and_certificate_expiry_dates(roost: Roost) -> None:
     roost("broker", "setup", "--listen", "192.0.2.7")
-    roost("broker", "user", "add", "anna", "--role", "operator")
+    roost("user", "add", "anna", "--role", "operator")
     told = roost("broker", "show", "--json").json
     assert told["devices"] == "mqtts://192.0.2.7:8883"
     assert told["operators"] == "mqtts://192.0.2.7:8884"
@@ -299,14 +299,14 @@ def test_user_remove_deletes_a_user_but_rejects_services_and_unknown_names(
     roost: Roost, tmp_path: Path
 ) -> None:
     roost("broker", "setup", "--listen", "192.0.2.7")
-    roost("broker", "user", "add", "eye", "--role", "viewer")
+    roost("user", "add", "eye", "--role", "viewer")
     folder = folder_of(tmp_path)
     assert "user eye" in folder.paths.acl.read_text()
-    assert roost("broker", "user", "remove", "eye").code == 0
+    assert roost("user", "remove", "eye").code == 0
     assert "user eye" not in folder.paths.acl.read_text()
     assert not folder.paths.settings("people", "eye").exists()
     for name in ("eye", "manager"):
-        assert roost("broker", "user", "remove", name).code == 1
+        assert roost("user", "remove", name).code == 1
 
 
 @pytest.mark.parametrize("name", ["a/b", "+", "#", "", "a b", "x" * 65, "a:b", "%u", "-x"])
@@ -384,8 +384,8 @@ def test_damaged_site_file_error_suggests_setup(text: str, tmp_path: Path) -> No
 
 
 def test_commands_without_a_broker_folder_suggest_setup(roost: Roost) -> None:
-    for words in (["show"], ["renew"], ["user", "add", "x", "--role", "viewer"], ["setup"]):
-        told = roost("broker", *words)
+    for line in ("broker show", "broker renew", "user add x --role viewer", "broker setup"):
+        told = roost(*line.split())
         assert told.code == 2
         assert "roost broker setup" in told.err or "--listen" in told.err
 

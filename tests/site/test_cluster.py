@@ -172,7 +172,7 @@ def test_revocation_waits_for_an_unreachable_node(
     """BROKER-153."""
     assert roost("broker", "cluster", "--kind", kind, "--node", "127.0.0.2").code == 0
     assert device_admin.revoke(site, "a-device") is device_admin.RevocationOutcome.PENDING
-    assert "may still be connected" in roost("user", "revoke", "a-viewer").err
+    assert "may still be connected" in roost("user", "remove", "a-viewer").err
     site.add_user("a-device", Role.DEVICE, "another password")
     sessions = {"a-device": "a-device", "a/b": "a-viewer", "x": "unknown", "manager": "manager"}
     with first_node(site, sessions):

@@ -150,7 +150,7 @@ def test_token_is_stored_only_as_a_hash(folder: BrokerFolder) -> None:
 
 
 def test_invite_with_url_prints_only_the_invitation(folder: BrokerFolder, roost: Roost) -> None:
-    answer = roost("proplet", "invite", "--url", "--folder", folder.paths.root)
+    answer = roost("device", "invite", "--url", "--folder", folder.paths.root)
     assert (answer.code, answer.out) == (0, f"{InvitationUrl.parse(answer.out.strip())}\n")
 
 

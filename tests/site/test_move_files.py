@@ -64,7 +64,7 @@ def has_all_files(root):
 
 
 def move(roost, url):
-    answer = roost("store", "move", "--blob-url", url, "--json")
+    answer = roost("site", "move", "--blob-url", url, "--json")
     assert answer.code == 0, answer.err
     return json.loads(answer.out)["files_moved"]
 
@@ -74,12 +74,12 @@ def test_files_move_between_buckets_and_back(site, s3_bucket, roost, monkeypatch
     """OBJ-012."""
     if store == "postgresql":
         monkeypatch.setenv("ROOST_STORE_URL", request.getfixturevalue(store).new_store_url())
-        assert roost("store", "move", "--store-url", os.environ["ROOST_STORE_URL"]).code == 0
+        assert roost("site", "move", "--store-url", os.environ["ROOST_STORE_URL"]).code == 0
     assert set(move(roost, s3_bucket.url())) == set(FOLDERS)
     assert sorted(s3_bucket.sizes().values()) == sorted(map(len, FILES))
     assert move(roost, s3_bucket.url()) == []
     delete_caches(site)
-    assert "set ROOST_BLOB_URL" in roost("store", "move", "--blob-url", "local").err
+    assert "set ROOST_BLOB_URL" in roost("site", "move", "--blob-url", "local").err
 
     monkeypatch.setenv("ROOST_BLOB_URL", s3_bucket.url())
     other = s3_bucket.server.new_bucket()
@@ -128,7 +128,7 @@ def test_an_interrupted_move_is_completed_without_orphans(site, s3_bucket, roost
         return upload(objects, key, path)
 
     monkeypatch.setattr(move_files, "upload", fail_once)
-    assert "the disk failed" in roost("store", "move", "--blob-url", s3_bucket.url()).err
+    assert "the disk failed" in roost("site", "move", "--blob-url", s3_bucket.url()).err
     assert "sum-server" in move(roost, s3_bucket.url())
     assert len(s3_bucket.sizes()) == len(FILES)
 
@@ -137,11 +137,11 @@ def test_a_running_service_or_a_wrong_secret_prevents_a_move(site, s3_bucket, ro
     """OBJ-002, OBJ-012."""
     lock = lock_state(site.service("manager"))
     try:
-        assert "a service is running" in roost("store", "move", "--blob-url", s3_bucket.url()).err
+        assert "a service is running" in roost("site", "move", "--blob-url", s3_bucket.url()).err
     finally:
         os.close(lock)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", f"{SECRET_KEY}-wrong")
-    error = roost("store", "move", "--blob-url", s3_bucket.url()).err
+    error = roost("site", "move", "--blob-url", s3_bucket.url()).err
     assert "check AWS_ACCESS_KEY_ID" in error
     assert SECRET_KEY not in error
     assert s3_bucket.sizes() == {}
@@ -174,5 +174,5 @@ def test_a_damaged_object_stops_a_move_but_not_a_backup(site, s3_bucket, roost, 
     s3_bucket.write(key, b"damaged")
     answer = roost("backup", "b.tar", "--json")
     assert json.loads(answer.out)["skipped"].keys() == {"manager/images/digest.wasm"}
-    assert f"{key} does not match" in roost("store", "move", "--blob-url", "local").err
+    assert f"{key} does not match" in roost("site", "move", "--blob-url", "local").err
     assert FileIndex.from_sqlite(site.service("manager") / "state.sqlite").bucket is not None

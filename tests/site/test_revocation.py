@@ -18,7 +18,11 @@ from tests.support.secured_broker import NOW, WORKLOADS, make_site
 
 @pytest.mark.parametrize(
     ("command", "login"),
-    [("user revoke ada", "ada:"), ("proplet revoke p1", "p1:"), ("team remove red", "red")],
+    [
+        ("user remove ada", "ada:"),
+        ("device remove --kind proplet p1", "p1:"),
+        ("team remove red", "red"),
+    ],
 )
 def test_failed_revocation_says_so_and_can_be_repeated(
     tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch, command: str, login: str

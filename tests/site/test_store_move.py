@@ -68,11 +68,11 @@ def test_move_to_postgresql_and_back_keeps_every_row(site, url, roost):
     """STORE-020."""
     before, audit = contents(site), read_audit(site)
     SteadyClock(site.service("manager"), not_before=4e9)
-    answer = roost("store", "move", "--store-url", url, "--json")
+    answer = roost("site", "move", "--store-url", url, "--json")
     assert json.loads(answer.out)["moved"] == list(FOLDERS)
     assert [path.parent.name for path in site.root.rglob("state.sqlite*")] == ["state"]
     assert (contents(site, url), read_audit(site)) == (before, audit)
-    assert "no state that is not already" in roost("store", "move", "--store-url", url).out
+    assert "no state that is not already" in roost("site", "move", "--store-url", url).out
     with location(site, "manager", url).backend() as backend:
         assert not backend.is_first_start
         assert backend.clock_floor >= 4e9
@@ -80,14 +80,14 @@ def test_move_to_postgresql_and_back_keeps_every_row(site, url, roost):
         store.put(("note", "new"), Note("in PostgreSQL"))
 
     changed = contents(site, url)
-    assert roost("store", "move", "--store-url", "local").code == 0
+    assert roost("site", "move", "--store-url", "local").code == 0
     assert contents(site) == changed != before
     assert not list(site.root.rglob("store.json"))
     assert SteadyClock(site.root / FOLDERS[2])() >= 5e9
     standby = Location(site.root / "elsewhere", url, "manager")
     with pytest.raises(StateElsewhereError, match=r"was moved to .*manager"), standby.open():
         pass
-    assert roost("store", "move", "--store-url", url).code == 0
+    assert roost("site", "move", "--store-url", url).code == 0
     assert contents(site, url) == changed
 
 
@@ -97,16 +97,16 @@ def test_a_move_records_which_folder_has_the_files(site, url, roost):
     (folder / "models").mkdir()
     (folder / "models/digest").write_text("bytes")
     missing_database = url.replace("/postgres?", "/missing?")
-    assert roost("store", "move", "--store-url", missing_database).code != 0
+    assert roost("site", "move", "--store-url", missing_database).code != 0
     assert contents(site) == before
 
-    assert roost("store", "move", "--store-url", url).code == 0
+    assert roost("site", "move", "--store-url", url).code == 0
     with state_file(site, "coordinator") as file:
         recorded = FileIndex.from_sqlite(file).location
     assert recorded is not None
     assert is_folder_of(folder, recorded)
 
-    assert roost("store", "move", "--store-url", "local").code == 0
+    assert roost("site", "move", "--store-url", "local").code == 0
     assert contents(site) == before
 
 
@@ -160,7 +160,7 @@ def test_move_refuses_running_services_and_other_state(site, url, roost, tmp_pat
     before = contents(site)
 
     def refusal(target: str = url) -> str:
-        answer = roost("store", "move", "--store-url", target)
+        answer = roost("site", "move", "--store-url", target)
         assert answer.code != 0
         assert PASSWORD not in answer.err
         assert contents(site) == before
@@ -186,7 +186,7 @@ def test_faulty_copy_is_detected_before_the_original_is_deleted(site, url, roost
     """STORE-020."""
     before, chunks = contents(site), transfer._chunks
     monkeypatch.setattr(transfer, "_chunks", lambda rows: (c[::-1] for c in chunks(rows)))
-    assert "differs from the SQLite file" in roost("store", "move", "--store-url", url).err
+    assert "differs from the SQLite file" in roost("site", "move", "--store-url", url).err
     assert contents(site) == before
     require_local_state(site.service("manager"))
 
@@ -215,7 +215,7 @@ def test_commands_never_mistake_the_state_for_empty(site, url, postgresql, roost
     """STORE-005, STORE-022."""
     audit, file = read_audit(site), site.root.with_name("backup")
     move.move_to_postgresql(site, url)
-    commands = (["backup", str(file)], ["audit"], ["store", "move", "--store-url", "local"])
+    commands = (["backup", str(file)], ["audit"], ["site", "move", "--store-url", "local"])
     for wrong, message in (
         ("", "set ROOST_STORE_URL"),
         (postgresql.new_store_url(), "but the URL leads to"),
@@ -241,11 +241,11 @@ def test_commands_on_a_shared_site_need_no_url(site, url, monkeypatch):
 
 def test_moving_a_shared_site_back_names_its_bindings(site, url, roost):
     move.move_to_postgresql(site, url)
-    assert "bindings" not in roost("store", "move", "--store-url", "local").out
+    assert "bindings" not in roost("site", "move", "--store-url", "local").out
     move.move_to_postgresql(site, url)
     (site.broker / "workloads").mkdir()
     (site.broker / "workloads/own.toml").touch()
-    assert f"{site.broker}/workloads: copy" in roost("store", "move", "--store-url", "local").out
+    assert f"{site.broker}/workloads: copy" in roost("site", "move", "--store-url", "local").out
 
 
 def test_backup_blocks_commits_while_it_links_files(site, url, monkeypatch):

@@ -236,7 +236,7 @@ def test_an_interrupted_removal_passes_no_password_on_to_a_later_team(
         ("up --team red --phones", "--phones applies to the whole site"),
         ("up --team red", "a team uses its site's broker"),
         ("broker setup --listen 192.0.2.7 --team red", "omit --team"),
-        (f"broker user add {'a' * 50} --role viewer --team red", "at most 47 characters"),
+        (f"user add {'a' * 50} --role viewer --team red", "at most 47 characters"),
     ],
 )
 def test_invalid_team_command_is_rejected_without_changing_the_environment(
@@ -308,11 +308,11 @@ def test_teams_guide_commands_run_as_documented(
         start(hub, blocks["up"], "Roost is up")
         line = re.findall(r"'roost-join://\S+'", hub.run(*sh, blocks["invite"]))[0]
         Path("t.csv").write_text("a,kind\n0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n")
-        attic.run(*sh, "roost data import t.csv --label kind --mount fruit --data attic/data")
+        attic.run(*sh, "roost data import t.csv --label kind --dataset fruit --data-dir attic/data")
         join = blocks["join"].replace("'roost-join://…'", f"{line} --dir attic")
         start(attic, join, "broker.connected")
         hub.run(*sh, blocks["person"])
-        learn = "roost experiment start --data fruit --participants attic --rounds 1"
+        learn = "roost experiment start --dataset fruit --on attic --rounds 1"
         assert "completed, 1 of 1 rounds" in laptop.run(*sh, blocks["use"] + learn)
         seen = "roost device list {0}; roost model list {0}"
         assert re.search("attic.*fruit", hub.run(*sh, seen.format("--team red")), re.DOTALL)

@@ -42,7 +42,7 @@ def settings(board: DeviceFolder) -> dict[str, str]:
 def test_leave_removes_the_broker_user_and_the_device_folder(
     board: DeviceFolder, folder: BrokerFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 0
+    assert app.main(["device", "leave", "--yes", "--dir", str(board.root)]) == 0
     said = capsys.readouterr()
     assert "attic has left" in said.out
     assert "pip uninstall roost" in said.err
@@ -65,10 +65,10 @@ def test_leave_succeeds_with_a_revoke_hint_if_the_site_is_unreachable(
     board: DeviceFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
     board.write_settings({**settings(board), "ROOST_JOIN_PORT": "1"})
-    assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 0
+    assert app.main(["device", "leave", "--yes", "--dir", str(board.root)]) == 0
     assert "run `roost device remove attic` there" in capsys.readouterr().err
     assert not board.root.exists()
-    assert app.main(["proplet", "leave", "--yes", "--dir", str(board.root)]) == 2
+    assert app.main(["device", "leave", "--yes", "--dir", str(board.root)]) == 2
 
 
 @pytest.mark.parametrize("is_log_unreadable", [False, True])

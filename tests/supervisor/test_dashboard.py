@@ -77,7 +77,7 @@ def test_cli_launched_task_can_be_rerun_over_http_and_cli(
     pushed = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *running.at)
     out = "greeting=greetings/first"
     launched = roost(
-        "task", "launch", pushed.out.strip(), "--id", "t-greeting", "--out", out, *running.at
+        "task", "run", pushed.out.strip(), "--id", "t-greeting", "--out", out, *running.at
     )
     assert launched.code == 0, launched.err
     with httpx.Client(

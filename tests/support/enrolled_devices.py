@@ -57,7 +57,7 @@ def await_online(name: str, *at: object) -> None:
     """Wait until the broker has a proplet's presence, which is published after it connects."""
 
     def list_proplets() -> str:
-        with command("proplet", "list", "--json", *at) as listing:
+        with command("device", "list", "--json", *at) as listing:
             return listing.communicate(timeout=DEADLINE_S)[0]
 
     wait_until(list_proplets, f"{name} is listed", accept=lambda seen: f'"{name}"' in seen)

@@ -24,7 +24,7 @@ from .cli import Roost, kill_and_wait, start
 
 COMMAND_TIMEOUT_S = 60.0
 # Said always: a broker that was killed may come back with the presence of a board long gone.
-BOTH = ("--participants", "proplet-1,proplet-2")
+BOTH = ("--on", "proplet-1,proplet-2")
 MODEL = ("model", "init", "--arch", "mlp", "--layers", "64,16,10")
 
 
@@ -162,6 +162,6 @@ def run_round(place: FaultSite, roost: Roost, *args: object) -> str:
 
     It waits longer than a person: what the scenario before killed may only be starting.
     """
-    who = () if "--participants" in args else BOTH
+    who = () if "--on" in args else BOTH
     answer = roost("round", "start", *who, "--timeout", COMMAND_TIMEOUT_S, *args, *place.at)
     return answer.out + answer.err

@@ -164,7 +164,7 @@ class ProxiedNetwork:
 
     def invite(self, name: str, options: str = "") -> str:
         """Return an invitation."""
-        output = self.server.run(f"roost device invite --name {name} --json {options}")
+        output = self.server.run(f"roost device invite {name} --json {options}")
         return str(json.loads(output)["line"])
 
     def enroll(self, name: str, setup: str = "") -> Machine:

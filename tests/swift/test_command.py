@@ -105,8 +105,8 @@ def test_update_is_byte_identical_to_the_wasm_guest(roost: Roost, tmp_path: Path
         import_table(tmp_path / "lower.csv", roost.state.mount(LINUX[1], label), label)
         mounts[label] = roost.state.mount(LINUX[0], label)
         import_table(tmp_path / "upper.csv", mounts[label], label)
-        roost.run("model", "init", "--data", label, "--name", label, "--participants", LINUX[1])
-    roost.run("model", "init", "--arch", "mlp", "--layers", "64,2048,256,10", "--name", "large")
+        roost.run("model", "init", "--dataset", label, "--model", label, "--on", LINUX[1])
+    roost.run("model", "init", "--arch", "mlp", "--layers", "64,2048,256,10", "--model", "large")
     cases: list[tuple[str, str, dict[str, Any]]] = [
         ("global_model", "F32", {"epochs": 20, "momentum": 0.9, "weight_decay": 1e-3, "lr": 0.02}),
         ("global_model", "F16", {"proximal_mu": 0.1, "batch_size": 7}),
@@ -137,7 +137,7 @@ def test_table_that_lacks_a_column_of_the_invitation_is_reported(
     for folder, column in tables.items():
         (tmp_path / "fruit.csv").write_text(TABLE.replace("colour", column))
         import_table(tmp_path / "fruit.csv", folder, "kind")
-    roost.run("model", "init", "--data", "fruit", "--name", "fruit", "--participants", LINUX[1])
+    roost.run("model", "init", "--dataset", "fruit", "--model", "fruit", "--on", LINUX[1])
     link = roost.run("phone", "invite", "misfit", "--model", "fruit", "--dataset", "fruit")["link"]
     command = Command("--state", tmp_path / "phone", "--mount", f"fruit={tmp_path / 'fruit'}", link)
     request.addfinalizer(command.kill)
@@ -245,7 +245,7 @@ def test_newer_connection_replaces_the_older_and_revocation_deletes_data(
     app.folder = Path(shutil.copytree(app.folder, tmp_path / "copy"))
     app.launch().expect("waiting")
     first.expect("replaced")
-    roost.run("phone", "revoke", app.device)
+    roost.run("device", "remove", "--kind", "phone", app.device)
     app.command.expect("removed")
     assert list((app.folder / "phone").iterdir()) == []
 

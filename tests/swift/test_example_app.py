@@ -28,7 +28,7 @@ def test_app_joins_trains_on_photos_and_tries_the_model(roost, tmp_path, request
     model, declared = frozen_mlp(), {"v": 1, "kind": "image", "classes": CLASSES}
     metadata = {**model.metadata, "input": json.dumps(declared), "output_shape": "[10]"}
     size = (tmp_path / "m.safetensors").write_bytes(encode_model(replace(model, metadata=metadata)))
-    roost.run("model", "push", tmp_path / "m.safetensors", "--name", "plants")
+    roost.run("model", "push", tmp_path / "m.safetensors", "--model", "plants")
     folder, network = tmp_path / "app", Network(roost.port)
     app = AppDriver(folder)
     request.addfinalizer(network.close)
@@ -55,7 +55,7 @@ def test_app_joins_trains_on_photos_and_tries_the_model(roost, tmp_path, request
     assert "if training starts again" in app.request("await-end")["detail"]
     for label in ("fern", "moss"):
         assert app.request("predict", images=[photo(label)])["prediction"].startswith(label)
-    roost.run("model", "pull", 2, "--name", "plants", "-o", tmp_path / "last.safetensors")
+    roost.run("model", "pull", 2, "--model", "plants", "-o", tmp_path / "last.safetensors")
     assert (folder / "trainer/model").read_bytes() == (tmp_path / "last.safetensors").read_bytes()
 
     assert (folder / "trainer/cache/features").stat().st_size > 0

@@ -101,7 +101,7 @@ class Roost:
     ) -> None:
         """Start a round, and do not wait for it."""
         who = ",".join(participants)
-        self.run("round", "start", "--id", round_id, "--participants", who, "--detach", *options)
+        self.run("round", "start", "--id", round_id, "--on", who, "--detach", *options)
 
     def finish(self, round_id: str) -> dict[str, list[bytes]]:
         """Return what was published until a round ended, which it must do with all updates."""

@@ -57,7 +57,7 @@ def test_the_command_lists_all_proplets_or_one_page(
     site: Site, roost: Callable[..., CommandResult]
 ) -> None:
     """TASK-270."""
-    command = ("proplet", "list", "--broker", site.url)
+    command = ("device", "list", "--broker", site.url)
     rows = roost(*command, "--json").json
     assert [row["proplet"] for row in rows] == NAMES
     assert all(row["since"] for row in rows)

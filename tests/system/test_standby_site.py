@@ -74,10 +74,8 @@ def test_site_survives_the_loss_of_its_first_server_and_broker(
             with urllib.request.urlopen(server.wait_for("ready")["dashboard"], timeout=DEADLINE_S):
                 assert not server.events("ended")
 
-        invitation = roost("proplet", "invite", "--name", "attic", "--json", *first.at).json[0][
-            "line"
-        ]
-        join = ("proplet", "join", invitation, "--dir", tmp_path / "attic")
+        invitation = roost("device", "invite", "attic", "--json", *first.at).json[0]["line"]
+        join = ("device", "join", invitation, "--dir", tmp_path / "attic")
         wait_until(lambda: roost(*join).code == 0)  # The enrollment server may still be starting.
         settings = tmp_path / "attic" / "proplet.env"
         stack.enter_context(proplet(settings))
@@ -95,14 +93,14 @@ def test_site_survives_the_loss_of_its_first_server_and_broker(
         wait_until(lambda: guest_digest() in retained(second, "blobs/operator/#"))
         wait_until(lambda: "notes.toml" in roost("workload", "list", *second.at).out)
         wait_until(lambda: "attic" in online_proplets(second))
-        result = roost("task", "run", image, "--proplet", "attic", "--timeout", 180, *second.at)
+        result = roost("task", "run", image, "--on", "attic", "--timeout", 180, *second.at)
         assert result.code == 0, result
 
         found = roost("doctor", "--json", *second.at).json
         assert any(finding["found"].startswith("active for manager") for finding in found)
 
         wait_until(lambda: retained(second, "proplets/attic/presence"))
-        assert roost("proplet", "revoke", "attic", *second.at).code == 0
+        assert roost("device", "remove", "--kind", "proplet", "attic", *second.at).code == 0
         wait_until(lambda: "attic" not in retained(second, "proplets/+/presence"))
         device = dict(line.split("=", 1) for line in settings.read_text().split() if "=" in line)
         wait_until(lambda: find_login_error(broker_settings_from_env(device)))

@@ -47,8 +47,8 @@ pytestmark = [
 COMMAND_TIMEOUT_S = 180.0
 ROUND_TIMEOUT_S = 180.0
 LEASED = [*SERVICES, "ios-bridge"]
-SUMMED = "--participants attic,cellar,phone-1 -k 3 --update-type sum --strategy fedavgm"
-CHUNKED = "--participants attic,cellar -k 2"
+SUMMED = "--on attic,cellar,phone-1 -k 3 --update-type sum --strategy fedavgm"
+CHUNKED = "--on attic,cellar -k 2"
 LAYERS = {"small": "8,4,2", "large": "784,2700,10"}
 """The large model has 8.6 MB, so it is sent on demand, and stored as a multipart upload."""
 
@@ -128,16 +128,16 @@ class Site:
 
     def invite(self, name: str) -> str:
         """Return an invitation for a device."""
-        return str(self.run("proplet", "invite", "--name", name)["line"])
+        return str(self.run("device", "invite", name)["line"])
 
     def join(self, invitation: str, name: str) -> Path:
         """Enroll a device, and return its settings file."""
-        json_result("proplet", "join", invitation, "--dir", self.root / name, cwd=self.root)
+        json_result("device", "join", invitation, "--dir", self.root / name, cwd=self.root)
         return self.root / name / "proplet.env"
 
     def create_model(self, name: str, size: str) -> None:
         """Publish a version 0 whose tensors depend only on the size."""
-        self.run("model", "init", "--name", name, "--arch", "mlp", "--layers", LAYERS[size])
+        self.run("model", "init", "--model", name, "--arch", "mlp", "--layers", LAYERS[size])
 
     def start(self, name: str, model: str, size: str, rounds: int) -> None:
         """Start an experiment with a fixed seed."""
@@ -145,7 +145,13 @@ class Site:
         self.run(
             *("experiment", "start", "--id", name, "--model", model, "--rounds", rounds),
             *(SUMMED if size == "small" else CHUNKED).split(),
-            *("--hyperparams", json.dumps(hyperparams), "--time", ROUND_TIMEOUT_S, "--detach"),
+            *(
+                "--hyperparams",
+                json.dumps(hyperparams),
+                "--round-time",
+                ROUND_TIMEOUT_S,
+                "--detach",
+            ),
         )
 
     def _experiment(self, name: str) -> ExperimentState | None:
@@ -256,7 +262,7 @@ def test_a_pushed_image_is_on_the_standby_and_runs(takeover: Takeover, device: s
     site = takeover.site
     (copy,) = (site.second.state / "images").glob(f"{takeover.program.stem}-*.wasm")
     assert copy.read_bytes() == takeover.program.read_bytes()
-    site.run("task", "run", takeover.image, "--proplet", device, "--timeout", COMMAND_TIMEOUT_S)
+    site.run("task", "run", takeover.image, "--on", device, "--timeout", COMMAND_TIMEOUT_S)
 
 
 def test_the_doctor_finds_the_object_store_without_settings(takeover: Takeover) -> None:

@@ -69,7 +69,7 @@ def test_clean_removes_only_roost_topics_and_is_idempotent(
     full: BrokerLaunchPlan, roost: Roost
 ) -> None:
     """UPKEEP-010, UPKEEP-012."""
-    told = roost("clean", "--broker", full.url, "--yes", "--json")
+    told = roost("broker", "clean", "--broker", full.url, "--yes", "--json")
     assert told.code == 0, told
     assert told.json[0]["removed"] == len(OURS)
     assert told.json[0]["topics"] == {
@@ -78,7 +78,7 @@ def test_clean_removes_only_roost_topics_and_is_idempotent(
     assert kept(full.url, THEIRS) == set(THEIRS)
     with BrokerConnection.connect(full.url) as wire:
         assert find_retained_topics(wire) == []
-    again = roost("clean", "--broker", full.url)
+    again = roost("broker", "clean", "--broker", full.url)
     assert (again.code, again.out) == (0, "removed 0 retained topics\n")
 
 
@@ -90,7 +90,7 @@ def test_clean_marks_its_deletions_so_that_no_device_counts_as_removed(
     """UPKEEP-014."""
     with BrokerConnection.connect(full.url) as wire:
         wire.subscribe(PRESENCE.filter)
-        roost("clean", "--broker", full.url, "--yes")
+        roost("broker", "clean", "--broker", full.url, "--yes")
         deletion = wire.await_message(
             lambda message: not message.payload, DEADLINE_S, "not cleared"
         )
@@ -104,7 +104,7 @@ def test_clean_removes_only_topics_under_the_prefix(
 ) -> None:
     """UPKEEP-010."""
     monkeypatch.setenv("ROOST_TOPIC_PREFIX", "other/")
-    told = roost("clean", "--broker", full.url, "--yes", "--json")
+    told = roost("broker", "clean", "--broker", full.url, "--yes", "--json")
     assert told.json[0]["topics"] == {"fl/models/index": 1}
     monkeypatch.delenv("ROOST_TOPIC_PREFIX")
     assert "fl/models/index" in kept(full.url, OURS)
@@ -116,7 +116,7 @@ def test_clean_requires_confirmation_or_yes(
     full: BrokerLaunchPlan, roost: Roost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """UPKEEP-011."""
-    refused = roost("clean", "--broker", full.url)
+    refused = roost("broker", "clean", "--broker", full.url)
     assert refused.code == 2
     assert "confirm with --yes" in refused.err
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
@@ -128,12 +128,12 @@ def test_clean_requires_confirmation_or_yes(
         raise click.Abort
 
     monkeypatch.setattr(click, "confirm", no)
-    assert roost("clean", "--broker", full.url).code == 130
+    assert roost("broker", "clean", "--broker", full.url).code == 130
     with BrokerConnection.connect(full.url) as wire:
         number = len(find_retained_topics(wire))
     assert asked == [f"Remove these {number} retained topics from {full.url}?"]
     assert kept(full.url, EACH) == set(EACH)
-    assert roost("clean", "--yes").code == 2
+    assert roost("broker", "clean", "--yes").code == 2
 
 
 @pytest.fixture
@@ -176,7 +176,7 @@ def stubborn(
 @pytest.mark.system
 def test_reappearing_topics_are_reported(stubborn: str, roost: Roost) -> None:
     """A publisher may be running even if it does not respond to the service check (UPKEEP-012)."""
-    told = roost("clean", "--broker", stubborn, "--yes")
+    told = roost("broker", "clean", "--broker", stubborn, "--yes")
     assert told.code == 1
     assert "reappeared, such as fl/coordinator/state" in told.err
 
@@ -188,7 +188,7 @@ def test_clean_refuses_while_services_are_running_and_lists_them(
     """UPKEEP-011."""
     instance = running.state.read_instance()
     assert instance is not None
-    refused = roost("clean", "--broker", instance.broker, "--yes", "--json")
+    refused = roost("broker", "clean", "--broker", instance.broker, "--yes", "--json")
     assert refused.code == 1
     assert refused.json[0]["online"] == [
         "coordinator", "dashboard", "manager", "model-server", "proplet-1", "proplet-2",

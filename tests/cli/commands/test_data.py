@@ -122,9 +122,9 @@ def test_data_import_writes_rows_to_the_proplet_mount(
     roost: Callable[..., CommandResult], tmp_path: Path, state: StateDir
 ) -> None:
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
-    args = ["data", "import", file, "--label", "y", "--proplet", "proplet-2"]
+    args = ["data", "import", file, "--label", "y", "--on", "proplet-2"]
     args += ["--state", state.root]
-    answer = roost(*args, "--mount", "own", "--json")
+    answer = roost(*args, "--dataset", "own", "--json")
     assert answer.code == 0
     assert answer.json[0]["samples"] == 2
     assert answer.json[0]["classes"] == 2
@@ -136,7 +136,7 @@ def test_existing_data_is_overwritten_only_with_replace(
 ) -> None:
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
     at = ["--state", state.root]
-    args = ["data", "import", file, "--label", "y", "--proplet", "proplet-1", *at]
+    args = ["data", "import", file, "--label", "y", "--on", "proplet-1", *at]
     first = roost(*args)
     assert (first.code, first.err) == (0, "")
     for again in (args, ["data", "digits", "--proplets", 2, *at]):
@@ -154,7 +154,7 @@ def test_import_warns_if_roost_was_never_started_in_the_folder(
     """Most commands work from any folder, so the mistake would go unnoticed."""
     monkeypatch.chdir(tmp_path)
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
-    answer = roost("data", "import", file, "--label", "y", "--proplet", "proplet-1")
+    answer = roost("data", "import", file, "--label", "y", "--on", "proplet-1")
     assert answer.code == 0
     assert "no Roost has been started in this folder" in answer.err
 
@@ -165,7 +165,7 @@ def test_importing_for_an_unknown_proplet_fails_and_stores_nothing(
     """A mistyped id is a usage error, because no proplet would read the data."""
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
     at = ["--state", state.root]
-    answer = roost("data", "import", file, "--label", "y", "--proplet", "porplet-1", *at)
+    answer = roost("data", "import", file, "--label", "y", "--on", "porplet-1", *at)
     assert answer.code == 2
     assert "has no proplet 'porplet-1'" in answer.err
     assert not state.proplet("porplet-1").exists()
@@ -174,7 +174,7 @@ def test_importing_for_an_unknown_proplet_fails_and_stores_nothing(
 
 
 def test_missing_csv_is_a_usage_error(roost: Callable[..., CommandResult]) -> None:
-    answer = roost("data", "import", "no.csv", "--label", "y", "--proplet", "proplet-1", "--json")
+    answer = roost("data", "import", "no.csv", "--label", "y", "--on", "proplet-1", "--json")
     assert answer.code == 2
     assert answer.json == [
         {"error": "cannot read no.csv: No such file or directory", "exit_code": 2}
@@ -188,8 +188,8 @@ def test_data_option_imports_into_an_enrolled_device_directory(
     file = tmp_path / "f.csv"
     file.write_text("x,y\n1,0\n2,1\n")
     args = ["data", "import", file, "--label", "y", "--state", state.root]
-    assert roost(*args, "--data", tmp_path / "data").code == 0
+    assert roost(*args, "--data-dir", tmp_path / "data").code == 0
     assert np.load(tmp_path / "data/train/x.npy").tolist() == [[1.0], [2.0]]
-    assert "--replace" in roost(*args, "--data", tmp_path / "data").err
+    assert "--replace" in roost(*args, "--data-dir", tmp_path / "data").err
     assert roost(*args).code == 2
-    assert roost(*args, "--data", tmp_path, "--proplet", "p").code == 2
+    assert roost(*args, "--data-dir", tmp_path, "--on", "p").code == 2

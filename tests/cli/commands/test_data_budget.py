@@ -14,7 +14,7 @@ from tests.proplet.adapters.test_ledgers import THREE, entry
 from tests.support.cli import CommandResult
 
 Roost = Callable[..., CommandResult]
-ALLOW = ("data", "allow", "--proplet", "p1", "--mount", "m", "--image", "program:x")
+ALLOW = ("data", "allow", "--on", "p1", "--dataset", "m", "--image", "program:x")
 RULES = Path(".roost/proplets/p1/data/mounts.toml")
 STATE = Path(".roost/proplets/p1/state")
 
@@ -115,7 +115,7 @@ def test_budget_reset_requires_confirmation(
     assert ledgers.budget("m", THREE["m"]).spent > 2
     assert roost("data", "budget", "--reset").code == 0
     ledgers.charge(THREE, entry(2, 3))
-    assert "select one dataset" in roost("data", "budget", "--reset", "--mount", "other").err
+    assert "select one dataset" in roost("data", "budget", "--reset", "--dataset", "other").err
 
 
 @pytest.mark.parametrize("before", [0, 1], ids=["unused", "used"])

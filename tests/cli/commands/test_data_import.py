@@ -11,7 +11,7 @@ TABLE = "patient,age,days,died\n7,61,30,yes\n8,47,12,\n007,62,400,no\n"
 
 def import_args(tmp_path, *options):
     (tmp_path / "t.csv").write_text(TABLE)
-    return ["data", "import", tmp_path / "t.csv", "--data", tmp_path / "data", *options]
+    return ["data", "import", tmp_path / "t.csv", "--data-dir", tmp_path / "data", *options]
 
 
 def test_without_a_label_the_table_is_for_statistics(roost, tmp_path):

@@ -20,7 +20,9 @@ def run(roost, tmp_path):
     def run(name, content=None, *options):
         if content is not None:
             (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
-        return roost("data", "import", tmp_path / name, "--data", tmp_path, "--replace", *options)
+        return roost(
+            "data", "import", tmp_path / name, "--data-dir", tmp_path, "--replace", *options
+        )
 
     return run
 

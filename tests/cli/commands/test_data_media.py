@@ -38,9 +38,9 @@ def files(tmp_path):
     ],
 )  # fmt: skip
 def test_data_kind_is_detected_and_listed(roost, files, options, contents):
-    answer = roost("data", "import", *options.split(), "--data", "data")
+    answer = roost("data", "import", *options.split(), "--data-dir", "data")
     assert answer.code == 0, answer.err
-    (row,) = roost("data", "list", "--data", "data", "--json").json
+    (row,) = roost("data", "list", "--data-dir", "data", "--json").json
     assert (row["mount"], row["contents"]) == ("train", contents)
 
 
@@ -59,7 +59,7 @@ def test_data_kind_is_detected_and_listed(roost, files, options, contents):
     ],
 )
 def test_invalid_import_options_fail_and_store_nothing(roost, files, options, words):
-    answer = roost("data", "import", *options.split(), "--data", "data")
+    answer = roost("data", "import", *options.split(), "--data-dir", "data")
     assert answer.code == 2
     assert words in answer.err
     assert not Path("data/train").exists()
@@ -72,7 +72,7 @@ import sys
 sys.modules["numpy"] = None
 from roost.cli.app import main
 commands = ["photos --model pets.safetensors", "notes.txt", "s.csv --fill 1", "photos --model pets"]
-print([main(["data", "import", *line.split(), "--data", "d", "--replace"]) for line in commands])
+print([main(f"data import {line} --data-dir d --replace".split()) for line in commands])
 """
     argv = [sys.executable, "-c", script]
     result = subprocess.run(argv, cwd=tmp_path, capture_output=True, text=True, check=True)
@@ -89,40 +89,40 @@ def test_devices_with_different_classes_train_one_model(roost, running, files, t
         assert answer.code == 0, answer.err
         return answer
 
-    succeed("model", "push", "pets.safetensors", "--name", "pets")
+    succeed("model", "push", "pets.safetensors", "--model", "pets")
     write_images(tmp_path / "a", "cat/1.png", "cat/2.png", "fox/1.png")
     write_images(tmp_path / "b", "cat/1.png")
-    succeed("data", "import", "a", "--mount", "pets", "--proplet", "proplet-1")
-    succeed("data", "import", "b", "--mount", "pets", "--proplet", "proplet-2", "--model", "pets")
-    assert all("pets" in row["mounts"] for row in succeed("proplet", "list", "--json").json)
+    succeed("data", "import", "a", "--dataset", "pets", "--on", "proplet-1")
+    succeed("data", "import", "b", "--dataset", "pets", "--on", "proplet-2", "--model", "pets")
+    assert all("pets" in row["mounts"] for row in succeed("device", "list", "--json").json)
     assert "3 images of 3 × 32 × 32" in succeed("data", "list").out
     assert succeed("data", "list").out.split()[:2] == ["proplet", "dataset"]
     succeed(
         "data",
         "import",
         "a",
-        "--mount",
+        "--dataset",
         "pets",
-        "--proplet",
+        "--on",
         "proplet-1",
         "--shape",
         "1,2,2",
         "--replace",
     )
-    answer = succeed("experiment", "start", "--data", "pets", "--rounds", 1)
+    answer = succeed("experiment", "start", "--dataset", "pets", "--rounds", 1)
     assert "from 2 updates" in answer.out, answer
-    succeed("data", "import", "b", "--mount", "new", "--proplet", "proplet-2", "--model", "pets")
-    answer = succeed("experiment", "start", "--data", "new", "--model", "pets", "--rounds", 1)
+    succeed("data", "import", "b", "--dataset", "new", "--on", "proplet-2", "--model", "pets")
+    answer = succeed("experiment", "start", "--dataset", "new", "--model", "pets", "--rounds", 1)
     assert "proplet-1 is left out: it has no data in 'new'" in answer.err
-    lines = succeed("model", "predict", "--name", "pets", "b", "--top", 3).out.splitlines()
+    lines = succeed("model", "predict", "--model", "pets", "b", "--top", 3).out.splitlines()
     assert [line.split(",")[1] for line in lines] == ["predicted class", "cat", "fox", "dog"]
 
     words = bigram(2, np.eye(4)[::-1], tokenizer={"type": "vocabulary", "words": ["to", "be"]})
     sensors = linear((2,), (2,), "mse", columns=["a", "b"])
     for name, model in (("words", words), ("sensors", sensors)):
         Path("model.safetensors").write_bytes(encode_model(model))
-        succeed("model", "push", "model.safetensors", "--name", name)
-    (next_word,) = succeed("model", "predict", "--name", "words", "--prompt", "oh", "--json").json
+        succeed("model", "push", "model.safetensors", "--model", name)
+    (next_word,) = succeed("model", "predict", "--model", "words", "--prompt", "oh", "--json").json
     assert (next_word["input"], next_word["next"]) == ("oh", "to")
-    lines = succeed("model", "predict", "--name", "sensors", "s.csv").out.splitlines()
+    lines = succeed("model", "predict", "--model", "sensors", "s.csv").out.splitlines()
     assert lines[:2] == ["input,anomaly score", "2026-03-01 23:50:00,5000.0"]

@@ -121,5 +121,5 @@ def test_owner_replays_a_failed_task(
     env = read_env_file(tmp_path / "ide/task.env")
     assert expected in run(tmp_path, "roost.train", script, typed=INSPECT, **env).stdout
     assert "stored: e:0002:proplet-1" in roost("task", "replay", "other", *at).err
-    assert roost("program", "forbid", "train", *at).code == 0
+    assert roost("program", "remove", "train", *at).code == 0
     assert "is not allowed on this device" in roost("task", "replay", *at).err

@@ -19,20 +19,13 @@ def server(roost: Roost) -> Roost:
     return roost
 
 
-@pytest.mark.parametrize("line", ["device invite attic", "proplet invite --name attic"])
-def test_invitation_prints_a_command_that_0_4_0_accepts(server: Roost, line: str) -> None:
-    printed = server(*line.split(), "--no-qr").out
+def test_invitation_prints_the_command_for_the_device(server: Roost) -> None:
+    printed = server("device", "invite", "attic", "--no-qr").out
     assert "which becomes attic" in printed
     assert "\n  roost device join 'roost-join://" in printed
-    assert "0.4.0 or earlier, give it to `roost proplet join`" in printed
 
 
-def test_invite_rejects_two_different_names(server: Roost) -> None:
-    result = server("device", "invite", "attic", "--name", "roof")
-    assert (result.code, "two names, attic and --name roof" in result.err) == (2, True)
-
-
-@pytest.mark.parametrize("command", ["device remove", "proplet revoke"])
+@pytest.mark.parametrize("command", ["device remove", "device remove --kind proplet"])
 def test_remove_withdraws_an_invitation_without_a_broker(server: Roost, command: str) -> None:
     assert server("device", "invite", "attic", "--url").code == 0
     result = server(*command.split(), "attic", "--json")
@@ -60,7 +53,10 @@ def test_remove_spares_the_local_proplet_if_the_variable_selects_another_site(
     is_phone.return_value = True
     assert (server("device", "remove", "attic").code, remove_phone.call_count) == (0, 1)
     # As in 0.4.0, this spelling ignores the variable.
-    assert server("proplet", "revoke", "attic", "--json").json[0]["outcome"] == "uninvited"
+    assert (
+        server("device", "remove", "--kind", "proplet", "attic", "--json").json[0]["outcome"]
+        == "uninvited"
+    )
 
 
 def test_remove_accepts_the_variable_if_it_selects_this_site(
@@ -81,7 +77,7 @@ def test_remove_needs_the_kind_if_a_proplet_and_a_phone_share_the_name(
     assert server("device", "remove", "anna", "--kind", "proplet").code == 0
 
 
-@pytest.mark.parametrize("command", ["device remove", "proplet revoke"])
+@pytest.mark.parametrize("command", ["device remove", "device remove --kind proplet"])
 def test_removing_a_proplet_needs_no_operator(
     server: Roost, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:

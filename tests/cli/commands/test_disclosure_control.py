@@ -28,13 +28,13 @@ def rules(state: StateDir) -> Path:
 @pytest.fixture
 def run(roost: Roost, state: StateDir, rules: Path) -> Roost:
     del rules
-    return lambda *args: roost(*args, "--proplet", "p1", "--state", state.root)
+    return lambda *args: roost(*args, "--on", "p1", "--state", state.root)
 
 
 @pytest.fixture
 def allow(run: Roost, monkeypatch: pytest.MonkeyPatch) -> Roost:
     monkeypatch.setattr(stats_allow, "stats_guest_digest", lambda: "1" * 64)
-    return lambda *args: run("stats", "allow", "--data", "patients", *args)
+    return lambda *args: run("stats", "allow", "--dataset", "patients", *args)
 
 
 def grants(rules: Path) -> tuple[DataAccessGrant, ...]:
@@ -61,7 +61,7 @@ def test_repeating_the_command_changes_only_the_given_terms(
 ) -> None:
     allow("--partner", f"{P1}\n{P2},{P3}", "--columns", "age, größe", "--sum-of", 4, "--epsilon", 2)
     rules.write_text(rules.read_text("utf-8") + "# Reviewed in May.\n", "utf-8")
-    run("data", "allow", "--mount", "patients", "--image", "program:x", "--sum-of", 3)
+    run("data", "allow", "--dataset", "patients", "--image", "program:x", "--sum-of", 3)
     monkeypatch.setattr(stats_allow, "stats_guest_digest", lambda: "2" * 64)
     assert allow("--min-subset", 3, "--per-device", "--partner", NEW_P2).code == 0
     grant, other = grants(rules)
@@ -103,7 +103,7 @@ def test_owner_is_warned_that_a_budget_disables_thresholds(allow: Roost, run: Ro
     """The warning also appears if the budget is set later for another program (STAT-053)."""
     assert "turns off" not in allow("--min-cell", 10).err
     warning = "turns off min_subset and min_cell"
-    assert warning in run("data", "allow", "--mount", "patients", "--epsilon", 2).err
+    assert warning in run("data", "allow", "--dataset", "patients", "--epsilon", 2).err
     assert warning in allow("--min-subset", 20).err
 
 
@@ -117,7 +117,7 @@ def test_an_inline_entry_is_edited_in_place(allow: Roost, rules: Path) -> None:
 
 def test_a_partner_implies_sums_and_survives_renewal(run: Roost, rules: Path) -> None:
     """SUM-070."""
-    command = ("data", "allow", "--mount", "patients")
+    command = ("data", "allow", "--dataset", "patients")
     run(*command, "--image", released_guests()[0], "--partner", P2)
     assert run(*command, "--renew").code == 0
     assert [(grant.sum_of, grant.partners) for grant in grants(rules)] == [(3, (P2,))] * 2
@@ -128,7 +128,7 @@ def test_a_partner_implies_sums_and_survives_renewal(run: Roost, rules: Path) ->
 def test_program_without_partners_gets_a_warning(allow: Roost, run: Roost) -> None:
     """An entry from before the partners were named would otherwise bypass them (SUM-070)."""
     warning = "program:x has no partners"
-    command = ("data", "allow", "--mount", "patients", "--image", "program:x")
+    command = ("data", "allow", "--dataset", "patients", "--image", "program:x")
     assert warning not in run(*command, "--sum-of", 3).err
     done = allow("--partner", f"{P2},{P3}")
     assert warning in done.err
@@ -168,7 +168,7 @@ def test_the_owner_is_warned_that_training_ignores_the_allowed_columns(
     allow: Roost, run: Roost, program: tuple[str, ...]
 ) -> None:
     assert "--leave-out" not in allow("--columns", "age").err
-    training = run("data", "allow", "--mount", "patients", "--partner", P2, *program)
+    training = run("data", "allow", "--dataset", "patients", "--partner", P2, *program)
     for done in (training, allow(), run("data", "policy")):
         assert "--leave-out" in done.err
     assert "--leave-out" not in allow("--reset").err

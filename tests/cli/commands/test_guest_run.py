@@ -38,7 +38,13 @@ def training(tmp_path: Path) -> list[object]:
         "PROPLET_ID": "p",
         "HYPERPARAMS": '{"epochs":2}',
     }
-    options: list[object] = [guest_path(), "--in", tmp_path / "model", "--data", tmp_path / "train"]
+    options: list[object] = [
+        guest_path(),
+        "--in",
+        tmp_path / "model",
+        "--data-dir",
+        tmp_path / "train",
+    ]
     for name, value in env.items():
         options += ["--env", f"{name}={value}"]
     return options
@@ -120,7 +126,7 @@ def test_source_file_is_rejected_with_a_compile_hint(roost: Roost, tmp_path: Pat
         (["--in", "nothing"], "there is no file nothing"),
         (["--in", "a/b=app.wasm"], "is not a valid name in /in"),
         (["--in", "m=app.wasm", "--in", "m=app.wasm"], "is given twice"),
-        (["--data", "nowhere"], "there is no folder nowhere"),
+        (["--data-dir", "nowhere"], "there is no folder nowhere"),
         (["--env", "NOVALUE"], "must be NAME=VALUE"),
         (["--env", "A=1", "--env", "A=2"], "'A' is given twice"),
         (["--out", "."], "is not an empty folder"),

@@ -226,7 +226,7 @@ def test_push_list_inspect_sign_verify_and_pull_work_on_a_real_registry(
     (row,) = roost("image", "list", f"oci://{docker}/tools/count", *login, "--json").json
     assert (row["tag"], row["size"], row["signatures"]) == ("v1", program.stat().st_size, 0)
     assert row["image"] == image.replace("@", ":v1@")
-    seen = roost("image", "inspect", tag, *login)
+    seen = roost("image", "show", tag, *login)
     assert "wasi_command: yes" in seen.out
     assert "_start (func)" in seen.out
 
@@ -326,7 +326,7 @@ def assert_size_is_limited(roost: Callable[..., CommandResult], image: str, *opt
     assert "(ROOST_IMAGES_MAX_MB, or --max-mb)" in refused.err
     with pytest.MonkeyPatch.context() as environment:
         environment.setenv("ROOST_IMAGES_MAX_MB", "1")
-        assert roost("image", "inspect", image, *options).code == 2
+        assert roost("image", "show", image, *options).code == 2
         assert roost("image", "pull", image, *options, "--max-mb", "3", "-o", "l.wasm").code == 0
         environment.setenv("ROOST_IMAGES_MAX_MB", "3")
         assert roost("image", "pull", image, *options, "-o", "l.wasm").code == 0
@@ -479,7 +479,7 @@ def test_invalid_private_key_is_a_usage_error(
 def test_invalid_image_reference_is_rejected_with_the_expected_form(
     roost: Callable[..., CommandResult], image: str, said: str
 ) -> None:
-    answer = roost("image", "inspect", image)
+    answer = roost("image", "show", image)
     assert answer.code == 2
     assert said in answer.err
 
@@ -488,13 +488,13 @@ def test_inspect_identifies_a_library_and_rejects_a_corrupt_module(
     roost: Callable[..., CommandResult], app: Path
 ) -> None:
     app.write_bytes(bytes(wasmtime.wat2wasm('(module (func (export "add")))')))
-    shown = roost("image", "inspect", app)
+    shown = roost("image", "show", app)
     assert "wasi_command: no" in shown.out
     assert "exports no function _start" in shown.out
-    (row,) = roost("image", "inspect", app, "--json").json
+    (row,) = roost("image", "show", app, "--json").json
     assert (row["exports"], row["imports"]) == (["add (func)"], [])
     app.write_bytes(WASM)
-    assert "corrupt Wasm module" in roost("image", "inspect", app).err
+    assert "corrupt Wasm module" in roost("image", "show", app).err
 
 
 def test_docker_config_is_used_unless_it_has_a_credential_helper(

@@ -16,9 +16,12 @@ from tests.support.cli import CommandResult
     [
         ("dino", "all versions of dino would be deleted"),
         ("dino 3 4", "v3, v4 of dino would be deleted"),
-        ("--name dino", "all versions of dino would be deleted"),
-        ("3 4 --name dino", "v3, v4 of dino would be deleted"),
-        ("--name dino resnet", "with --model, the arguments must be version numbers, got 'resnet'"),
+        ("--model dino", "all versions of dino would be deleted"),
+        ("3 4 --model dino", "v3, v4 of dino would be deleted"),
+        (
+            "--model dino resnet",
+            "with --model, the arguments must be version numbers, got 'resnet'",
+        ),
         ("--model dino", "all versions of dino would be deleted"),
         ("", "specify the model to delete"),
     ],

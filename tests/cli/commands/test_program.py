@@ -52,7 +52,7 @@ def test_a_program_is_allowed_listed_and_forbidden(
     assert main(["program", "list", "--json"]) == 0
     listed = json.loads(capsys.readouterr().out)
     assert (listed["program"], listed["devices"], listed["stay"]) == ("digits", ["gpu"], True)
-    assert main(["program", "allow", "digits", "--proplet", "proplet-2", "--", "true"]) == 0
+    assert main(["program", "allow", "digits", "--on", "proplet-2", "--", "true"]) == 0
     capsys.readouterr()
     assert main(["program", "list", "--json"]) == 0
     rows = map(json.loads, capsys.readouterr().out.splitlines())
@@ -60,10 +60,10 @@ def test_a_program_is_allowed_listed_and_forbidden(
         ("digits", "all"),
         ("digits", "proplet-2"),
     ]
-    assert main(["program", "forbid", "digits"]) == 0
+    assert main(["program", "remove", "digits"]) == 0
     assert allowed_programs.read_programs(place / ".roost/programs.toml") == {}
     capsys.readouterr()
-    assert main(["program", "forbid", "digits"]) == 2
+    assert main(["program", "remove", "digits"]) == 2
     assert "allowed: none" in capsys.readouterr().err
 
 
@@ -114,11 +114,11 @@ def test_allow_warns_about_an_unknown_proplet(
     place: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (place / ".roost/proplets/proplet-1").mkdir(parents=True)
-    assert main(["program", "allow", "x", "--proplet", "proplet-1", "--", "true"]) == 0
+    assert main(["program", "allow", "x", "--on", "proplet-1", "--", "true"]) == 0
     assert "proplet-1" not in capsys.readouterr().err
-    assert main(["program", "allow", "x", "--proplet", "proplet-2", "--", "true"]) == 0
+    assert main(["program", "allow", "x", "--on", "proplet-2", "--", "true"]) == 0
     assert "proplet-2" not in capsys.readouterr().err, "the first `roost up` will run it"
-    assert main(["program", "allow", "x", "--proplet", "attic", "--", "true"]) == 0
+    assert main(["program", "allow", "x", "--on", "attic", "--", "true"]) == 0
     told = capsys.readouterr().err
     assert "`roost up` here has no proplet attic, only proplet-1, proplet-2" in told
 
@@ -232,7 +232,7 @@ def test_a_program_runs_as_soon_as_it_is_allowed(
     assert instance is not None
     with BrokerConnection.connect(instance.broker) as wire:
         wire.subscribe("doubled")
-        order = ["task", "launch", "program:double", "--out", "twice=doubled", *running.at]
+        order = ["task", "run", "program:double", "--out", "twice=doubled", *running.at]
         done = roost(*order, "21")
         assert done.code == 0, done
         received = wire.next(DEADLINE_S)
@@ -244,8 +244,8 @@ def test_a_program_runs_as_soon_as_it_is_allowed(
     assert 'double.py", line 3' in failed.out
     doctor = roost("doctor", *running.at)
     assert re.search(r"programs: .*\bdouble\b.*; ", doctor.out), doctor.out
-    assert roost("program", "forbid", "double", *state).code == 0
-    refused = roost(*order, "--proplet", "proplet-1", "21")
+    assert roost("program", "remove", "double", *state).code == 0
+    refused = roost(*order, "--on", "proplet-1", "21")
     assert "image_refused" in refused.out, "by the manager, or by a proplet that it did not ask"
 
 
@@ -333,7 +333,7 @@ def test_shared_training_scripts_get_a_write_overlay_per_device(
                 "program",
                 "allow",
                 "x",
-                "--proplet",
+                "--on",
                 "proplet-1",
                 "--write",
                 ".",

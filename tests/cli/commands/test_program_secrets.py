@@ -47,7 +47,7 @@ def test_every_command_that_makes_the_file_private_reports_it(roost: Roost) -> N
     assert "now private" in roost("program", "allow", "p", *scope, *SECRET).err
     roost("program", "allow", "q", *scope, "--", "true")
     file.chmod(0o644)
-    assert "now private" in roost("program", "forbid", "q", *scope).err
+    assert "now private" in roost("program", "remove", "q", *scope).err
     roost("program", "allow", "p", "--", "true")
     Path(".roost/programs.toml").chmod(0o644)
     assert "in Roost's state folder" in roost("program", "allow", "q", "--", "true").err
@@ -74,6 +74,6 @@ def test_proplet_can_read_a_private_file_written_with_sudo(
     file = Path("data/programs.toml")
     Path(owned).mkdir()
     os.chown(owned, NOBODY, NOBODY)
-    for command in (("allow", "p", "--file", file, *SECRET), ("forbid", "p", "--file", file)):
+    for command in (("allow", "p", "--file", file, *SECRET), ("remove", "p", "--file", file)):
         assert roost("program", *command).code == 0
         assert (mode(file), file.stat().st_uid, file.stat().st_gid) == expected

@@ -26,7 +26,7 @@ COMMAND_TIMEOUT_S = 60.0
 
 def row(roost: Roost, running: RunningRoost, name: str) -> dict[str, Any]:
     """Return one proplet's row of `roost device list`."""
-    rows = roost("proplet", "list", "--json", *running.at).json
+    rows = roost("device", "list", "--json", *running.at).json
     return next(each for each in rows if each["proplet"] == name)
 
 
@@ -43,32 +43,32 @@ def test_drained_proplet_finishes_tasks_and_accepts_none_until_undone(
 ) -> None:
     """The drain survives process restarts (TASK-090, TASK-094)."""
     image = f"{roost('image', 'push', wasm(tmp_path, SLEEPER), *running.at).out.strip()}"
-    on_it = ["--proplet", "proplet-2", "--detach", *running.at]
-    assert roost("task", "launch", image, "--id", "drain-old", *on_it).code == 0
+    on_it = ["--on", "proplet-2", "--detach", *running.at]
+    assert roost("task", "run", image, "--id", "drain-old", *on_it).code == 0
     await_running(running, "proplet-2", ["drain-old"])
-    with start("proplet", "drain", "proplet-2", *running.at) as waiting:
+    with start("device", "drain", "proplet-2", *running.at) as waiting:
         assert waiting.stderr is not None
         assert "1 task still running" in waiting.stderr.readline()
         for killed in ("proplet-2", "manager"):
             kill_and_wait(running.ready["pids"][killed])
         patient = ("--timeout", COMMAND_TIMEOUT_S)  # the manager is only starting
-        assert roost("task", "launch", image, "--id", "drain-new", *patient, *on_it).code == 0
+        assert roost("task", "run", image, "--id", "drain-new", *patient, *on_it).code == 0
         (state,) = roost("task", "show", "drain-new", "--json", *running.at).json
         assert (state["state"], state["attempt"]) == ("queued", 0)
         await_running(running, "proplet-2", ["drain-old"], draining=True)
         # The proplet is shown as offline until its manager, which was killed too, sees it again.
         wait_until(lambda: row(roost, running, "proplet-2")["drain"] == "draining")
-        started = roost("task", "launch", image, "--id", "drain-any", "--detach", *running.at)
+        started = roost("task", "run", image, "--id", "drain-any", "--detach", *running.at)
         assert started.code == 0
-        assert roost("task", "cancel", "drain-old", *running.at).code == 0
+        assert roost("task", "stop", "drain-old", *running.at).code == 0
         assert "drained" in ended(waiting)
     assert row(roost, running, "proplet-2")["drain"] == "drained"
     await_running(running, "proplet-1", ["drain-any"])
-    undone = roost("proplet", "drain", "proplet-2", "--undo", "--json", *running.at)
+    undone = roost("device", "drain", "proplet-2", "--undo", "--json", *running.at)
     assert undone.json == [{"proplet": "proplet-2", "draining": False, "running": 0}]
     await_running(running, "proplet-2", ["drain-new"])
     for task in ("drain-any", "drain-new"):
-        assert roost("task", "cancel", task, *running.at).code == 0
+        assert roost("task", "stop", task, *running.at).code == 0
 
 
 def test_drain_status_lists_remaining_tasks_and_counts_services_separately() -> None:
@@ -106,7 +106,7 @@ def test_drain_timeout_for_an_offline_device_notes_that_the_request_is_queued() 
 def test_draining_an_unknown_proplet_fails_quickly(roost: Roost, running: RunningRoost) -> None:
     """Regression: reporting a misspelled name took 30 seconds (TASK-090)."""
     begun = time.monotonic()
-    answer = roost("proplet", "drain", "nobody", *running.at)
+    answer = roost("device", "drain", "nobody", *running.at)
     assert answer.code == 4
     assert "nobody has never connected" in answer.err
     assert time.monotonic() - begun < 20

@@ -86,15 +86,15 @@ def test_update_explains_why_a_device_cannot_be_upgraded(
 ) -> None:
     """The signing key is checked first (RELEASE-001)."""
     where = ["--broker", broker.url, "--timeout", 10]
-    answer = roost("proplet", "update", *where)
+    answer = roost("device", "update", *where)
     assert (answer.code, "run this on the broker's machine" in answer.err) == (2, True)
     roost("image", "keygen", "mine")
-    answer = roost("proplet", "update", "--key", "mine.key", *where)
+    answer = roost("device", "update", "--key", "mine.key", *where)
     assert (answer.code, "no device can be upgraded" in answer.err) == (2, True)
     old = Presence(proplet_id="old", status=PresenceStatus.ONLINE, boot_id="b")
     with BrokerConnection.connect(broker.url) as wire:
         wire.publish(PRESENCE.format(proplet_id="old"), old, retain=True)
-    answer = roost("proplet", "update", "old", "--key", "mine.key", *where)
+    answer = roost("device", "update", "old", "--key", "mine.key", *where)
     assert (answer.code, "old cannot be upgraded" in answer.err) == (2, True)
-    answer = roost("proplet", "update", "nobody", "--key", "mine.key", *where)
+    answer = roost("device", "update", "nobody", "--key", "mine.key", *where)
     assert (answer.code, "unknown proplet nobody" in answer.err) == (2, True)

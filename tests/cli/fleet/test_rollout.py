@@ -103,7 +103,7 @@ def update(broker, roost, monkeypatch):
             card = Presence(proplet_id=name, status=PresenceStatus.ONLINE, boot_id="b", **fields)
             wire.publish(PRESENCE.format(proplet_id=name), card, retain=True)
     return lambda *names: roost(
-        "proplet", "update", *names, "--key", "mine.key", "--broker", broker.url
+        "device", "update", *names, "--key", "mine.key", "--broker", broker.url
     )
 
 

@@ -44,7 +44,7 @@ def request_of(*options: str) -> TaskRequest:
         (["--on", "pi-1", "--on", "pi-2"], {"proplets": ("pi-1", "pi-2")}),
         (["--on", "pi-1,pi-2"], {"proplets": ("pi-1", "pi-2")}),
         (
-            ["--on", "room=attic", "--label", "os=linux", "--all"],
+            ["--on", "room=attic", "--on", "os=linux", "--all"],
             {"proplets": "all", "selector": {"room": "attic", "os": "linux"}},
         ),
         (["--count", "3"], {"proplets": 3}),

@@ -8,7 +8,7 @@ from roost.cli.app import main
 from roost.site import state_dir
 from roost.site.device_enrollment import DeviceFolder
 
-IMPORT = ["data", "import", "fruit.csv", "--label", "kind", "--mount", "fruit"]
+IMPORT = ["data", "import", "fruit.csv", "--label", "kind", "--dataset", "fruit"]
 
 
 @pytest.fixture
@@ -33,10 +33,10 @@ def test_table_is_imported_into_the_device_data_directory(data, capsys):
 
 
 def test_rule_is_written_to_the_device_data_directory(data):
-    assert main(["data", "allow", "--mount", "fruit", "--sum-of", "3"]) == 0
+    assert main(["data", "allow", "--dataset", "fruit", "--sum-of", "3"]) == 0
     assert "fruit" in (data / "mounts.toml").read_text()
 
 
 def test_import_into_another_folder_reports_the_device_data_directory(data, capsys):
-    assert main([*IMPORT, "--data", ".roost/board/data"]) == 0
+    assert main([*IMPORT, "--data-dir", ".roost/board/data"]) == 0
     assert f"pc reads {data}" in capsys.readouterr().err

@@ -58,17 +58,17 @@ def test_concurrent_changes_to_programs_are_all_stored(tmp_path):
 @pytest.mark.parametrize("name", ["data/mount.toml", "mounts.toml", "data/study/mounts.toml"])
 def test_a_rule_in_a_file_that_no_proplet_reads_is_not_reported_as_in_force(roost, device, name):
     root = Path(device["ROOST_DATA_DIR"]).parent
-    result = roost("data", "allow", "--mount", "study", "--sum-of", 3, "--file", root / name)
+    result = roost("data", "allow", "--dataset", "study", "--sum-of", 3, "--file", root / name)
     assert result.out.startswith("not in force: ")
     assert f"attic reads {root / 'data/mounts.toml'}" in result.err
 
 
 def test_a_rule_for_a_misspelled_proplet_is_not_reported_as_in_force(roost, state):
     state.mount("proplet-1", "study").mkdir(parents=True)
-    allow = ["data", "allow", "--mount", "study", "--sum-of", 3, "--state", state.root, "--json"]
+    allow = ["data", "allow", "--dataset", "study", "--sum-of", 3, "--state", state.root, "--json"]
     for _ in range(2):  # the first attempt creates the folder
-        assert roost(*allow, "--proplet", "proplet1").json[0]["in_force"] is False
-    assert roost(*allow, "--proplet", "proplet-1").json[0]["in_force"] is True
+        assert roost(*allow, "--on", "proplet1").json[0]["in_force"] is False
+    assert roost(*allow, "--on", "proplet-1").json[0]["in_force"] is True
 
 
 def test_a_rule_reaches_the_proplet_by_its_name_or_through_a_link(
@@ -76,11 +76,11 @@ def test_a_rule_reaches_the_proplet_by_its_name_or_through_a_link(
 ):
     rules, link = Path(device["ROOST_DATA_DIR"], "mounts.toml"), tmp_path / "link.toml"
     link.symlink_to(rules)
-    allow = ["data", "allow", "--sum-of", 3, "--mount"]
+    allow = ["data", "allow", "--sum-of", 3, "--dataset"]
     assert "not in force" not in roost(*allow, "study", "--file", link).out
     for name, value in device.items():
         monkeypatch.setenv(name, value)
-    assert "not in force" not in roost(*allow, "other", "--proplet", "attic").out
+    assert "not in force" not in roost(*allow, "other", "--on", "attic").out
     assert [grant.mount for grant in mount_rules.read_rules(rules)] == ["study", "other"]
     assert "other" in roost("data", "policy").out
 
@@ -110,7 +110,7 @@ def test_sent_finds_a_device_that_enrolled_in_another_folder(roost, device, monk
     assert "attic t1 of program:x" in roost("data", "sent", *options.get(how, [])).out
 
 
-@pytest.mark.parametrize("options", [[], ["--proplet", "atic"], ["--dir", "."]])
+@pytest.mark.parametrize("options", [[], ["--on", "atic"], ["--dir", "."]])
 def test_sent_fails_when_it_finds_no_proplet(roost, state, options):
     result = roost("data", "sent", "--state", state.root, *options)
     assert result.code == 2
@@ -141,7 +141,7 @@ def test_program_commands_find_a_device_that_enrolled_in_another_folder(
         for name, value in device.items():
             monkeypatch.setenv(name, value)
     assert [row["program"] for row in roost("program", "list", "--json").json] == ["old"]
-    assert roost("program", "forbid", "old").code == 0
+    assert roost("program", "remove", "old").code == 0
     assert (
         "No proplet reads"
         not in roost("program", "allow", "new", *SANDBOX_CONSENT, "--", "true").err

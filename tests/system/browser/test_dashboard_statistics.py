@@ -84,14 +84,14 @@ def test_imported_table_is_described_and_refusals_are_shown(
 
     rules = {"proplet-1": ["--analyses", "km"], "proplet-2": ["--columns", "smoker"]}
     for device, rule in rules.items():
-        allow = ["stats", "allow", "--data", "visits", "--proplet", device, *rule]
+        allow = ["stats", "allow", "--dataset", "visits", "--on", device, *rule]
         assert app.main([*allow, "--state", str(state.root)]) == 0
     page.when(_DEVICES_REPORT, "guarded", len(rules))
     fill(page, where="weight > 60")
     page.click("describe")
     page.when(SAID, "[data-testid=refusals]", "proplet-1\n\nDescribe is not allowed")
     page.when(SAID, "[data-testid=refusals]", "proplet-2\n\nThe column 'weight' is not allowed")
-    assert "roost stats allow --data visits --columns" in page.text("refusals")
+    assert "roost stats allow --dataset visits --columns" in page.text("refusals")
     assert "proplet-3" not in page.text("refusals")
     assert page.run("return document.querySelector('#cohort')") is None
 

@@ -65,8 +65,8 @@ def page(tmp_path_factory: pytest.TempPathFactory, state: list[object]) -> Itera
         with up(*at, "--proplets", 1, *options, *listen), chromium(folder) as browser:
             with command("program", "allow", "clock", *at, "--", "/bin/sh", "-c", SCRIPT) as allow:
                 assert allow.wait(DEADLINE_S) == 0
-            invitation = json_result("proplet", "invite", "--name", "attic", *at)["line"]
-            json_result("proplet", "join", invitation, "--dir", folder / "attic")
+            invitation = json_result("device", "invite", "attic", *at)["line"]
+            json_result("device", "join", invitation, "--dir", folder / "attic")
             with supervised_proplet(folder / "attic" / "proplet.env"):
                 await_online("attic", *at)
                 browser.open(f"http://127.0.0.1:{port}/")
@@ -106,7 +106,7 @@ def test_a_device_is_labeled(page: Browser) -> None:
 
 
 def test_a_version_is_promoted_and_its_service_starts(page: Browser, state: list[object]) -> None:
-    json_result("model", "init", "--name", "tiny", "--arch", "mlp", "--layers", "2,2", *state)
+    json_result("model", "init", "--model", "tiny", "--arch", "mlp", "--layers", "2,2", *state)
     json_result("model", "serve", "tiny", "--on", "proplet-1", "--detach", *state)
     visit(page, "services/serve-tiny")
     page.when(SAID, "main", "Waiting for a version of tiny to be promoted")
@@ -121,7 +121,7 @@ def test_a_version_is_promoted_and_its_service_starts(page: Browser, state: list
 
 def test_an_experiment_is_stopped_now_and_resumed(page: Browser, state: list[object]) -> None:
     """Its program never ends, so that only `Stop now` can end the round."""
-    json_result("model", "init", "--name", "slow", "--arch", "mlp", "--layers", "2,2", *state)
+    json_result("model", "init", "--model", "slow", "--arch", "mlp", "--layers", "2,2", *state)
     options = ["--id", "e", "--model", "slow", "--rounds", 3, "--on", "proplet-1", "--detach"]
     json_result("experiment", "start", "--program", "clock", *options, *state)
     visit(page, "experiments/e")

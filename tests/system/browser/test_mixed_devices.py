@@ -26,7 +26,7 @@ def test_round_accepts_updates_from_linux_macos_windows_and_a_phone(
         workers = []
         for name, system in COMPUTERS.items():
             home = tmp_path / name
-            data = ("data", "import", site.csv, "--label", "side", "--data", home / "data")
+            data = ("data", "import", site.csv, "--label", "side", "--data-dir", home / "data")
             assert run_on(system, *data).returncode == 0
             how = ("--node", name, "--broker", site.broker.url, "--dir", home)
             images = ("--set", f"file_images={guest_path().parent}")

@@ -86,10 +86,10 @@ def test_a_mixed_fleet_matches_pytorch_alone(tmp_path, monkeypatch):
         link = json.loads(user.run("roost device phone invite phone --json"))["link"]
         join_with_table(browser, link, parts[2].x, parts[2].y)
         user.run(f"""
-            roost program allow cnn --proplet proplet-2 --mount train --stay -- \\
+            roost program allow cnn --on proplet-2 --dataset train --stay -- \\
                 "$(which python)" -m roost.train "$PWD/train.py"
             roost experiment start --id mixed --model global_model --program cnn \\
-                --image {guest} --participants proplet-1,proplet-2,phone --rounds {ROUNDS} \\
+                --image {guest} --on proplet-1,proplet-2,phone --rounds {ROUNDS} \\
                 --hyperparams '{json.dumps(SETTINGS)}'
             roost model pull 0 -o initial.safetensors
             roost model pull latest -o trained.safetensors

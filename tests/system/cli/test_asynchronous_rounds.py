@@ -58,11 +58,11 @@ def test_stale_update_is_down_weighted_and_applied_in_the_next_round(
         for step, (who, folder) in enumerate(folders.items(), 1):
             folder.mkdir(parents=True, exist_ok=True)
             (folder / "step").write_text(str(step))
-            command = ("--mount", "train", "--user", getpass.getuser(), *at)
+            command = ("--dataset", "train", "--user", getpass.getuser(), *at)
             program = ("--", sys.executable, "train.py")
-            assert not roost("program", "allow", "gated", "--proplet", who, *command, *program).code
+            assert not roost("program", "allow", "gated", "--on", who, *command, *program).code
         (tmp_path / "m.json").write_text('{"w": 0.0}')
-        assert not roost("model", "push", "m.json", "--name", "gated", *at).code
+        assert not roost("model", "push", "m.json", "--model", "gated", *at).code
         (folders[fast] / "e-0001").touch()
         order = ("--id", "e", "--program", "gated", "--rounds", 2, "-k", 1, "--late", 1)
         with start("experiment", "start", "--json", *order, *at) as experiment:
@@ -72,7 +72,7 @@ def test_stale_update_is_down_weighted_and_applied_in_the_next_round(
             second = json.loads(experiment.stdout.readline())
             assert experiment.wait(DEADLINE_S) == 0, second
         verified = roost("round", "verify", "e:0002", *at)
-        model = roost("model", "pull", "latest", "--name", "gated", "-o", "-", *at)
+        model = roost("model", "pull", "latest", "--model", "gated", "-o", "-", *at)
         with monkeypatch.context() as retention:  # It deletes the base of the stale update.
             find = ModelIndex.find
             retention.setattr(

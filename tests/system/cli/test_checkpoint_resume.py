@@ -110,7 +110,7 @@ def test_script_resumes_to_the_same_model_after_script_and_proplet_kills(
     tmp_path.chmod(0o755)  # under root it runs as a user of its own
     command = (sys.executable, "-m", "roost.train", "train.py")
     assert roost("program", "allow", "steps", "--stay", *site.at, "--", *command).code == 0
-    awaited(lambda: "steps" in roost("proplet", "list", *site.at).out)
+    awaited(lambda: "steps" in roost("device", "list", *site.at).out)
     start = ("round", "start", "--program", "steps", "--detach", *site.at, "--hyperparams")
     settings = {"seed": 1, "checkpoint_s": 0}
     assert roost(*start, json.dumps(settings), "--id", "calm").code == 0

@@ -103,5 +103,5 @@ def test_devices_continue_after_a_restart(roost, tmp_path, line, options):
         with up(state, "--proplets", DEVICES, "--port", port):
             run("program", "allow", "study", *options, command=("--", sys.executable, "study.py"))
             run("experiment", "start", "--program", "study", "--rounds", rounds)
-            run("model", "pull", "latest", "--name", "study", "-o", f"after-{rounds}.safetensors")
+            run("model", "pull", "latest", "--model", "study", "-o", f"after-{rounds}.safetensors")
     check_against_plain_fedavg(read_model(Path(f"after-{ROUNDS - 2}.safetensors")))

@@ -92,7 +92,7 @@ def test_two_ranks_train_one_update(site, roost, tmp_path):
     assert result.code == 0, result
     result = roost("experiment", "start", "--program", "digits", "--rounds", 2, *site)
     assert result.code == 0, result
-    assert roost("model", "pull", "--name", "digits", "-o", "m.safetensors", *site).code == 0
+    assert roost("model", "pull", "--model", "digits", "-o", "m.safetensors", *site).code == 0
     assert load_file("m.safetensors")["weight"].tolist() == [[3.0]]
 
 

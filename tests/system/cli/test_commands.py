@@ -42,7 +42,7 @@ def test_ready_event_doctor_and_list_report_all_proplets(
     found = {finding["what"]: finding for finding in doctor.json}
     assert found["proplets"]["found"] == "proplet-1, proplet-2"
     assert str(running.ready["pid"]) in found["instance"]["found"]
-    rows = roost("proplet", "list", "--json", *running.at).json
+    rows = roost("device", "list", "--json", *running.at).json
     newer = ["waits", "device_model", "os", "owner_labels", "operator_labels", "limitations"]
     assert list(rows[0])[-6:] == newer
     assert [(row["proplet"], row["status"]) for row in rows] == [(p, "online") for p in PROPLETS]
@@ -90,7 +90,7 @@ def test_verify_names_a_deleted_version(
 ) -> None:
     """A round's updates can outlive its base model, and also its result."""
     assert roost("model", "pull", "0", "-o", "initial", *running.at).code == 0
-    assert roost("model", "push", "initial", "--name", "pruned", *running.at).code == 0
+    assert roost("model", "push", "initial", "--model", "pruned", *running.at).code == 0
     for round_id in ("r-first", "r-second"):
         assert roost("round", "start", "--id", round_id, "--model", "pruned", *running.at).code == 0
     expected = "fl/models/pruned_v1 does not exist, or has been deleted"
@@ -100,7 +100,7 @@ def test_verify_names_a_deleted_version(
             ModelIndex, "find", lambda index, topic: None if "_v1" in topic else find(index, topic)
         )
         assert expected in roost("round", "verify", "r-first", *running.at).err
-    assert roost("model", "delete", "pruned", 1, "--yes", *running.at).code == 0
+    assert roost("model", "remove", "pruned", 1, "--yes", *running.at).code == 0
     assert expected in roost("round", "verify", "r-second", *running.at).err
 
 
@@ -140,7 +140,7 @@ def test_verify_recomputes_the_aggregate_and_detects_a_modified_update(
 def test_unknown_participant_error_lists_the_known_proplets(
     running: RunningRoost, roost: Roost
 ) -> None:
-    answer = roost("round", "start", "--participants", "proplet-1,nobody", *running.at)
+    answer = roost("round", "start", "--on", "proplet-1,nobody", *running.at)
     assert answer.code == 1
     assert "nobody" in answer.out
     assert "proplet-1" in answer.out
@@ -150,7 +150,7 @@ def test_unknown_participant_error_lists_the_known_proplets(
 def test_model_name_resolves_to_newest_version_and_unknown_name_is_rejected(
     running: RunningRoost, roost: Roost
 ) -> None:
-    given = ["--participants", "proplet-1", "--json", *running.at]
+    given = ["--on", "proplet-1", "--json", *running.at]
     listed = roost("model", "list", "--json", *running.at).json
     newest = [row["topic"] for row in listed if row["model"] == "global_model"][-1]
     answer = roost("round", "start", "--model", "global_model", *given)
@@ -192,7 +192,7 @@ def test_detached_experiment_can_be_stopped_and_watched(
 def test_reused_round_id_with_a_different_request_is_rejected(
     running: RunningRoost, roost: Roost
 ) -> None:
-    first = ["round", "start", "--id", "r-reused", "--participants", "proplet-1", *running.at]
+    first = ["round", "start", "--id", "r-reused", "--on", "proplet-1", *running.at]
     quick = ["--hyperparams", '{"lr":0.05,"epochs":1}']
     assert roost(*first, *quick).code == 0
     again = roost(*first, *quick, "--json")
@@ -255,7 +255,7 @@ def test_round_that_degrades_the_model_suggests_or_performs_a_rollback(
 ) -> None:
     """ROUND-060."""
     made = roost(
-        "model", "init", "--arch", "mlp", "--layers", "64,16,10", "--name", "m", *running.at
+        "model", "init", "--arch", "mlp", "--layers", "64,16,10", "--model", "m", *running.at
     )
     assert made.code == 0
     start = ("round", "start", "--model", "m", *running.at, "--hyperparams")
@@ -316,7 +316,7 @@ def test_models_are_listed_pulled_and_rolled_back(
     assert "there is no version ./tuned of global_model; the newest are" in path.err
     topic = roost("model", "pull", "fl/models/global_model_v999", *running.at)
     assert "ROOST_KEEP_GB; the newest are fl/models/global_model_v" in topic.err
-    nobody = roost("model", "pull", "latest", "--name", "nope", *running.at)
+    nobody = roost("model", "pull", "latest", "--model", "nope", *running.at)
     assert nobody.code == 1
     assert re.search("there is no model 'nope'; available models: .*global_model", nobody.err)
 
@@ -329,11 +329,11 @@ def test_model_init_is_idempotent_and_never_overwrites_a_version(
     other = roost(*init, "--seed", 1, *running.at)
     assert other.code == 1
     assert "never overwritten" in other.err
-    linear = ["model", "init", "--arch", "linear", "--layers", "3,1", "--name", "house_prices"]
+    linear = ["model", "init", "--arch", "linear", "--layers", "3,1", "--model", "house_prices"]
     made = roost(*linear, "--json", *running.at)
     assert made.code == 0
     assert made.json[0]["topic"] == "fl/models/house_prices_v0"
-    pulled = roost("model", "pull", "--name", "house_prices", "-o", "-", *running.at)
+    pulled = roost("model", "pull", "--model", "house_prices", "-o", "-", *running.at)
     assert json.loads(pulled.out)["w"] == [0, 0, 0]
 
 

@@ -78,7 +78,7 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
         assert guarded["reason"] == "data_refused"
 
         # The manager cannot read a device's file, and learns its format from the refusal.
-        assert roost(today, "proplet", "drain", "proplet-1", *at).returncode == 0
+        assert roost(today, "device", "drain", "proplet-1", *at).returncode == 0
         launch("file", image=f"file:{app}")
         wait_until(lambda: "WebAssembly component" in state("file").get("message", ""))
         assert state("file")["state"] == "queued"

@@ -98,7 +98,7 @@ def test_three_codings_give_the_pooled_model_after_a_server_restart(tmp_path):
     with up(*server), ExitStack() as devices:
         for folder in folders:
             folder.mkdir()
-            invitation = run(tmp_path, f"roost device invite --name {folder.name}")
+            invitation = run(tmp_path, f"roost device invite {folder.name}")
             url = re.search(r"roost-join://[^'\s]*", invitation)[0]
             join = f"exec roost device join --run --dir .roost/board '{url}' > log 2>&1"
             devices.callback(devices.enter_context(start(folder, join)).terminate)

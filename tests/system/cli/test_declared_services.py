@@ -43,7 +43,7 @@ def test_devices_follow_the_file_and_a_reload_reports_each_result(
             connection.await_message(
                 lambda m: b'"running":2' in m.payload, DEADLINE_S, "not deployed"
             )
-        member = roost("task", "restart", "display:proplet-1", *at)
+        member = roost("service", "restart", "display:proplet-1", *at)
         assert (member.code, "`roost service restart display`" in member.err) == (1, True), member
         assert "withholds" in roost("task", "logs", "display", *at).err
         assert "running on 2 of 2 devices" in roost("task", "show", "display", *at).out

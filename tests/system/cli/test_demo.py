@@ -246,7 +246,7 @@ def test_demo_does_not_overwrite_imported_data(
     roost: Callable[..., CommandResult], state: StateDir, tmp_path: Path
 ) -> None:
     (tmp_path / "own.csv").write_text("a,y\n1,0\n")
-    own = ["--label", "y", "--proplet", "proplet-2", "--state", state.root]
+    own = ["--label", "y", "--on", "proplet-2", "--state", state.root]
     assert roost("data", "import", "own.csv", *own).code == 0
     answer = roost("demo", "--state", state.root)
     assert answer.code == 2

@@ -22,5 +22,5 @@ def test_list_shows_faults_of_online_devices_only(roost: Roost, broker: BrokerLa
             told = Telemetry(trouble=FULL)
             wire.publish(PRESENCE.format(proplet_id=name), card, retain=True, expiry_s=None)
             wire.publish(TELEMETRY.format(proplet_id=name), told, retain=True, expiry_s=None)
-    listed = roost("proplet", "list", "--broker", broker.url)
+    listed = roost("device", "list", "--broker", broker.url)
     assert listed.err == f"full: {FULL}\n"

@@ -54,7 +54,7 @@ def new_model(
 ) -> tuple[object, ...]:
     """Make a model, and return the options that train it."""
     assert not roost(
-        "model", "init", "--arch", "mlp", "--layers", layers, "--name", name, *site.at
+        "model", "init", "--arch", "mlp", "--layers", layers, "--model", name, *site.at
     ).code
     return "--model", name, *site.at
 
@@ -108,8 +108,8 @@ def test_secure_aggregation_trains_and_spent_epsilon_follows_the_model(
     assert "cannot be verified" in roost("round", "verify", "e:0002", *site.at).out
     rows = connect(state=site.state.root).experiments("e").rows()
     assert 1 < rows[0]["epsilon"] < rows[1]["epsilon"] < end["privacy"]["epsilon"]  # type: ignore[operator]
-    roost("model", "pull", "latest", "--name", "summed", "-o", "m.safetensors", *site.at)
-    roost("model", "push", "m.safetensors", "--name", "copy", *site.at)
+    roost("model", "pull", "latest", "--model", "summed", "-o", "m.safetensors", *site.at)
+    roost("model", "push", "m.safetensors", "--model", "copy", *site.at)
     copy = ("round", "start", "--model", "copy", *MANY, *site.at)
     assert "leaves nothing of 1" in roost(*copy, "--epsilon", 1).err
     plain = roost(*copy, "--json")
@@ -120,7 +120,7 @@ def test_secure_aggregation_trains_and_spent_epsilon_follows_the_model(
 
 def test_imbalanced_table_trains_a_calibrated_model(roost: Roost, site: RunningRoost):
     """About a fifth of the rows are positive; the evaluation's cost is announced and itemized."""
-    options = ("--data", "study", "--rounds", 2, "--update-type", "sum", "--epsilon", 3)
+    options = ("--dataset", "study", "--rounds", 2, "--update-type", "sum", "--epsilon", 3)
     done = roost("experiment", "start", *options, *site.at)
     assert done.code == 0, done.err
     pattern = r"best version.*\(majority class (\S+)\).*mean_probability (\S+) \(observed (\S+)\)"
@@ -138,7 +138,7 @@ def test_imbalanced_table_trains_a_calibrated_model(roost: Roost, site: RunningR
 def test_device_budget_allows_an_equal_epsilon_and_rejects_more(
     roost: Roost, site: RunningRoost
 ) -> None:
-    allow = ("data", "allow", "--proplet", "proplet-1", "--mount", "guarded", "--epsilon", 3)
+    allow = ("data", "allow", "--on", "proplet-1", "--dataset", "guarded", "--epsilon", 3)
     assert roost(*allow, *site.at).code == 0
     order = ("--hyperparams", '{"dataset": "guarded"}', *new_model(roost, site, "guarded"))
     end = roost("experiment", "start", "--rounds", 2, "--epsilon", 3, *order, "--json").json[-1]
@@ -158,7 +158,7 @@ def spent_on(roost, site, mount):
 def test_a_request_over_budget_is_rejected_with_the_largest_epsilon(roost, site):
     """Nothing is spent, and the advice works with the final evaluation (BUDGET-024, COMPAT-004)."""
     client = connect(state=site.state.root)
-    allow = ("data", "allow", "--proplet", "proplet-2", "--mount", "scarce", "--epsilon", 3)
+    allow = ("data", "allow", "--on", "proplet-2", "--dataset", "scarce", "--epsilon", 3)
     assert roost(*allow, *site.at).code == 0
     # The device reconnects to announce new terms, and an experiment that starts meanwhile omits it.
     wait_until(lambda: "proplet-2, scarce: " in roost("device", "list", *site.at).err)
@@ -170,7 +170,7 @@ def test_a_request_over_budget_is_rejected_with_the_largest_epsilon(roost, site)
     for count, epsilon in ((2, 3), (1, 2.6)):
         rejected = roost(*start, "--rounds", count, "--epsilon", epsilon)
         assert (rejected.code, "nothing was spent" in rejected.err) == (1, True)
-    for typo in (("--strategy", "fedadamm"), ("-k", 4), ("--participants", "proplet-2,attic")):
+    for typo in (("--strategy", "fedadamm"), ("-k", 4), ("--on", "proplet-2,attic")):
         assert roost(*start, "--epsilon", 1, *typo).code == 1
     assert (spent_on(roost, site, "scarce"), len(client.rounds())) == (spent, rounds)
     (largest,) = re.findall(r"use --epsilon ([\d.]+)", rejected.err)

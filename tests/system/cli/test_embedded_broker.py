@@ -84,7 +84,7 @@ class Site:
 
     def start_round(self, roost: Roost, round_id: str, *options: str) -> None:
         """Start a round that needs every proplet."""
-        everyone = ["--participants", ",".join(PROPLETS), "-k", len(PROPLETS)]
+        everyone = ["--on", ",".join(PROPLETS), "-k", len(PROPLETS)]
         started = roost("round", "start", "--id", round_id, *everyone, *options, *self.at)
         assert started.code == 0, started
 

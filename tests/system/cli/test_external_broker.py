@@ -89,6 +89,6 @@ def test_topic_prefix_lets_two_instances_share_a_broker(
     with monkeypatch.context() as second:
         second.setenv("ROOST_TOPIC_PREFIX", "second")
         with up(state, "--proplets", 1, "--broker", instance.broker):
-            rows = roost("proplet", "list", "--json", "--state", state.root).json
+            rows = roost("device", "list", "--json", "--state", state.root).json
     assert [row["proplet"] for row in rows] == ["proplet-1"]
     assert [log.read_text() for log in logs] == before

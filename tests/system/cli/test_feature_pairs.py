@@ -149,10 +149,10 @@ class Request:
         self.settings = [
             ("model_uri", "--model", "model", self.model),
             ("rounds", "--rounds", "rounds", 1),
-            ("participants", "--participants", "participants", self.devices),
+            ("participants", "--on", "participants", self.devices),
             ("k_of_n", "-k", "k", self.quorum),
             ("hyperparams", "--hyperparams", "hyperparams", hyperparams),
-            ("timeout_s", "--time", "timeout_s", 90.0),
+            ("timeout_s", "--round-time", "timeout_s", 90.0),
             *(setting for feature, setting in SETTINGS.items() if feature in features),
         ]
         if F.SCRIPT in features:  # Each mount has a program of the same name.
@@ -192,7 +192,7 @@ class Site:
     def new_model(self) -> str:
         """Create a model and return its name."""
         name = f"m{next(self.numbers)}"
-        run("model", "init", "--arch", "mlp", "--layers", "2,2", "--name", name, *self.at)
+        run("model", "init", "--arch", "mlp", "--layers", "2,2", "--model", name, *self.at)
         return name
 
     def activity(self) -> object:
@@ -235,7 +235,7 @@ def set_policies(state: StateDir) -> None:
         images = [f"--image={image}" for image in (default_image(), f"program:{mount}")]
         marks = mount.removeprefix("data")
         policy = [*["--epsilon=100"] * ("b" in marks), *["--sum-of=3"] * ("s" in marks)]
-        allow = ("data", "allow", "--proplet", GUARDED, "--mount", mount, "--state", state.root)
+        allow = ("data", "allow", "--on", GUARDED, "--dataset", mount, "--state", state.root)
         run(*allow, *images, "--topic=fl/rounds/#", *policy)
 
 
@@ -258,13 +258,13 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         for name, script in SCRIPTS.items():
             (folder / f"{name}.py").write_text(script)
             command = ("--", sys.executable, folder / f"{name}.py")
-            run("program", "allow", name, "--mount", name, *user, *at, *command)
+            run("program", "allow", name, "--dataset", name, *user, *at, *command)
         with patch.context() as inner:
             inner.setattr(cli, "start", start_with_fast_clock)
             options = ("--phones", "--proplets", 5, "--port", free_port(), "--dashboard-port", 0)
             ready = stack.enter_context(up(state, *options))
         client = connect(state=state.root)
-        run("model", "init", "--arch", "mlp", "--layers", "2,2", "--name", "shared", *at)
+        run("model", "init", "--arch", "mlp", "--layers", "2,2", "--model", "shared", *at)
         phones = stack.enter_context(start("phone", "simulate", 1, "--json", *at))
         stack.callback(phones.terminate)
         upstream = ("--upstream", client.broker, "--site", CHILD)
@@ -303,7 +303,7 @@ def restored_rejection(site: Site) -> str:
         site.client.experiments.start(**Request(frozenset({F.BUDGET, F.DP})).arguments)
     assert site.activity() == before
     for mount in (name for name in MOUNTS if name.startswith("datab")):
-        run("data", "budget", "--resume", "--mount", mount, "--yes", *site.at)
+        run("data", "budget", "--resume", "--dataset", mount, "--yes", *site.at)
     site.await_presences(
         [GUARDED], lambda presence: not any(item.problem for item in presence.budgets.values())
     )
@@ -311,7 +311,7 @@ def restored_rejection(site: Site) -> str:
 
 
 def test_restored_budget_is_rejected_with_the_resume_command(restored_rejection):
-    assert "`roost data budget --resume --mount datab`" in restored_rejection
+    assert "`roost data budget --resume --dataset datab`" in restored_rejection
 
 
 def assert_trains(roost: cli.Roost, site: Site, request: Request, *more: object) -> None:
@@ -384,7 +384,7 @@ def test_the_advice_for_a_budget_suits_the_command(roost, site):
 def test_refusing_device_only_warns_if_quorum_is_reachable(roost, site, features):
     """COMPAT-002."""
     request = Request(frozenset(features), site.new_model())
-    quorum = ("--participants", f"{GUARDED},{TESTER},{RESERVE}", "-k", 2)
+    quorum = ("--on", f"{GUARDED},{TESTER},{RESERVE}", "-k", 2)
     answer = roost(*request.command, *quorum, *site.at)
     assert (answer.code, f"warning: {GUARDED} cannot take part" in answer.err) == (0, True)
 

@@ -18,7 +18,7 @@ def test_model_push_accepts_json_and_safetensors_and_rejects_invalid_files(
 ) -> None:
     own = tmp_path / "own.json"
     own.write_text('{"w":[1.5,2.5],"b":0.5}')
-    push = ["model", "push", own, "--name", "own"]
+    push = ["model", "push", own, "--model", "own"]
     made = roost(*push, "--json", *running.at)
     assert made.code == 0, made
     assert (made.json[0]["topic"], made.json[0]["form"]) == ("fl/models/own_v0", "json")
@@ -26,7 +26,7 @@ def test_model_push_accepts_json_and_safetensors_and_rejects_invalid_files(
     assert again.code == 1
     assert "the model 'own' already exists (newest version: fl/models/own_v0" in again.err
     assert roost("model", "pull", "-o", tmp_path / "m", *running.at).code == 0
-    copy = roost("model", "push", tmp_path / "m", "--name", "copy", "--json", *running.at)
+    copy = roost("model", "push", tmp_path / "m", "--model", "copy", "--json", *running.at)
     assert copy.code == 0, copy
     listed = roost("model", "list", "--json", *running.at).json
     digests = {row["digest"] for row in listed if row["model"] == "global_model"}
@@ -58,13 +58,13 @@ def test_unknown_round_task_or_experiment_fails_immediately(
         answer = roost(kind, "watch", "nope", *running.at)
         assert answer.code == 1, answer
         assert f"unknown {kind} 'nope'" in answer.err
-    for kind, end in (("task", "cancel"), ("experiment", "stop")):
+    for kind, end in (("task", "stop"), ("experiment", "stop")):
         answer = roost(kind, end, "nope", *running.at)
         assert answer.code == 1, answer
         assert f"unknown {kind} nope; run `roost {kind} list`" in answer.err
 
 
-@pytest.mark.parametrize("command", ["task launch", "round start --image"])
+@pytest.mark.parametrize("command", ["task run", "round start --image"])
 def test_local_path_as_image_is_rejected_with_a_push_hint(
     command: str, running: RunningRoost, roost: Roost
 ) -> None:

@@ -187,21 +187,21 @@ def test_revoke_removes_an_offline_proplet_on_an_anonymous_broker(
     gone = Presence(proplet_id="gone", status=PresenceStatus.OFFLINE, boot_id="b")
     with connect(state=running.state.root).wire() as wire:
         wire.publish(PRESENCE.format(proplet_id="gone"), gone, retain=True, expiry_s=None)
-    started = roost("round", "start", "--time", 60, *running.at)
+    started = roost("round", "start", "--round-time", 60, *running.at)
     assert "not invited because offline: gone." in started.err, started
     manager = running.ready["pids"]["manager"]
     os.kill(manager, signal.SIGSTOP)  # The list must not depend on how fast the manager reacts.
     try:
-        revoked = roost("proplet", "revoke", "gone", *running.at)
-        listed = roost("proplet", "list", *running.at)
+        revoked = roost("device", "remove", "--kind", "proplet", "gone", *running.at)
+        listed = roost("device", "list", *running.at)
     finally:
         os.kill(manager, signal.SIGCONT)
     assert (revoked.code, "gone: cleared its retained" in revoked.out) == (0, True), revoked
     assert "proplet-1" in listed.out
     assert "gone" not in listed.out
-    again = roost("proplet", "revoke", "gone", *running.at)
+    again = roost("device", "remove", "--kind", "proplet", "gone", *running.at)
     assert (again.code, "unknown proplet gone" in again.err) == (2, True), again
-    there = roost("proplet", "revoke", "proplet-1", *running.at)
+    there = roost("device", "remove", "--kind", "proplet", "proplet-1", *running.at)
     assert (there.code, "proplet-1 is connected" in there.err) == (2, True), there
 
 
@@ -257,9 +257,9 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
         assert outcome(above, "r-site-4", {"epochs": 1}, **fewer).verdicts == {"north": "accepted"}
 
         Path("t.csv").write_text("x,y\n1,a\n2,b\n3,a\n4,b\n5,a\n")
-        give = ("--label", "y", "--mount", "t", "--proplet", "proplet-1", "--state", state.root)
+        give = ("--label", "y", "--dataset", "t", "--on", "proplet-1", "--state", state.root)
         assert roost("data", "import", "t.csv", *give).code == 0
-        table = roost("experiment", "start", "--data", "t", "--rounds", 1, *running.at)
+        table = roost("experiment", "start", "--dataset", "t", "--rounds", 1, *running.at)
         assert "from 1 update over 5 samples" in table.out, table
         assert '"classes":["a","b"]' in above.models.pull(name="t").model.metadata["schema"]
         tables_stay_at_the_site(above, roost, running, give)
@@ -278,12 +278,12 @@ def test_site_counts_once_after_a_crash_and_retains_local_progress(
 
 def tables_stay_at_the_site(above, roost, running, give):
     """The site's devices check the fit themselves, and keep their rare categories."""
-    again = ("experiment", "start", "--data", "t", "--rounds", 1, *running.at)
+    again = ("experiment", "start", "--dataset", "t", "--rounds", 1, *running.at)
     assert "from 1 update over 5 samples" in roost(*again).out
     Path("t.csv").write_text("colour,y\nmauve,a\n" + "red,a\nblue,b\n" * 5)
     assert roost("data", "import", "t.csv", *give, "--replace").code == 0
     assert "proplet-1: it has no column x; it has colour" in roost(*again).err
-    made = roost("model", "init", "--data", "t", "--name", "colours", *running.at)
+    made = roost("model", "init", "--dataset", "t", "--model", "colours", *running.at)
     assert "some values of colour may count as missing" in made.err
     assert '"words":["blue","red"]' in above.models.pull(name="colours").metadata["schema"]
 
@@ -314,7 +314,7 @@ def test_site_trains_a_large_bf16_model(
         "model = {'w': np.zeros(1_000_000, np.float32)}\n"
         "with fl.round(model, samples=7): model['w'] += 2"
     )
-    at = ("--proplet", "proplet-1", "--user", getpass.getuser(), *running.at)
+    at = ("--on", "proplet-1", "--user", getpass.getuser(), *running.at)
     assert not roost("program", "allow", "adder", *at, "--", sys.executable, "-c", script).code
     base = Model(ModelFormat.SAFETENSORS, {"w": round_to(np.ones(1_000_000), BF16)})
     (tmp_path / "model").write_bytes(encode_model(base))
@@ -344,7 +344,7 @@ def first_model(here: Roost, roost: Run, state: StateDir) -> Model:
     script = (
         """import os; open(os.environ["ROOST_OUT"] + "/model", "w").write('{"w": [1], "b": [7]}')"""
     )
-    at = ("--proplet", "proplet-1", "--user", getpass.getuser(), "--state", state.root)
+    at = ("--on", "proplet-1", "--user", getpass.getuser(), "--state", state.root)
     allowed = roost("program", "allow", "maker", *at, "--", sys.executable, "-c", script)
     assert allowed.code == 0, allowed
     out = Path.cwd()

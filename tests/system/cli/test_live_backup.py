@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 ROUNDS = 12
 MODEL = ("model", "init", "--arch", "mlp", "--layers", "64,16,10")
 EXPERIMENT = (
-    "experiment", "start", "--id", "e-1", "--rounds", str(ROUNDS), "--participants",
+    "experiment", "start", "--id", "e-1", "--rounds", str(ROUNDS), "--on",
     ",".join(PROPLETS), "--hyperparams", '{"epochs": 1, "lr": 0.01, "batch_size": 16}',
 )  # fmt: skip
 
@@ -137,7 +137,7 @@ def test_device_reruns_a_reused_task_id_after_a_restore(
         """Run what prints two letters."""
         app = wasm(tmp_path, GREETER.replace("CODE", "0").replace("hi", text))
         image = roost("image", "push", app, "--state", at).out.split()[0]
-        return roost("task", "run", image, "--id", "t", "--proplet", "board", "--state", at)
+        return roost("task", "run", image, "--id", "t", "--on", "board", "--state", at)
 
     with board(tmp_path / "board", port):
         with up(state, *options):

@@ -111,7 +111,7 @@ def test_guest_alone_equals_a_federation_of_one(state, command):
         folder.mkdir(parents=True)
         np.save(folder / "x.npy", x)
         np.save(folder / "y.npy", (x[:, number] > 0).astype("i4"))
-    command("model init --arch mlp --layers 4,8,2 --name net")
+    command("model init --arch mlp --layers 4,8,2 --model net")
     settings = '{"seed":1,"holdout":0.2,"dataset":"rows"}'
     start = f"experiment start --model net --rounds 3 --hyperparams {settings}"
     command(f"{start} --id all --local-baselines")

@@ -27,18 +27,18 @@ def test_each_device_runs_its_first_supported_image(
     script.chmod(0o755)
     text.write_text("to be or not to be")
     at = ("--state", state.root)
-    allow = ("program", "allow", "words", "--proplet", "proplet-2", "--user", login_name(), *at)
+    allow = ("program", "allow", "words", "--on", "proplet-2", "--user", login_name(), *at)
     assert roost(*allow, "--", script).code == 0
     with up(state, "--proplets", 2, "--port", free_port()):
         guest = roost("image", "push", GUEST, *at).out.strip()
         for proplet, ran in (("proplet-1", guest), ("proplet-2", "program:words")):
             options = ("--in", f"text={text}", "--out", f"counts=counts/{proplet}", "--json")
-            launch = ("task", "launch", "--proplet", proplet, *options, *at)
+            launch = ("task", "run", "--on", proplet, *options, *at)
             done = roost(*launch, f"program:words {guest}")
             assert done.code == 0, done.out + done.err
             assert done.json[-1]["image"] == ran
-        rows = roost("proplet", "list", "--json", *at).json
+        rows = roost("device", "list", "--json", *at).json
         assert [row["programs"] for row in rows] == [[], ["words"]]
-        refused = roost("task", "launch", "program:words", "--proplet", "proplet-1", *at)
+        refused = roost("task", "run", "program:words", "--on", "proplet-1", *at)
         assert refused.code == 1
         assert "proplet-1' cannot run program:words; only proplet-2 can" in refused.out

@@ -60,10 +60,10 @@ def test_script_guest_and_phone_train_the_same_model(
         for number, name in enumerate(("proplet-1", "proplet-2", "phone-1")):
             (tmp_path / "fruit.csv").write_text(fruit(number))
             assert not roost(
-                "data", "import", "fruit.csv", "--label", "kind", "--proplet", name, *at
+                "data", "import", "fruit.csv", "--label", "kind", "--on", name, *at
             ).code
         command = (
-            "--mount",
+            "--dataset",
             "train",
             "--user",
             getpass.getuser(),
@@ -72,7 +72,7 @@ def test_script_guest_and_phone_train_the_same_model(
             sys.executable,
             "train.py",
         )
-        assert not roost("program", "allow", "fruit", "--proplet", "proplet-1", *command).code
+        assert not roost("program", "allow", "fruit", "--on", "proplet-1", *command).code
         with start("phone", "simulate", 1, "--json", *at) as phones:
             assert phones.stdout is not None
             assert json.loads(phones.stdout.readline())["event"] == "ready"

@@ -115,7 +115,7 @@ def test_readings_are_collected_and_a_model_serves_them(site):
         "no dataset",
     )
 
-    site.run("model", "init", "--dataset", "pumps", "--name", "pumps")
+    site.run("model", "init", "--dataset", "pumps", "--model", "pumps")
     assert "no version in production yet" in site.run(*printed("model serve")).err
     site.run(*printed("model promote"))
     site.await_state(b'"state":"running"')
@@ -144,17 +144,17 @@ def test_readings_are_collected_and_a_model_serves_them(site):
         lambda m: b'"then_at_once":10' in m.payload, DEADLINE_S, "no default step"
     )
     models, request = connect(state=site.state.root).models, {"proplets": ["old"], "task_id": "o"}
-    site.run("task", "cancel", "o")
+    site.run("task", "stop", "o")
     with pytest.warns(UserWarning, match="no selected device can run o"):
         assert models.serve("pumps", **request).task_id == "o"
-    site.run("task", "cancel", "o")
+    site.run("task", "stop", "o")
     with pytest.raises(RoostError, match="no selected device can run o"):
         models.serve("pumps", check=True, **request)
-    site.run("task", "cancel", "o")
+    site.run("task", "stop", "o")
 
-    delete = ("model", "delete", "pumps", "--yes")
+    delete = ("model", "remove", "pumps", "--yes")
     assert "`roost task stop serve-pumps`" in site.roost(*delete, "--state", site.state.root).err
-    site.run("task", "cancel", "serve-pumps")
+    site.run("task", "stop", "serve-pumps")
     site.await_state(b'"state":"cancelled"')
     wait_until(lambda: site.roost(*delete, "--state", site.state.root).code == 0)
 
@@ -164,7 +164,7 @@ def test_a_project_is_handed_the_model(site, tmp_path):
     folder.mkdir()
     (folder / "requirements.txt").touch()
     (folder / "main.py").write_text(re.findall(r"```python\n(.*?)```", TEXT, re.DOTALL)[0])
-    site.run("model", "init", "--arch", "mlp", "--layers", "2,3", "--name", "pumps")
+    site.run("model", "init", "--arch", "mlp", "--layers", "2,3", "--model", "pumps")
     site.run(*printed("model promote"))
     at = ("--state", site.state.root)
     with start("model", "serve", "pumps", folder, *at) as serving:
@@ -217,19 +217,19 @@ def test_an_enrolled_device_switches_versions_and_reboots_alone(roost, make_brok
     with BrokerConnection.connect(url) as local:
         local.subscribe("pumps/predictions")
         with up(state, "--proplets", 0, "--port", free_port(), *listen):
-            invitation = run("proplet", "invite", "--json", "--name", "pi", *at).json[0]["line"]
-            run("proplet", "join", invitation, "--dir", device)
+            invitation = run("device", "invite", "--json", "pi", *at).json[0]["line"]
+            run("device", "join", invitation, "--dir", device)
             with proplet(device / "proplet.env") as process:
                 topics = ("--read", "pumps/#", "--publish", "pumps/#")
                 run("data", "local-broker", url, *topics, "--dir", device)
                 run(*collect, "pumps/labeled", "--label", "state", "--interval", 0.2)
                 send_labeled()
-                wait_until(lambda: "pumps" in run("proplet", "list", "--json", *at).out)
+                wait_until(lambda: "pumps" in run("device", "list", "--json", *at).out)
                 run("experiment", "start", "--id", "e", "--dataset", "pumps", "--rounds", 1, *at)
                 connect(state=state.root).models.serve("pumps")
-                run("model", "promote", 0, "--name", "pumps", *at)
+                run("model", "promote", 0, "--model", "pumps", *at)
                 wait_until(probe)
-                with start("model", "promote", 1, "--name", "pumps", *at) as promotion:
+                with start("model", "promote", 1, "--model", "pumps", *at) as promotion:
                     assert "fl/models/pumps_v1" in map(ask, range(50_000))
                     promotion.communicate()
                 run("model", "serve", "pumps", "--on", "pi", "--monitor", 0, *at)

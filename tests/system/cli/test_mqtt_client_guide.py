@@ -188,7 +188,7 @@ def test_packet_size_is_named_when_the_broker_drops_the_task(
                 max_pause_s=1,
             )
         for name in requests:
-            roost("task", "cancel", f"dropped:{name}", *running.at)
+            roost("task", "stop", f"dropped:{name}", *running.at)
         outcome = wait_until(lambda: dict(messages).get("fl/rounds/dropped/complete"), "it ends")
     for name, topic in requests.items():
         [stated] = re.findall(r"up to (\d+) bytes", json.loads(outcome)["verdicts"][name])

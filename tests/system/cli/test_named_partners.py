@@ -25,7 +25,7 @@ def site(tmp_path, roost: Roost):
         local = ("--state", state.root)
         named = ",".join(roost("data", "fingerprint", *local).out.split()[:2])
         for name in PARTNERS:
-            rule = ("--proplet", name, "--mount", "train", "--partner", named)
+            rule = ("--on", name, "--dataset", "train", "--partner", named)
             assert roost("data", "allow", *rule, *local).code == 0
         yield RunningRoost(state, ready)
 
@@ -46,10 +46,10 @@ def test_a_round_needs_both_partners(roost: Roost, site: RunningRoost) -> None:
     done = roost("round", "start", "--id", "both", "-k", 3, *site.at)
     assert done.code == 0, done.err
     assert roost("round", "verify", "both", *site.at).code == 0
-    log = ("data", "sent", "--proplet", DEVICES[0], "--state", site.state.root)
+    log = ("data", "sent", "--on", DEVICES[0], "--state", site.state.root)
     assert f"can be unmasked only together with {DEVICES[1]}" in roost(*log).out
 
     others = [DEVICES[0], *DEVICES[2:]]
-    rejected = roost("round", "start", "--participants", ",".join(others), *site.at)
+    rejected = roost("round", "start", "--on", ",".join(others), *site.at)
     assert rejected.code == 1
     assert f"requires the partner {DEVICES[1]}" in rejected.err

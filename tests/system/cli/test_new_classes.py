@@ -40,7 +40,7 @@ def test_a_scheduled_experiment_learns_the_second_class_unattended(fleet, roost)
     night = client.experiments.start(data="room", promote=True, at="* * * * *", rounds=3)
     wait_until(lambda: night.state().promotion)
     assert "trained on only one class" in night.state().promotion.text
-    assert roost("model", "promote", "1", "--name", "room", *fleet.at).code == 0
+    assert roost("model", "promote", "1", "--model", "room", *fleet.at).code == 0
     give(fleet, "room", no=600, yes=300)
     wait_until(lambda: night.state().promotion.outcome != "single_class")
     state = night.state()
@@ -81,9 +81,9 @@ def test_a_private_experiment_needs_the_manual_step(fleet, roost, options):
     refused = roost(*start)
     assert (refused.code, "party" in refused.err) == (1, False)
     assert "`roost model extend`" in refused.err
-    extended = roost("model", "extend", "--name", name, "--class", "party", *fleet.at)
+    extended = roost("model", "extend", "--model", name, "--class", "party", *fleet.at)
     assert "which extends version 1" in extended.out, extended
     result = roost(*start, *(("--epsilon", 16) if "--epsilon" in options else ()))
     assert result.code == 0, result
-    repeated = roost("model", "extend", "--name", name, "--class", "Party", *fleet.at)
+    repeated = roost("model", "extend", "--model", name, "--class", "Party", *fleet.at)
     assert "already has the classes no, party, yes" in repeated.err

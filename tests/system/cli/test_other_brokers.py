@@ -129,7 +129,7 @@ def test_rounds_tasks_and_secure_sums_work_across_a_broker_restart(
         assert outcome.outcome == "completed", outcome
         run("experiment", "start", "--rounds", 2)
         for name, layers in MODELS.items():
-            run("model", "init", "--name", name, "--arch", "mlp", "--layers", layers)
+            run("model", "init", "--model", name, "--arch", "mlp", "--layers", layers)
             train(name)
         run("image", "push", app := wasm(tmp_path, GREETER.replace("CODE", "0")))
         assert "hi" in run("task", "run", f"blob:operator/{file_sha256(app)}")
@@ -140,4 +140,4 @@ def test_rounds_tasks_and_secure_sums_work_across_a_broker_restart(
         train("large")
         client = connect(other.url)
         assert [proplet.name for proplet in client.proplets() if proplet.online] == DEVICES
-        run("model", "pull", "--name", "medium", "-o", tmp_path / "medium.safetensors")
+        run("model", "pull", "--model", "medium", "-o", tmp_path / "medium.safetensors")

@@ -152,7 +152,7 @@ def test_no_version_is_best_without_an_objective(site, command):
     assert "--objective max:val/dice" in rest["result"]["note"] in printed
     assert rest["best"] is None
     assert rest["verdict"]["headline"] == f"Version 1: {SCORES[1]:.3g} val/dice"
-    assert "--objective" in command("model pull best --name none -o m", code=1).err
+    assert "--objective" in command("model pull best --model none -o m", code=1).err
 
 
 def test_script_declares_the_objective_under_secure_aggregation(command):

@@ -256,7 +256,7 @@ def test_up_phones_starts_the_bridge_and_invites_only_the_first_phone(
         os.kill(pid_of(up.process.pid, "supervisor.readiness"), signal.SIGKILL)
         known = up.next("phones")
         assert (known["url"], known["known"]) == (found["url"], 1)
-        assert roost("phone", "revoke", "iphone-1", *at).code == 0
+        assert roost("device", "remove", "--kind", "phone", "iphone-1", *at).code == 0
     instance = state.read_instance()
     assert instance is not None
     assert found["url"].endswith(f":{instance.phone_ports['ROOST_PHONE_PORT']}")

@@ -125,8 +125,8 @@ def test_configuration_and_waiting_project_outlive_the_brokers_store(roost, tmp_
         with server(options, first) as mosquitto:
             for name in ("north", "south", "west", "gone"):
                 at = ("--dir", tmp_path / name)
-                line = run("proplet", "invite", "--json", "--name", name, "--state", state).json
-                run("proplet", "join", line[-1]["line"], *at)
+                line = run("device", "invite", "--json", name, "--state", state).json
+                run("device", "join", line[-1]["line"], *at)
                 write_files(tmp_path / name, {"data/scans/site.txt": name})
                 run("program", "trust", "site", "--python", sys.prefix, *at)
             programs = tmp_path / "north/data/programs.toml"
@@ -138,15 +138,13 @@ def test_configuration_and_waiting_project_outlive_the_brokers_store(roost, tmp_
                 for name in ("south", "west", "gone"):
                     others.enter_context(proplet(tmp_path / name / "proplet.env"))
                 configure("10")
-                wait_until(
-                    lambda: len(run("proplet", "list", "--json", "--state", state).json) == 4
-                )
+                wait_until(lambda: len(run("device", "list", "--json", "--state", state).json) == 4)
             run("schedule", "add", "old", "0 3 1 1 *", "program:alarm", "--state", state)
             (store,) = state.glob("broker/store")
             mosquitto.send_signal(signal.SIGUSR1)
             wait_until((store / "mosquitto.db").exists)
             saved = (store / "mosquitto.db").stat().st_mtime_ns
-            run("proplet", "revoke", "gone", "--state", state)
+            run("device", "remove", "--kind", "proplet", "gone", "--state", state)
             wait_until(lambda: (store / "mosquitto.db").stat().st_mtime_ns != saved)
 
             # The broker saves none of this.

@@ -34,7 +34,7 @@ MODES = {
     "sum": SUM,
     "noise": NOISE,
     "sum-and-noise": (*SUM, *NOISE),
-    "noise-on-two": (*NOISE, "--participants", "proplet-1,proplet-2"),
+    "noise-on-two": (*NOISE, "--on", "proplet-1,proplet-2"),
 }
 
 
@@ -112,7 +112,7 @@ class Study:
     def train(self, roost, *options):
         """Run an experiment, and return the command's result and all traffic."""
         with recording(self.fleet) as traffic:
-            request = ["--data", self.mount, "--rounds", 1, *options, *self.fleet.at]
+            request = ["--dataset", self.mount, "--rounds", 1, *options, *self.fleet.at]
             answer = roost("experiment", "start", *request)
         assert answer.code == 0, answer.out + answer.err
         return answer, traffic
@@ -185,12 +185,10 @@ def test_no_canary_leaves_a_device(fleet, roost, mode):
 def test_data_under_a_policy_trains_from_a_public_sample(fleet, roost, rule):
     study = Study(fleet, rule[0].strip("-"))
     for device in DEVICES:
-        allowed = roost(
-            "data", "allow", "--proplet", device, "--mount", study.mount, *rule, *fleet.at
-        )
+        allowed = roost("data", "allow", "--on", device, "--dataset", study.mount, *rule, *fleet.at)
         assert allowed.code == 0, allowed.err
     options = SUM if rule[0] == "--sum-of" else NOISE
-    refused = roost("experiment", "start", "--data", study.mount, *options, *fleet.at)
+    refused = roost("experiment", "start", "--dataset", study.mount, *options, *fleet.at)
     assert refused.code == 1
     [command] = re.findall(r"`roost (model init --table[^`]*)`", refused.err.splitlines()[-1])
     Path("SAMPLE.csv").write_text("\n".join([HEADER, *ordinary_rows(study.rng, 12), ""]))

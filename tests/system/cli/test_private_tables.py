@@ -46,13 +46,13 @@ def released_guest(prefix):
 
 
 def train(fleet, roost, mount, *options):
-    return roost("experiment", "start", "--data", mount, "--rounds", 1, *options, *fleet.at)
+    return roost("experiment", "start", "--dataset", mount, "--rounds", 1, *options, *fleet.at)
 
 
 def test_a_sample_makes_the_same_model_in_the_command_and_the_sdk(fleet, roost):
     Path("sample.csv").write_text(SAMPLE)
     models = connect(state=fleet.state.root).models
-    options = ["--table", "sample.csv", "--leave-out", "id", "--hidden", 4, "--name", "command"]
+    options = ["--table", "sample.csv", "--leave-out", "id", "--hidden", 4, "--model", "command"]
     with recording(fleet) as traffic:
         answer = roost("model", "init", *options, *fleet.at)
         answers = ReadOptions(leave_out=frozenset({"id"}))
@@ -76,10 +76,10 @@ def test_a_sample_makes_the_same_model_in_the_command_and_the_sdk(fleet, roost):
         (("--table", "absent.csv"), "cannot read absent.csv"),
         (("--table", "sample.csv", "--label", "sort"), "has no column 'sort'"),
         (("--table", "pears.csv", "--label", "kind"), "only one class of kind"),
-        (("--table", "sample.csv", "--data", "study"), "use --model study"),
-        (("--data", "study", "--label", "kind"), "--label needs --table"),
+        (("--table", "sample.csv", "--dataset", "study"), "use --model study"),
+        (("--dataset", "study", "--label", "kind"), "--label needs --table"),
         (
-            ("--data", "study", "--sum-of", 3, "--min-category-rows", 1),
+            ("--dataset", "study", "--sum-of", 3, "--min-category-rows", 1),
             "cannot be combined with --sum-of",
         ),
     ],
@@ -112,7 +112,7 @@ def test_a_column_that_one_device_has_is_rounded_before_the_sum(fleet, roost):
     """TABLE-013: the total would be the statistics of that device."""
     unweighed = re.sub(r"(?m)^([\d.]+),[\d.]+,", r"\1,,", table())
     give(fleet, "sparse", table(), unweighed, unweighed)
-    options = ["--data", "sparse", "--name", "sparse", "--sum-of", 3]
+    options = ["--dataset", "sparse", "--model", "sparse", "--sum-of", 3]
     answer = roost("model", "init", *options, *fleet.at)
     assert "fewer than 3 devices have values in weight" in answer.err
     weight = schema_of(fleet, "sparse").inputs[2]
@@ -140,7 +140,7 @@ def test_failed_private_model_init_suggests_a_public_sample(fleet, roost, tables
 def test_non_private_request_can_include_rare_categories(fleet, roost):
     give(fleet, "small", table(rows=4))
     for name, options, inputs in (("common", (), 2), ("all", ("--min-category-rows", 1), 4)):
-        answer = roost("model", "init", "--data", "small", "--name", name, *options, *fleet.at)
+        answer = roost("model", "init", "--dataset", "small", "--model", name, *options, *fleet.at)
         assert ("does not use diagnosis" in answer.err) == (not options)
         assert schema_of(fleet, name).sizes == (inputs, 2)
     url = f"{fleet.ready['dashboard']}/api/v1/models"
@@ -180,9 +180,9 @@ def test_evaluation_device_does_not_reveal_statistics_or_rare_classes(fleet, roo
 
 def test_device_pinned_to_the_previous_guest_joins_private_requests(fleet, roost):
     give(fleet, "previous", *[table()] * 3)
-    rule = ["--mount", "previous", "--image", released_guest("194a8a96c5a1")]
+    rule = ["--dataset", "previous", "--image", released_guest("194a8a96c5a1")]
     topics = ["--topic", "fl/#", "--topic", "outputs/#"]
-    assert roost("data", "allow", "--proplet", "proplet-1", *rule, *topics, *fleet.at).code == 0
+    assert roost("data", "allow", "--on", "proplet-1", *rule, *topics, *fleet.at).code == 0
     answer = train(fleet, roost, "previous", *SUM)
     assert answer.code == 0, answer.err
     assert "from 3 updates" in answer.out
@@ -191,13 +191,13 @@ def test_device_pinned_to_the_previous_guest_joins_private_requests(fleet, roost
 def test_device_pinned_to_an_early_guest_gets_no_private_query(fleet, roost):
     give(fleet, "pinned", table("120,80,kuru,ill"))
     image = released_guest("701c8990fe10")
-    where = ["--proplet", "proplet-1", "--mount", "pinned", "--image", image]
+    where = ["--on", "proplet-1", "--dataset", "pinned", "--image", image]
     assert roost("data", "allow", *where, "--topic", "fl/#", *fleet.at).code == 0
     with recording(fleet) as traffic:
-        answer = train(fleet, roost, "pinned", "--epsilon", 3, "--participants", "proplet-1")
+        answer = train(fleet, roost, "pinned", "--epsilon", 3, "--on", "proplet-1")
     assert "roost model init --table" in answer.err.splitlines()[-1]
     assert not [m.topic for m in traffic if m.topic.startswith("fl/tables/")]
-    answer = roost("model", "init", "--data", "pinned", "--name", "pinned", *fleet.at)
+    answer = roost("model", "init", "--dataset", "pinned", "--model", "pinned", *fleet.at)
     assert answer.code == 0, answer.err
     assert "proplet-1 sent rare categories too" in answer.err
 
@@ -210,7 +210,7 @@ def test_script_under_a_data_policy_gets_a_model_push_hint(fleet, roost, rule):
     assert roost("program", "allow", name, *fleet.at, "--", sys.executable, "net.py").code == 0
     for device in DEVICES:
         fleet.state.mount(device, name).mkdir(parents=True)
-        where = ["--proplet", device, "--mount", name, "--image", f"program:{name}"]
+        where = ["--on", device, "--dataset", name, "--image", f"program:{name}"]
         assert roost("data", "allow", *where, *rule, *fleet.at).code == 0
     answer = train(fleet, roost, name, "--program", name, *rule)
     assert answer.code == 1
@@ -247,7 +247,7 @@ def test_epsilon_is_calibrated_to_the_people_of_a_table_with_an_id(fleet, roost)
     )
     for device in DEVICES:
         import_table(Path("t.csv"), fleet.state.mount(device, "visits"), "outcome", id="patient")
-        budget = ["--proplet", device, "--mount", "visits", "--epsilon", 9]
+        budget = ["--on", device, "--dataset", "visits", "--epsilon", 9]
         assert roost("data", "allow", *budget, *fleet.at).code == 0
     Path("sample.csv").write_text(table(rows=8))
     connect(state=fleet.state.root).models.init("sample.csv", name="visits")

@@ -142,7 +142,7 @@ def cause_faults(site):
     site.run(f"task run program:absent --id refused {service}", code=1)
     site.run(["schedule", "add", "job", "* * * * *", "program:flaky", "--on", "proplet-2"])
     for device in ("proplet-1", "proplet-2"):
-        site.run(f"data import {FRUIT} --label kind --dataset fruit --proplet {device}")
+        site.run(f"data import {FRUIT} --label kind --dataset fruit --on {device}")
     too_slow = '--round-time 0.1 --hyperparams {"epochs":10000,"batch_size":1}'
     for name, options in (("nightly", too_slow), ("lonely", "--at-least 3 --within 60")):
         start = f"experiment start --dataset fruit --model {name} --id {name} --rounds 50"
@@ -166,7 +166,7 @@ def test_every_display_reports_and_clears_each_fault(tmp_path, roost, monkeypatc
         write_certificate(site.certificate, 300)
         site.set_bridge(BridgeStatus.ONLINE)
         site.allow("flaky", "sleep 1")
-        site.run("task cancel crasher")
+        site.run("task stop crasher")
         site.run("task run program:idle --id refused --restart always --on proplet-1 --detach")
         for name in ("nightly", "lonely"):
             site.run(f"experiment stop {name} --now")

@@ -64,8 +64,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
             up(*at, "--proplets", 0, "--port", free_port(), *listen, "--workloads", WORKLOADS)
         )
         for name in DEVICES:
-            invitation = json_result("proplet", "invite", "--name", name, *at)["line"]
-            json_result("proplet", "join", invitation, "--dir", root / name)
+            invitation = json_result("device", "invite", name, *at)["line"]
+            json_result("device", "join", invitation, "--dir", root / name)
             write_files(root / name, {"data/scans/1.txt": ""})
             with (root / name / "proplet.env").open("a") as settings:
                 settings.write(f"ROOST_PACKAGE_INDEX={index.url}\n")
@@ -147,7 +147,7 @@ def test_pytorch_project_is_reviewed_trained_edited_and_withdrawn(site: Path, ro
         if "".join(p.info["cmdline"] or ()).startswith(python)
     ]
     assert warm
-    assert roost("program", "forbid", "study", "--dir", site / "north").code == 0
+    assert roost("program", "remove", "study", "--dir", site / "north").code == 0
     assert psutil.wait_procs(warm, DEADLINE_S)[1] == []
 
 
@@ -197,7 +197,7 @@ def test_task_project_with_trust_and_a_data_policy(site: Path, roost: Roost) -> 
     next(state for state in states if state.state == "running")
     assert roost("program", "distrust", "site", *west).code == 0
     assert "withdrawn by the device's owner" in list(states)[-1].message
-    roost("program", "forbid", "report", *west)
+    roost("program", "remove", "report", *west)
     assert "west: rejected by the owner" in roost(*run).err
 
 

@@ -62,7 +62,7 @@ def allow_trees(fleet, roost, dataset, device):
             [card] = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id == device]
         return (card.readers or {}).get(dataset, {}).keys()
 
-    answer = roost("data", "allow", "--dataset", dataset, "--trees", "--proplet", device, *fleet.at)
+    answer = roost("data", "allow", "--dataset", dataset, "--trees", "--on", device, *fleet.at)
     assert answer.code == 0, answer.err
     digests = (data_allow_trees.stats_guest_digest(), data_allow_trees.guest_digest())
     wait_until(lambda: read_terms() >= {image_reader_id(image_reference(d)) for d in digests})

@@ -72,9 +72,9 @@ def test_stopped_and_failed_experiment_resumes_with_its_optimizer_state(
         assert "already completed 1 round" in refused.text
         assert web.post("experiments/again/resume", json={"rounds": 3}).status_code == 200
     assert roost("experiment", "watch", "again", *at).code == 0
-    roost("model", "pull", "latest", "--name", "again", "-o", "resumed.safetensors", *at)
+    roost("model", "pull", "latest", "--model", "again", "-o", "resumed.safetensors", *at)
     assert roost("experiment", "start", "--fresh", "--rounds", 3, *request).code == 0
-    roost("model", "pull", "latest", "--name", "again", "-o", "undisturbed.safetensors", *at)
+    roost("model", "pull", "latest", "--model", "again", "-o", "undisturbed.safetensors", *at)
     resumed, undisturbed = (
         load_file(tmp_path / f"{name}.safetensors")["w"] for name in ("resumed", "undisturbed")
     )
@@ -109,7 +109,7 @@ def test_experiment_continues_without_a_removed_device_as_the_guide_shows(
     def west_is(status: str) -> bool:
         return any((d.name, d.status) == ("west", status) for d in site.proplets())
 
-    roost("model", "init", "--name", "gone", "--arch", "mlp", "--layers", "64,10", *at)
+    roost("model", "init", "--model", "gone", "--arch", "mlp", "--layers", "64,10", *at)
     request = ["--model", "gone", "--on", "proplet-1,proplet-2,west", "--strategy", "fedavgm"]
     with Process([sys.executable, "-m", "roost.proplet"], env=env, stderr=DEVNULL) as west:
         try:

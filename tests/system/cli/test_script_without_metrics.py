@@ -30,7 +30,7 @@ def test_fl_log_hint_appears_only_when_script_reports_no_metrics(
     name = f"quiet-{log[:2]}"
     allow = ["program", "allow", name, *running.at, "--", sys.executable, "train.py"]
     assert roost(*allow).code == 0
-    order = ["--program", name, "--rounds", 1, "--participants", "proplet-1"]
+    order = ["--program", name, "--rounds", 1, "--on", "proplet-1"]
     done = roost("experiment", "start", *order, *running.at)
     assert done.code == 0, done
     assert ("`fl.log(loss=…)`" in done.err) == ("print" in log), done

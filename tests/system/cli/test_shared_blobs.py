@@ -17,7 +17,7 @@ def test_local_round_completes_without_blob_chunks_on_the_broker(
     running: RunningRoost, roost: Roost
 ) -> None:
     made = roost(
-        "model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,4000,10", *running.at
+        "model", "init", "--model", "large", "--arch", "mlp", "--layers", "64,4000,10", *running.at
     )
     assert made.code == 0, made.err
     here = connect(state=running.state.root)

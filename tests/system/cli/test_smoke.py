@@ -123,17 +123,17 @@ def test_sum_only_policy_is_enforced_and_egress_is_logged(site: Site, roost: Roo
         wards.mkdir(parents=True)
         (wards / "beds").write_text(f"{number}0\n")
         only = ("--image", "program:beds", "--sum-of", 5)
-        mount = ("--proplet", f"proplet-{number}", "--mount", "wards")
+        mount = ("--on", f"proplet-{number}", "--dataset", "wards")
         allowed = roost("data", "allow", *mount, *only, *site.at)
         assert allowed.code == 0, allowed
-    counts = ("--mount", "wards", "--", "sh", "-c", 'cat "$ROOST_DATA/wards/beds"')
+    counts = ("--dataset", "wards", "--", "sh", "-c", 'cat "$ROOST_DATA/wards/beds"')
     assert roost("program", "allow", "beds", *site.allowing, *counts).code == 0
     refused = roost("task", "run", "program:beds", "--on", "proplet-1", *site.at)
     assert refused.code == 1
     assert "--sum-of 5" in refused.out
     ran = roost("task", "run", "program:beds", "--all", "--sum-of", 5, *site.at)
     assert "sum of 5 devices: 150 (mean 30)" in ran.out, ran
-    left = roost("data", "sent", "--proplet", "proplet-1", "--json", *site.at).json
+    left = roost("data", "sent", "--on", "proplet-1", "--json", *site.at).json
     mine = [each for each in left if each["program"] == "program:beds"]
     assert [(each["what"], each["devices"]) for each in mine] == [("part of a sum", 5)]
 
@@ -142,14 +142,14 @@ def test_model_trained_on_an_imported_table_predicts_its_labels(
     site: Site, roost: Roost, tmp_path: Path
 ) -> None:
     (tmp_path / "attic.csv").write_text(FRUIT)
-    fruit = ["--label", "kind", "--proplet", "proplet-1", "--mount", "fruit"]
+    fruit = ["--label", "kind", "--on", "proplet-1", "--dataset", "fruit"]
     imported = roost("data", "import", "attic.csv", *fruit, *site.at)
     assert imported.code == 0, imported
     learn = ["--rounds", 2, "--hyperparams", '{"epochs": 20, "batch_size": 2, "seed": 0}']
-    who = ["--data", "fruit", "--participants", "proplet-1"]
+    who = ["--dataset", "fruit", "--on", "proplet-1"]
     learned = roost("experiment", "start", *who, *learn, *site.at)
     assert learned.code == 0, learned
-    answered = roost("model", "predict", "attic.csv", "--name", "fruit", *site.at)
+    answered = roost("model", "predict", "attic.csv", "--model", "fruit", *site.at)
     assert answered.code == 0, answered
     assert re.findall(r"(pear|apple),(pear|apple),", answered.out) == [
         *[("pear", "pear")] * 2,
@@ -189,7 +189,7 @@ def test_a_killed_coordinator_finishes_its_round(site: Site, roost: Roost) -> No
     held = site.pid("ROOST_PROPLET_ID=proplet-2")
     os.kill(held, signal.SIGSTOP)
     try:
-        both = ["--participants", "proplet-1,proplet-2", "-k", 2, "--id", "killed"]
+        both = ["--on", "proplet-1,proplet-2", "-k", 2, "--id", "killed"]
         started = roost("round", "start", *both, "--detach", *site.at)
         assert started.code == 0, started
         with BrokerConnection.connect(instance.broker) as wire:

@@ -40,9 +40,9 @@ def prepare(run, fleet, tmp_path, mount, *terms):
     """Import a table on each device, allow statistics on any terms, and wait until that shows."""
     for device, site in zip(DEVICES, clinics(), strict=True):
         file = write_csv(tmp_path / "t.csv", {name: site[name] for name in ("age", "sex", "died")})
-        run("data", "import", file, "--label", "died", "--proplet", device, "--mount", mount)
+        run("data", "import", file, "--label", "died", "--on", device, "--dataset", mount)
         if terms:
-            run("stats", "allow", "--data", mount, "--proplet", device, *terms)
+            run("stats", "allow", "--dataset", mount, "--on", device, *terms)
     fields = ["mounts", *(["policies"] if terms else []), *(["budgets"] * ("--epsilon" in terms))]
     with connect(state=fleet.state.root).wire() as wire:
         wait_until(
@@ -57,8 +57,8 @@ def prepare(run, fleet, tmp_path, mount, *terms):
 
 def test_roc_evaluates_a_published_model(run, fleet, tmp_path):
     prepare(run, fleet, tmp_path, "open")
-    run("model", "init", "--table", tmp_path / "t.csv", "--label", "died", "--name", "open")
-    (summary,) = run("stats", "roc", "--data", "open", "--all-rows")["tables"]["summary"]
+    run("model", "init", "--table", tmp_path / "t.csv", "--label", "died", "--model", "open")
+    (summary,) = run("stats", "roc", "--dataset", "open", "--all-rows")["tables"]["summary"]
     assert (summary["n"], summary["positives"]) == (660, pool(clinics())["died"].sum())
 
 
@@ -76,7 +76,9 @@ def test_cox_takes_an_r_formula_and_the_variance_options(run, fleet, tmp_path):
 
 def test_per_device_histogram_reports_each_device_count(run, fleet, tmp_path):
     prepare(run, fleet, tmp_path, "shared", "--per-device")
-    result = run("stats", "histogram", "age", "--data", "shared", "--bins", "0,200", "--per-device")
+    result = run(
+        "stats", "histogram", "age", "--dataset", "shared", "--bins", "0,200", "--per-device"
+    )
     counts = {row["device"]: row["count"] for row in result["tables"]["bins"]}
     assert counts == dict(zip(DEVICES, (300, 220, 140), strict=True))
 
@@ -94,7 +96,7 @@ def test_owners_of_different_releases_share_the_earlier_guest(run, fleet, tmp_pa
             return run(*args)
 
     prepare(run_as_owner, fleet, tmp_path, "earlier", "--min-subset", 5)
-    result = run("stats", "describe", "age", "--data", "earlier", "--quantiles", "")
+    result = run("stats", "describe", "age", "--dataset", "earlier", "--quantiles", "")
     assert result["tables"]["numeric"][0]["mean"] == pytest.approx(pool(clinics())["age"].mean())
     assert "earlier statistics guest is allowed on proplet-1;" in result["notes"][-1]
 
@@ -102,9 +104,9 @@ def test_owners_of_different_releases_share_the_earlier_guest(run, fleet, tmp_pa
 def test_noise_is_charged_to_the_budget(run, roost, fleet, tmp_path):
     """STAT-066."""
     prepare(run, fleet, tmp_path, "private", "--epsilon", 3)
-    describe = ["stats", "describe", "--data", "private", "--bounds", "age=0:100"]
+    describe = ["stats", "describe", "--dataset", "private", "--bounds", "age=0:100"]
     assert "add --epsilon" in roost(*describe, *fleet.at).err
     (age,) = run(*describe, "--levels", "sex=f,m", "--epsilon", 2)["tables"]["numeric"]
     assert abs(age["mean"] - pool(clinics())["age"].mean()) < 7 * age["noise"]
-    budget = run("data", "budget", "--mount", "private", "--proplet", "proplet-2")
+    budget = run("data", "budget", "--dataset", "private", "--on", "proplet-2")
     assert budget["spent"] == pytest.approx(2, abs=0.02)

@@ -96,7 +96,7 @@ def train(roost, site, tmp_path):
         request = ["--program", name, "--hyperparams", '{"seed": 1}', *options]
         result = roost("experiment", "start", *request, "--json", *site)
         assert result.code == 0, result
-        assert roost("model", "pull", "--name", name, "-o", "real.safetensors", *site).code == 0
+        assert roost("model", "pull", "--model", name, "-o", "real.safetensors", *site).code == 0
         outcomes = [line for line in result.json if line.get("model_version")]
         return outcomes, load_file("real.safetensors")
 

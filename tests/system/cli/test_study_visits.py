@@ -36,7 +36,7 @@ def test_three_sites_give_the_pooled_effect_at_a_visit(tmp_path):
             first = site.assign(redcap_event_name="baseline_arm_1", sbp=150)
             later = site[["id", "sbp"]].assign(redcap_event_name="month_6_arm_1")
             pd.concat([first, later]).to_csv(tmp_path / "export.csv", index=False)
-            printed = run(tmp_path, f"{SHELL['import']} --proplet proplet-{number}")
+            printed = run(tmp_path, f"{SHELL['import']} --on proplet-{number}")
             PAGE.check("visits import", printed)
         wait_for_presences(tmp_path, b"bp@0")
         result = json.loads(run(tmp_path, f"{SHELL['analyze']} --json 2>/dev/null"))

@@ -30,14 +30,14 @@ def give(
     for number, text in enumerate(tables, 1):
         file = Path(f"{mount}-{number}.csv")
         file.write_text(text)
-        where = ["--proplet", f"proplet-{number}", "--mount", mount]
+        where = ["--on", f"proplet-{number}", "--dataset", mount]
         answer = roost("data", "import", file, "--label", label, *where, *running.at)
         assert answer.code == 0, answer.err
 
 
 def learn(running: RunningRoost, roost: Roost, mount: str) -> CommandResult:
     """Run some rounds on tables, with a model made for them."""
-    order = ["--data", mount, "--rounds", 3, "--hyperparams", QUICK]
+    order = ["--dataset", mount, "--rounds", 3, "--hyperparams", QUICK]
     return roost("experiment", "start", *order, *running.at)
 
 
@@ -49,7 +49,7 @@ def test_tables_with_different_column_order_and_delimiter_train_and_predict(
     assert answer.code == 0, answer.err
     assert "from 2 updates over 7 samples" in answer.out
     for number, text in ((1, ATTIC), (2, CELLAR)):
-        said = roost("model", "predict", f"fruit-{number}.csv", "--name", "fruit", *running.at)
+        said = roost("model", "predict", f"fruit-{number}.csv", "--model", "fruit", *running.at)
         header, *rows = said.out.splitlines()
         separator = ",;"[number - 1]
         assert header.split(separator)[3:] == [
@@ -81,9 +81,9 @@ def test_rollback_redirects_a_scheduled_experiment(running: RunningRoost, roost:
     """EXP-024."""
     give(running, roost, "yearly", ATTIC, CELLAR)
     assert learn(running, roost, "yearly").code == 0
-    schedule = ["--id", "leap", "--data", "yearly", "--at", "0 0 29 2 *", "--detach"]
+    schedule = ["--id", "leap", "--dataset", "yearly", "--at", "0 0 29 2 *", "--detach"]
     assert roost("experiment", "start", *schedule, *running.at).code == 0
-    answer = roost("model", "rollback", 1, "--name", "yearly", *running.at)
+    answer = roost("model", "rollback", 1, "--model", "yearly", *running.at)
     assert roost("experiment", "stop", "leap", *running.at).code == 0
     assert "experiment leap continues from fl/models/yearly_v4" in answer.err
 
@@ -91,7 +91,7 @@ def test_rollback_redirects_a_scheduled_experiment(running: RunningRoost, roost:
 def test_evaluation_device_is_excluded_from_training(running: RunningRoost, roost: Roost) -> None:
     give(running, roost, "tested", ATTIC, CELLAR)
     for _ in range(2):
-        order = ["--data", "tested", "--rounds", 1, "--test-on", "proplet-2"]
+        order = ["--dataset", "tested", "--rounds", 1, "--test-on", "proplet-2"]
         answer = roost("experiment", "start", *order, *running.at)
         assert answer.code == 0, answer.err
         assert "from 1 update over 4 samples" in answer.out
@@ -103,7 +103,7 @@ def test_evaluation_data_adds_classes_but_does_not_affect_scaling(
 ) -> None:
     strange = "redness,weight,kind\n900,700,pear\n800,500,plum\n"
     give(running, roost, "apart", ATTIC, strange)
-    options = ["--data", "apart", "--rounds", 1, "--test-on", "proplet-2"]
+    options = ["--dataset", "apart", "--rounds", 1, "--test-on", "proplet-2"]
     answer = roost("experiment", "start", *options, *running.at)
     assert answer.code == 0, answer.err
     assert "on 2 samples of proplet-2" in answer.out
@@ -132,14 +132,7 @@ def test_device_that_withholds_its_schema_can_train_an_existing_model(
 ) -> None:
     give(running, roost, "quiet", ATTIC, CELLAR)
     assert learn(running, roost, "quiet").code == 0
-    only = [
-        "--proplet",
-        "proplet-2",
-        "--mount",
-        "quiet",
-        "--topic",
-        "fl/rounds/+/updates/proplet-2",
-    ]
+    only = ["--on", "proplet-2", "--dataset", "quiet", "--topic", "fl/rounds/+/updates/proplet-2"]
     allowed = roost("data", "allow", *only, *running.at)
     assert allowed.code == 0, allowed.err
     answer = learn(running, roost, "quiet")
@@ -155,8 +148,8 @@ def test_model_without_a_schema_rejects_a_different_column_order(
         f"{b},{a},{c}\n" for a, b, c in (line.split(",") for line in numbers.splitlines())
     )
     give(running, roost, "bare", numbers, turned)
-    roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--name", "bare", *running.at)
-    order = ["--model", "bare", "--hyperparams", '{"dataset": "bare"}', "-k", 2, "--time", 60]
+    roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--model", "bare", *running.at)
+    order = ["--model", "bare", "--hyperparams", '{"dataset": "bare"}', "-k", 2, "--round-time", 60]
     answer = roost("round", "start", *order, *running.at)
     assert answer.code == 1
     assert "other_columns" in answer.out + answer.err
@@ -172,10 +165,10 @@ def test_script_model_is_rejected_for_the_default_guest_before_any_round(
     running: RunningRoost, roost: Roost
 ) -> None:
     save_file({"0.weight": np.ones((2, 2)), "0.bias": np.ones(2)}, "pumps.safetensors")
-    pushed = roost("model", "push", "pumps.safetensors", "--name", "pumps", *running.at)
+    pushed = roost("model", "push", "pumps.safetensors", "--model", "pumps", *running.at)
     assert pushed.code == 0, pushed.err
-    data = ["--data", "pumps"]
-    for more in (data, [*data, "--participants", "proplet-1"], ["--model", "pumps"]):
+    data = ["--dataset", "pumps"]
+    for more in (data, [*data, "--on", "proplet-1"], ["--model", "pumps"]):
         answer = roost("experiment", "start", "--id", "never", *more, *running.at)
         assert answer.code == 2
         assert "fl/models/pumps_v0 is a script's model" in answer.err
@@ -184,7 +177,7 @@ def test_script_model_is_rejected_for_the_default_guest_before_any_round(
     assert "never" not in roost("experiment", "list", *running.at).out
 
 
-@pytest.mark.parametrize("more", [(), ("--participants", "proplet-1,proplet-2")])
+@pytest.mark.parametrize("more", [(), ("--on", "proplet-1,proplet-2")])
 def test_a_model_of_unknown_architecture_is_fetched_once(
     running: RunningRoost, roost: Roost, monkeypatch: pytest.MonkeyPatch, more: tuple[str, ...]
 ) -> None:
@@ -192,7 +185,7 @@ def test_a_model_of_unknown_architecture_is_fetched_once(
     give(running, roost, name, *[ATTIC.replace("pear", "0").replace("apple", "1")] * 2)
     layer = {"layers.0.weight": np.ones((2, 2), "f4"), "layers.0.bias": np.ones(2, "f4")}
     save_file(layer, "plain.safetensors")
-    pushed = roost("model", "push", "plain.safetensors", "--name", name, *running.at)
+    pushed = roost("model", "push", "plain.safetensors", "--model", name, *running.at)
     assert pushed.code == 0, pushed.err
     fetched: list[str] = []
     fetch = BrokerConnection.fetch
@@ -202,7 +195,7 @@ def test_a_model_of_unknown_architecture_is_fetched_once(
         return fetch(wire, topic, timeout_s)
 
     monkeypatch.setattr(BrokerConnection, "fetch", count)
-    answer = roost("experiment", "start", "--data", name, *more, "--rounds", 1, *running.at)
+    answer = roost("experiment", "start", "--dataset", name, *more, "--rounds", 1, *running.at)
     assert answer.code == 0, answer.out + answer.err
     assert fetched == [f"fl/models/{name}_v0"]
 
@@ -221,7 +214,7 @@ def test_single_round_on_a_dataset_builds_its_model_and_can_be_repeated(
     running: RunningRoost, roost: Roost
 ) -> None:
     give(running, roost, "once", ATTIC, CELLAR)
-    for flag in ("--dataset", "--data"):
-        result = roost("round", "start", "--id", "once", flag, "once", *running.at)
+    for _ in range(2):
+        result = roost("round", "start", "--id", "once", "--dataset", "once", *running.at)
         assert (result.code, "once_v1" in result.out) == (0, True), result.err
     assert "was started before" in result.err

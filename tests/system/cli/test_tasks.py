@@ -41,8 +41,8 @@ def test_pushed_image_runs_and_publishes_its_output(
     assert instance is not None
     with BrokerConnection.connect(instance.broker) as wire:
         wire.subscribe("greetings/#")
-        on = ["--proplet", "proplet-2", "--out", "text=greetings/one", "--id", "t-hi"]
-        done = roost("task", "launch", reference, *on, *running.at)
+        on = ["--on", "proplet-2", "--out", "text=greetings/one", "--id", "t-hi"]
+        done = roost("task", "run", reference, *on, *running.at)
         assert done.code == 0, done
         received = wire.next(DEADLINE_S)
     assert received is not None
@@ -53,7 +53,7 @@ def test_pushed_image_runs_and_publishes_its_output(
     assert ("t-hi", reference) in [(row["task"], row["image"]) for row in rows]
     told = roost("task", "show", "t-hi", *running.at).out
     assert f"image blob:operator/{reference[14:22]}…\n" in told
-    again = roost("task", "launch", reference, "--id", "t-hi", *running.at)
+    again = roost("task", "run", reference, "--id", "t-hi", *running.at)
     assert again.code == 1
     assert "was launched before (succeeded)" in again.err
     kept = [file.read_bytes() for file in running.state.images.glob("app-*.wasm")]
@@ -64,7 +64,7 @@ def test_failed_task_exits_with_1_and_reports_the_guest_exit_code(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
     image = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "3")), *running.at)
-    answer = roost("task", "launch", image.out.strip(), "--proplet", "proplet-1", *running.at)
+    answer = roost("task", "run", image.out.strip(), "--on", "proplet-1", *running.at)
     assert answer.code == 1
     assert "exit_code" in answer.out
     assert "3" in answer.out
@@ -72,12 +72,12 @@ def test_failed_task_exits_with_1_and_reports_the_guest_exit_code(
 
 def test_endless_task_can_be_cancelled(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
     image = roost("image", "push", wasm(tmp_path, SLEEPER), *running.at).out.strip()
-    on = ["--proplet", "proplet-1", "--id", "t-loop", "--detach"]
-    assert roost("task", "launch", image, *on, *running.at).code == 0
-    cancelled = roost("task", "cancel", "t-loop", "--json", *running.at)
+    on = ["--on", "proplet-1", "--id", "t-loop", "--detach"]
+    assert roost("task", "run", image, *on, *running.at).code == 0
+    cancelled = roost("task", "stop", "t-loop", "--json", *running.at)
     assert cancelled.code == 0, cancelled
     assert cancelled.json[0]["state"] == "cancelled"
-    assert roost("task", "cancel", "t-nobody", *running.at).code == 1
+    assert roost("task", "stop", "t-nobody", *running.at).code == 1
 
 
 def test_streaming_task_processes_messages_as_they_arrive(
@@ -89,11 +89,11 @@ def test_streaming_task_processes_messages_as_they_arrive(
     command = ["grep", "--line-buffered", "^[3-9][0-9]"]
     assert roost("program", "allow", "hot", *running.at, "--", *command).code == 0
     task = ["program:hot", "--read", "sensors/+/temperature", "--publish", "alarms/heat"]
-    half = roost("task", "launch", *task[:3], *running.at)
+    half = roost("task", "run", *task[:3], *running.at)
     assert (half.code, "both --read and --publish" in half.err) == (2, True)
     with BrokerConnection.connect(instance.broker) as wire:
         wire.subscribe("alarms/heat", STATE.format(task_id="t-heat"))
-        done = roost("task", "launch", *task, "--id", "t-heat", "--detach", *running.at)
+        done = roost("task", "run", *task, "--id", "t-heat", "--detach", *running.at)
         assert done.code == 0, done
         wire.await_message(
             lambda found: b'"running"' in found.payload, DEADLINE_S, "it does not run"
@@ -104,7 +104,7 @@ def test_streaming_task_processes_messages_as_they_arrive(
             lambda found: found.topic == "alarms/heat", DEADLINE_S, "no alarm"
         )
         assert alarm.payload == b"31.5"
-    assert roost("task", "cancel", "t-heat", *running.at).code == 0
+    assert roost("task", "stop", "t-heat", *running.at).code == 0
 
 
 @pytest.mark.parametrize("devices", [(), ("proplet-1", "proplet-2")])
@@ -130,7 +130,7 @@ def test_follow_streams_output_with_a_prefix_for_multiple_devices(
             wire.publish("talks/end", b"now")
 
         ended = other.submit(end_once_followed)
-        followed = roost("task", "follow", name, *running.at)
+        followed = roost("task", "logs", "--follow", name, *running.at)
         ended.result()
     assert followed.code == 0, followed
     *lines, _ = followed.out.partition(f"task {name} succeeded")[0].split("\n")
@@ -169,7 +169,7 @@ def test_killed_broker_restarts_and_retained_state_is_republished(
                 missing -= {awaited.topic} if is_there else set()
         done = roost("round", "start", "--hyperparams", '{"lr":0.05}', "--timeout", 60, *at)
         assert done.code == 0, done
-        task = ["task", "launch", image.out.strip(), "--proplet", "proplet-1", "--timeout", 60]
+        task = ["task", "run", image.out.strip(), "--on", "proplet-1", "--timeout", 60]
         assert roost(*task, *at).code == 0
 
 
@@ -177,7 +177,7 @@ def test_schedule_can_be_added_changed_paused_and_removed(
     running: RunningRoost, roost: Roost
 ) -> None:
     new_year = ("nightly", "0 0 1 1 *", "program:backup", "--zone", "Asia/Tokyo", *running.at)
-    assert "runs next at" in roost("schedule", "add", *new_year, "--proplet", "proplet-1").out
+    assert "runs next at" in roost("schedule", "add", *new_year, "--on", "proplet-1").out
     refused = roost("schedule", "add", "nightly", "0 0 30 2 *", "program:backup", *running.at)
     assert (refused.code, "choose another day" in refused.err) == (1, True)
     assert "is paused, on proplet-1" in roost("schedule", "pause", "nightly", *running.at).out
@@ -210,7 +210,7 @@ def test_dependent_task_reads_earlier_output_and_respects_run_if(
     running: RunningRoost, roost: Roost, tmp_path: Path
 ) -> None:
     greeter = roost("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")), *running.at)
-    launch = ("task", "launch", greeter.out.strip(), "--proplet", "proplet-1", *running.at)
+    launch = ("task", "run", greeter.out.strip(), "--on", "proplet-1", *running.at)
     assert roost(*launch, "--id", "first", "--out", "text=kept/first", "--keep", "60").code == 0
     after = ("--after", "first", "--in", "text=topic:kept/first")
     assert roost(*launch, "--id", "second", *after).code == 0
@@ -235,13 +235,13 @@ def test_crashing_service_restarts_until_cancelled(
         wire.await_message(lambda r: b"restarted 2 s after" in r.payload, DEADLINE_S, "no restart")
         there = roost("task", "run", crasher.out.strip(), *stays_up)
         assert "(running); replace it with --update, or choose" in there.err
-        assert roost("task", "cancel", "svc", *running.at).code == 0
+        assert roost("task", "stop", "svc", *running.at).code == 0
         again = roost("task", "run", crasher.out.strip(), *stays_up)
         assert (again.code, "cancelled" in again.out) == (0, False), again
         wire.await_message(
             lambda r: b"restarted 1 s after" in r.payload, DEADLINE_S, "no second life"
         )
-    assert roost("task", "cancel", "svc", *running.at).code == 0
+    assert roost("task", "stop", "svc", *running.at).code == 0
 
 
 @pytest.mark.parametrize("devices", [("proplet-1",), ("proplet-1", "proplet-2")])
@@ -261,16 +261,16 @@ def test_restart_works_for_services_and_rejects_one_off_tasks(
         for attempt in (2, 3):
             wire.await_message(lambda r: b'"service"' in r.payload, DEADLINE_S, "it does not run")
             if attempt == 3:  # an ended one comes back as well
-                assert roost("task", "cancel", name, *running.at).code == 0
-            restarted = roost("task", "restart", name, *running.at)
+                assert roost("task", "stop", name, *running.at).code == 0
+            restarted = roost("service", "restart", name, *running.at)
             assert (restarted.code, "cancelled" in restarted.out) == (0, False), restarted
             again = f'"attempt":{attempt}'.encode()
             wire.await_message(lambda r, said=again: said in r.payload, DEADLINE_S, "no restart")
-    assert roost("task", "cancel", name, *running.at).code == 0
+    assert roost("task", "stop", name, *running.at).code == 0
     assert roost(*run, "--id", f"once-{name}", "--detach").code == 0
-    refused = roost("task", "restart", f"once-{name}", *running.at)
+    refused = roost("service", "restart", f"once-{name}", *running.at)
     assert (refused.code, "is not a service" in refused.err) == (1, True), refused
-    assert roost("task", "cancel", f"once-{name}", *running.at).code == 0
+    assert roost("task", "stop", f"once-{name}", *running.at).code == 0
 
 
 def test_service_update_rolls_out_or_rolls_back_on_failure(
@@ -289,4 +289,4 @@ def test_service_update_rolls_out_or_rolls_back_on_failure(
     assert (bad.code, "proplet-1: exit_code: it ended with exit code 3" in bad.out) == (1, True), (
         bad
     )
-    assert roost("task", "cancel", "display", *running.at).code == 0
+    assert roost("task", "stop", "display", *running.at).code == 0

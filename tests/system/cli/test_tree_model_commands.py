@@ -38,7 +38,7 @@ def test_pushed_trees_are_evaluated_configured_and_exported(roost, tmp_path):
     with up(state, "--proplets", 3, "--port", free_port()):
         for device in DEVICES:
             run("data", "import", table, "--label", "state", "--dataset", "pumps", "--on", device)
-        run("model", "push", tmp_path / "trees.safetensors", "--name", "pumps")
+        run("model", "push", tmp_path / "trees.safetensors", "--model", "pumps")
         site = connect(state=state.root)
         request = {"model_uri": "fl/models/pumps_v0", "hyperparams": {"dataset": "pumps"}}
         with pytest.raises(UsageError, match="--arch trees"):
@@ -53,15 +53,15 @@ def test_pushed_trees_are_evaluated_configured_and_exported(roost, tmp_path):
             run("stats", "allow", "--dataset", "pumps", "--on", device)
         assert "AUC" in run("stats", "roc", "--dataset", "pumps").out
 
-        run("model", "configure", "--name", "pumps", "--positive", "worn", "--threshold", 0.3)
-        run("model", "predict", table, "--name", "pumps", "-o", tmp_path / "out.csv")
+        run("model", "configure", "--model", "pumps", "--positive", "worn", "--threshold", 0.3)
+        run("model", "predict", table, "--model", "pumps", "-o", tmp_path / "out.csv")
         with (tmp_path / "out.csv").open(encoding="utf-8") as file:
             flags = [row["predicted state"] == "worn" for row in csv.DictReader(file)]
         assert flags == list(risks >= 0.3)
         for name in ("pumps.json", "pumps.onnx"):
-            run("model", "export", "--name", "pumps", "-o", tmp_path / name)
+            run("model", "export", "--model", "pumps", "-o", tmp_path / name)
         exported = json.loads((tmp_path / "pumps.json").read_bytes())
         assert exported["learner"]["attributes"]["threshold"] == "0.3"
         assert b"TreeEnsembleRegressor" in (tmp_path / "pumps.onnx").read_bytes()
-        run("model", "rollback", 0, "--name", "pumps")
+        run("model", "rollback", 0, "--model", "pumps")
         assert site.models.pull(name="pumps").metadata["architecture"] == "trees"

@@ -55,7 +55,7 @@ def test_a_short_fit_predicts_the_risk(clinics):
     assert "--model patients --arch trees`" in output
     new = patients(1000, 0)
     new.drop(columns="died").to_csv("new.csv", index=False)
-    clinics("roost model predict new.csv --name patients -o risks.csv")
+    clinics("roost model predict new.csv --model patients -o risks.csv")
     assert roc_auc_score(new.died == "yes", pd.read_csv("risks.csv").iloc[:, -1]) > 0.75
 
 
@@ -107,7 +107,7 @@ def test_trees_and_an_mlp_share_a_dataset(clinics):
         "sample": "--table own.csv --label died",
         "asked": "--dataset patients",
     }.items():
-        clinics(f"roost model init --arch trees {source} --name {name}")
+        clinics(f"roost model init --arch trees {source} --model {name}")
         assert f"{name}_v1" in clinics(f"{start} --model {name} --objective max:auc {FEW_TREES}")
 
 
@@ -130,7 +130,7 @@ def test_refits_of_a_regression_gain_new_categories(clinics, tmp_path):
     output = clinics(start)
     assert "cost_v2 adds the category new to ward" in output
     assert "fits new trees to the current rows" in output
-    assert "cost_v4" in clinics("roost model extend --name cost --category ward=manual")
+    assert "cost_v4" in clinics("roost model extend --model cost --category ward=manual")
     clinics(f"{start} --id nightly --at '* * * * *' --zone UTC --detach")
     give("proplet-2", ["a", "late"], "--replace")
     client = connect(state=tmp_path / "state")

@@ -59,7 +59,7 @@ def test_newer_protocol_proplet_is_reported_by_list_doctor_and_task_state(
 
 def look(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
     """Look wherever an operator may look."""
-    listed = {row["proplet"]: row for row in roost("proplet", "list", "--json", *running.at).json}
+    listed = {row["proplet"]: row for row in roost("device", "list", "--json", *running.at).json}
     assert {name: row["protocol"] for name, row in listed.items()} == {
         "future": 9, "proplet-1": 1, "proplet-2": 1,
     }  # fmt: skip
@@ -69,9 +69,9 @@ def look(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
     assert "uses version 9 of the task protocol, not 1. Upgrade the manager" in found["found"]
     file = wasm(tmp_path, SLEEPER)
     image = roost("image", "push", file, *running.at).out.strip()
-    order = ["task", "launch", image, "--id", "t-future", "--proplet", "future", "--detach"]
+    order = ["task", "run", image, "--id", "t-future", "--on", "future", "--detach"]
     assert roost(*order, *running.at).code == 0
     said = roost("task", "show", "t-future", *running.at).out
     assert "protocol_version (210): proplet 'future' uses version 9 of the task protocol" in said
     assert "Upgrade the older side" in said
-    assert roost("task", "cancel", "t-future", *running.at).code == 0
+    assert roost("task", "stop", "t-future", *running.at).code == 0

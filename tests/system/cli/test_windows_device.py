@@ -111,7 +111,7 @@ def house(tmp_path_factory: pytest.TempPathFactory) -> Iterator[House]:
     how = ("--proplets", 2, "--port", free_port(), "--dashboard-port", "off", *listen)
     with running_on("darwin", "up", *at, *how, cwd=state.root.parent) as mac:
         assert not mac.await_line(lambda said: said.get("event") == "ready")["missing"]
-        invited = run_on("darwin", "proplet", "invite", "--name", "pc", "--json", *at)
+        invited = run_on("darwin", "device", "invite", "pc", "--json", *at)
         line = json.loads(invited.stdout)["line"]
         words = (line, "--dir", "roost", "--no-sandbox", "--set", "keepalive_s=5")
         command = ("--", sys.executable, "turtle_count.py")
@@ -160,7 +160,7 @@ def test_sum_only_data_policy_is_enforced(house: House) -> None:
     """Task-supplied scripts, which could bypass the policy, do not run."""
     (house.data / "ward").mkdir()
     (house.data / "ward/count").write_text("40")
-    rule = ("--mount", "ward", "--image", "program:turtle_count", "--sum-of", 3)
+    rule = ("--dataset", "ward", "--image", "program:turtle_count", "--sum-of", 3)
     script = ("--script", "--no-sandbox", "--file", house.data / "programs.toml", "--", "sh")
     for words in (
         ("data", "allow", *rule, "--file", house.data / "mounts.toml"),
@@ -179,7 +179,7 @@ def test_sum_only_data_policy_is_enforced(house: House) -> None:
     assert "no sandbox on this device isolates" in (house.run("program:script").message or "")
     at = ("--state", house.state.root)
     run_on("darwin", "program", "allow", "turtle_count", "--no-sandbox", *at, "--", "echo", 1)
-    add = ("program:turtle_count", "--all", "--sum-of", 3, "--mount", "ward?", "--json", *at)
+    add = ("program:turtle_count", "--all", "--sum-of", 3, "--dataset", "ward?", "--json", *at)
     added = run_on("linux", "task", "run", *add, "--", "count")
     assert json.loads(added.stdout.splitlines()[-1]).get("sum") == [42.0], added
     assert (house.data / "ward/count").exists(), "the link to it was taken for a folder"
@@ -214,9 +214,7 @@ def test_async_client_verifies_tls_by_site_name_and_viewer_cannot_launch(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The certificate does not list the address that the client uses."""
-    added = json_result(
-        "broker", "user", "add", "eve", "--role", "viewer", "--state", house.state.root
-    )
+    added = json_result("user", "add", "eve", "--role", "viewer", "--state", house.state.root)
     for line in Path(added["settings"]).read_text().splitlines():
         name, _, value = line.partition("=")
         monkeypatch.setenv(name, "".join(shlex.split(value)))
@@ -244,10 +242,10 @@ def test_new_invitation_reenrolls_only_a_revoked_device(house: House, tmp_path: 
     at = ("--state", house.state.root)
 
     def invited() -> str:
-        return str(json_result("proplet", "invite", "--name", "laptop", *at)["line"])
+        return str(json_result("device", "invite", "laptop", *at)["line"])
 
     enroll(DeviceFolder(tmp_path), InvitationUrl.parse(invited()))
-    json_result("proplet", "revoke", "laptop", *at)
+    json_result("device", "remove", "--kind", "proplet", "laptop", *at)
     line = f"'{invited()}'"  # cmd.exe hands single quotes on
     for news in ("enrolling again", "already enrolled"):
         with running_on("win32", "work", line, "--dir", tmp_path, cwd=tmp_path) as laptop:

@@ -160,7 +160,7 @@ def test_revocation_closes_connections_on_every_node(
     bystander = login("p1")
     assert all(client.accepted for client in clients)
     assert device_admin.revoke(site.folder, "lost") is device_admin.RevocationOutcome.DISCONNECTED
-    assert roost("user", "revoke", "left", "--state", site.folder.paths.root.parent).code == 0
+    assert roost("user", "remove", "left", "--state", site.folder.paths.root.parent).code == 0
     for client in clients:
         client.ended.get(timeout=DEADLINE_S)
     assert not login("lost").accepted

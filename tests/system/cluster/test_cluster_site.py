@@ -81,12 +81,12 @@ class _Site:
         wait_until(is_used)
 
     def enroll(self, name: str, *team: str) -> Path:
-        line = self.run("proplet", "invite", "--name", name, *team)[-1]["line"]
-        run("proplet", "join", line, "--dir", self.root / name)
+        line = self.run("device", "invite", name, *team)[-1]["line"]
+        run("device", "join", line, "--dir", self.root / name)
         return self.root / name / "proplet.env"
 
     def online(self, *team: str) -> list[str]:
-        rows = self.run("proplet", "list", *team)
+        rows = self.run("device", "list", *team)
         return [row["proplet"] for row in rows if row.get("status") == "online"]
 
     def training(self, model: str, experiment: str, rounds: int = 1) -> tuple[object, ...]:
@@ -96,13 +96,13 @@ class _Site:
         )  # fmt: skip
 
     def train_new_model(self, name: str) -> None:
-        self.run("model", "init", "--name", name, *MODEL)
+        self.run("model", "init", "--model", name, *MODEL)
         self.run(*self.training(name, name))
 
     def tensors(self, model: str) -> dict[str, bytes]:
         file = self.root / f"{model}.safetensors"
         file.unlink(missing_ok=True)
-        self.run("model", "pull", "--name", model, "-o", file)
+        self.run("model", "pull", "--model", model, "-o", file)
         return {name: tensor.tobytes() for name, tensor in load_file(file).items()}
 
 
@@ -127,15 +127,15 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[_Site]:
 
 def test_twenty_models_in_a_row(site: _Site) -> None:
     for number in range(20):
-        site.run("model", "init", "--name", f"model{number}", *MODEL)
+        site.run("model", "init", "--model", f"model{number}", *MODEL)
 
 
 def test_secure_aggregation_is_exact_while_each_node_is_killed(site: _Site) -> None:
     for model in ("calm", "disturbed"):
-        site.run("model", "init", "--name", model, *MODEL)
+        site.run("model", "init", "--model", model, *MODEL)
     for turn in range(len(NODES)):
         site.run(*site.training("calm", f"calm{turn}", rounds=4))
-    site.run("model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,20000,10")
+    site.run("model", "init", "--model", "large", "--arch", "mlp", "--layers", "64,20000,10")
     large = site.tensors("large")
     leader = site.cluster.leader()
     for turn, node in enumerate([leader, *(node for node in NODES if node != leader)]):
@@ -152,13 +152,13 @@ def test_secure_aggregation_is_exact_while_each_node_is_killed(site: _Site) -> N
 
 
 def test_people_use_their_own_logins(site: _Site) -> None:
-    site.run("model", "init", "--name", "people", *MODEL)
+    site.run("model", "init", "--model", "people", *MODEL)
     commands = {"analyst": site.training("people", "people"), "viewer": ("experiment", "list")}
     for role, arguments in commands.items():
         site.run("user", "add", role, "--role", role)
         env = minimal_environment() | site.folder.read_environment("people", role)
         assert "people" in str(run(*arguments, env=env))
-        assert set(DEVICES) <= {row.get("proplet") for row in run("proplet", "list", env=env)}
+        assert set(DEVICES) <= {row.get("proplet") for row in run("device", "list", env=env)}
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -171,9 +171,11 @@ def test_released_device_connects_until_it_is_revoked(
         file.write(f"PYTHONPATH={export_release(tmp_path, release=release)}\n")
     with proplet(settings) as device:
         wait_until(lambda: name in site.online())
-        assert site.run("proplet", "revoke", name)[-1]["outcome"] == "disconnected"
+        assert (
+            site.run("device", "remove", "--kind", "proplet", name)[-1]["outcome"] == "disconnected"
+        )
         device.wait(DEADLINE_S)
-    wait_until(lambda: name not in str(site.run("proplet", "list")))
+    wait_until(lambda: name not in str(site.run("device", "list")))
 
 
 def test_team_is_added_and_removed(site: _Site) -> None:

@@ -82,7 +82,7 @@ def test_model_survives_migration_and_restore_to_sqlite_and_postgresql(
     admin = f"CREATE ROLE hosted LOGIN CREATEDB CREATEROLE PASSWORD '{PASSWORD}'"
     postgresql.execute(postgresql.new_database(), admin)
     shell.run("create")
-    shell.run("new site", lambda: roost("model", "push", "model.json", "--name", "guide"))
+    shell.run("new site", lambda: roost("model", "push", "model.json", "--model", "guide"))
     assert _stored_versions(site, os.environ["ROOST_STORE_URL"]) == ["guide/0"]
 
     shell.run("move back")

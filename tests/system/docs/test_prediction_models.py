@@ -117,7 +117,7 @@ def test_the_guide_gives_the_risks_of_pooled_regression(learner):
     with setup.running("server", "round start"), setup.running_jobs("devices"):
         wait_for_presences(b'"sums"', 3)
         learner.run("roost data dictionary publish trial.json --name trial")
-        early = learner.run("roost model init --dictionary trial --label died --name early")
+        early = learner.run("roost model init --dictionary trial --label died --model early")
         assert "warning: the model is scaled by the dictionary's ranges" in early
         for site, rows in sites.items():
             rows[::2].to_csv(home / site / "january.csv", index=False)

@@ -138,7 +138,7 @@ def test_accuracy_is_within_two_points_of_pytorch(kind, source, tmp_path, monkey
     with ExitStack() as stack:
         network = ("--port", free_port(), "--listen", f"127.0.0.1:{free_port()}", "--phones")
         stack.enter_context(up(StateDir.at(tmp_path / ".roost"), "--proplets", 1, *network))
-        roost(f"model init --pretrained {source} --name tuned --classes", ",".join(classes))
+        roost(f"model init --pretrained {source} --model tuned --classes", ",".join(classes))
         roost("data import --model tuned --dataset own --on proplet-1", *train_args)
         phones = []
         for engine, own_samples in zip(("chromium", "webkit"), devices[1:], strict=True):
@@ -154,7 +154,7 @@ def test_accuracy_is_within_two_points_of_pytorch(kind, source, tmp_path, monkey
         roost(f"experiment start --model tuned --dataset own --rounds {ROUNDS} --update-type sum")
         for phone in phones:
             phone.await_text("trial-text", f"version {ROUNDS}")
-        _, *rows = csv.reader(roost("model predict --name tuned", *test_args).splitlines())
+        _, *rows = csv.reader(roost("model predict --model tuned", *test_args).splitlines())
 
     job = {"source": source, "classes": classes, "devices": devices, "test": test, "rounds": ROUNDS}
     reference = ROOT / "tests/support/pretrained_reference.py"

@@ -89,7 +89,7 @@ def test_spent_budget_survives_a_kill_and_blocks_the_third_task(owner: Owner) ->
     code, printed = owner.try_run(SHELL["spend"])
     assert code == 1, printed
     GUIDE.check("spend", printed)
-    GUIDE.check("spent", owner.run(SHELL["spent"].strip() + " --mount patients"))
+    GUIDE.check("spent", owner.run(SHELL["spent"].strip() + " --dataset patients"))
     assert re.fullmatch(r"2\.48\d+ False\n", owner.try_run(LEFT, (sys.executable,))[1])
     assert "patients: epsilon 2.49 of 3 is spent" in owner.run("roost device list")
 
@@ -118,8 +118,8 @@ def test_budget_is_enforced_for_the_documented_script(owner: Owner) -> None:
     write_model(owner.home / "first", zeros)
     owner.run(
         "roost program allow own --stay -- python -m roost.train train.py\n"
-        "roost data allow --proplet proplet-1 --mount train --image program:own\n"
-        "roost model push first --name own"
+        "roost data allow --on proplet-1 --dataset train --image program:own\n"
+        "roost model push first --model own"
     )
     wait_until(lambda: "own" in owner.run("roost device list"), deadline_s=2 * DEADLINE_S)
     start = "roost experiment start --program own --rounds 2"
@@ -127,7 +127,7 @@ def test_budget_is_enforced_for_the_documented_script(owner: Owner) -> None:
     wait_until(lambda: "policy does not allow" not in owner.try_run(f"{start} --dry-run")[1])
     assert "requires differential privacy; add --epsilon" in owner.try_run(start)[1]
     assert "2 of 2 rounds, epsilon 2\n" in owner.run(f"{start} --epsilon 2")
-    assert json.loads(owner.run("roost data budget --mount train --json"))["spent"] == 2
+    assert json.loads(owner.run("roost data budget --dataset train --json"))["spent"] == 2
     assert "The largest epsilon that fits is" in owner.try_run(f"{start} --epsilon 3 --fresh")[1]
 
 

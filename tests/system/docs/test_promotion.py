@@ -39,8 +39,8 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
     def give(number, option="", **readings):
         write_readings(number, **readings)
         run(
-            f"roost data import pumps.csv --label state --proplet proplet-{number} "
-            f"--mount pumps {option}"
+            f"roost data import pumps.csv --label state --on proplet-{number} "
+            f"--dataset pumps {option}"
         )
 
     options = "--proplets", 2, "--port", free_port(), "--dashboard-port", 0
@@ -52,7 +52,7 @@ def test_a_version_that_fails_the_test_set_never_reaches_production(tmp_path, ro
         give(2, "--replace", is_miswired=True)
         bad = GUIDE.check("rejection", run(f"{AUTOMATIC} --id bad {HYPERPARAMS}"))
         assert "pumps_v6 was not promoted: accuracy 0.0" in bad
-        assert "pumps_v3" in run("roost model pull production --name pumps")
+        assert "pumps_v3" in run("roost model pull production --model pumps")
         wait_until(lambda: alerts.exists() and "pumps_v6 was not promoted" in alerts.read_text())
 
         _, history, pulled = outputs = [run(line) for line in MANUAL.splitlines()]

@@ -66,7 +66,7 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
     with up(state, "--proplets", 3, "--port", free_port()):
         for number in (1, 2, 3):
             patients(3000, number).to_csv("own.csv", index=False)
-            device = f"--proplet proplet-{number}"
+            device = f"--on proplet-{number}"
             done = run(f"roost data import own.csv --dataset patients --label outcome {device}")
             assert ("--dataset patients --arch trees`" in done.err) is (number == 3)
         PAGE.check("train", transcript("train"))
@@ -85,10 +85,10 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
         assert_flagged_from(0.05, flagged)
 
         for version, has_threshold in ((10, False), (11, True)):
-            assert "has the content" in run(f"roost model rollback {version} --name patients").out
+            assert "has the content" in run(f"roost model rollback {version} --model patients").out
             advice = run(GUIDE["threshold"].splitlines()[1]).err
             assert ("rows are predicted as" not in advice) is has_threshold
-        assert "already has that content" in run("roost model rollback 11 --name patients").out
+        assert "already has that content" in run("roost model rollback 11 --model patients").out
 
         run(GUIDE["weights"])
         run(GUIDE["threshold"].splitlines()[1])
@@ -97,13 +97,13 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
         assert_flagged_from(0.05, weighted)
 
         for version, has_threshold in ((10, False), (11, True)):
-            run(f"roost model rollback {version} --name patients")
+            run(f"roost model rollback {version} --model patients")
             advice = run(GUIDE["threshold"].splitlines()[1]).err
             assert ("rows are predicted as" not in advice) is has_threshold
 
         assert result_of("plain", "--rounds 2").objective == "min:loss"
         summed = result_of("summed", "--rounds 3 --update-type sum --objective max:auc --promote")
         assert summed.best.value > 0.65
-        assert "auc" in run("roost model promotions --name patients").out
+        assert "auc" in run("roost model promotions --model patients").out
         tuning = "roost tune --dataset patients --rounds 2 --vary lr=0.01,0.1 --objective max:auc"
         assert "best auc" in run(tuning).out

@@ -74,6 +74,6 @@ def test_notebook_resumes_and_its_best_strategy_matches_real_proplets(
     with up(state, "--proplets", 3, "--port", free_port(), "--dashboard-port", "off"):
         done = roost(*start, *at)
         assert done.code == 0, done.out + done.err
-        assert roost("model", "pull", "--name", "client", "-o", "real", *at).code == 0
+        assert roost("model", "pull", "--model", "client", "-o", "real", *at).code == 0
     assert digest(read_model(tmp_path / "real")) == digest(small.model)
     assert small.result["accuracy"] > 0.6

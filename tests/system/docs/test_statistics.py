@@ -252,7 +252,7 @@ def test_roc_uses_the_held_out_rows_of_enrolled_devices(study):
         file = study.home / f"{name}.csv"
         import_table(file, study.home / name / "data/labeled", "died", id="patient")
         sizes.append(len(pd.read_csv(file)))
-    study.run("roost model init --table north.csv --label died --leave-out patient --name labeled")
+    study.run("roost model init --table north.csv --label died --leave-out patient --model labeled")
     study.wait_for_presences(b'"labeled"')
     (summary,) = study.roost.stats.roc("labeled").rows()
     assert summary["n"] == sum(len(held_out(size, 0.1)) for size in sizes)

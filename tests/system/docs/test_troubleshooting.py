@@ -134,7 +134,7 @@ def _(case: Case) -> str:
             other.getsockname()[1],
         )
         case.roost("broker", "setup", *ports, *state)
-        return case.roost("proplet", "list", *state).err
+        return case.roost("device", "list", *state).err
 
 
 @says("no service answered about round")
@@ -150,12 +150,12 @@ def _(case: Case) -> str:
 
 @says("unknown model fl/models/…; latest versions:")
 def _(case: Case) -> str:
-    return run_round(case.place, case.roost, "--model", "fl/models/none_v0", "--time", 1)
+    return run_round(case.place, case.roost, "--model", "fl/models/none_v0", "--round-time", 1)
 
 
 @says("unknown proplets: …; known proplets:")
 def _(case: Case) -> str:
-    return run_round(case.place, case.roost, "--participants", "proplet-1,proplet-9")
+    return run_round(case.place, case.roost, "--on", "proplet-1,proplet-9")
 
 
 @says("k_of_n is …, but only … are invited")
@@ -210,7 +210,7 @@ def _(case: Case) -> str:
     # A board that has looked for 2 s; the others would look until their round is almost over.
     with board(case, "board-brief", fetch_timeout_s=2):
         image = f"blob:operator/{'0' * 64}"
-        return run_round(case.place, case.roost, "--participants", "board-brief", "--image", image)
+        return run_round(case.place, case.roost, "--on", "board-brief", "--image", image)
 
 
 @says("image_unavailable: the manager cannot resolve the digest of")
@@ -243,7 +243,7 @@ def _(case: Case) -> str:
 def _(case: Case) -> str:
     image, said = pushed(case, SLEEPER), ""
     for time_s in (6, 60):  # a busy machine takes more than six seconds until both tasks run
-        said = run_round(case.place, case.roost, "--image", image, "--time", time_s)
+        said = run_round(case.place, case.roost, "--image", image, "--round-time", time_s)
         if "its task is running" in said:
             break
     return said
@@ -256,8 +256,8 @@ def _(case: Case) -> str:
         process.send_signal(signal.SIGSTOP)
         try:
             for time_s in (4, 20):  # On a busy machine, the start may not be overdue by then.
-                who = ("--participants", "board-frozen")
-                output = run_round(case.place, case.roost, *who, "--time", time_s)
+                who = ("--on", "board-frozen")
+                output = run_round(case.place, case.roost, *who, "--round-time", time_s)
                 if "has not answered" in output:
                     break
         finally:
@@ -270,8 +270,8 @@ def _(case: Case) -> str:
     with board(case, "board-gone"):
         pass
     wait_until(lambda: status(case, "board-gone") == "offline", "board-gone is offline")
-    who = ["--participants", "proplet-1,board-gone"]
-    said = run_round(case.place, case.roost, *who, "--time", 3)
+    who = ["--on", "proplet-1,board-gone"]
+    said = run_round(case.place, case.roost, *who, "--round-time", 3)
     assert "offline: board-gone" in said
     assert "completed" in run_round(case.place, case.roost, *who, "-k", 1)
     return said
@@ -284,7 +284,7 @@ def guarded_round(case: Case, name: str, image: str) -> str:
     rules = f'[[allow]]\nmount = "train"\nimages = ["{image}"]\ntopics = ["x/#"]\n'
     (data / "mounts.toml").write_text(rules)
     with board(case, name, data):
-        return run_round(case.place, case.roost, "--participants", f"proplet-1,{name}")
+        return run_round(case.place, case.roost, "--on", f"proplet-1,{name}")
 
 
 @says("data_refused (209):")
@@ -299,7 +299,7 @@ def _(case: Case) -> str:
 
 @says("is being drained and takes no new task")
 def _(case: Case) -> str:
-    drain = ["proplet", "drain", "proplet-2", *case.place.at]
+    drain = ["device", "drain", "proplet-2", *case.place.at]
     assert case.roost(*drain).code == 0
     try:
         return waiting(case, "t-drained", "proplet-2")
@@ -359,7 +359,7 @@ def _(case: Case) -> str:
 @says("no task was launched for it; is the manager running?")
 def _(case: Case) -> str:
     with case.place.paused("roost.manager"):
-        return run_round(case.place, case.roost, "--time", 2)
+        return run_round(case.place, case.roost, "--round-time", 2)
 
 
 @says("waiting for the model server to list the model")
@@ -447,7 +447,7 @@ def _(case: Case) -> str:
 
 @says("service … did not respond")
 def _(case: Case) -> str:
-    return case.roost("log", "level", "nobody", "debug", "--timeout", 1, *case.place.at).err
+    return case.roost("site", "log-level", "nobody", "debug", "--timeout", 1, *case.place.at).err
 
 
 @says("denied access by tcpd")
@@ -484,7 +484,7 @@ def _(case: Case) -> str:
     assert case.roost(*run, "--id", "t-second", "--after", "t-first").code == 0
     said = case.roost("task", "show", "t-second", *case.place.at).out
     for name in ("t-second", "t-first"):
-        assert case.roost("task", "cancel", name, *case.place.at).code == 0
+        assert case.roost("task", "stop", name, *case.place.at).code == 0
     return said
 
 
@@ -503,16 +503,16 @@ def _(case: Case) -> str:
             lambda each: b"on their way" in each.payload, DEADLINE_S, "it is not slow"
         )
         said = case.roost("task", "show", "t-slow", *case.place.at).out
-        assert case.roost("task", "cancel", "t-slow", *case.place.at).code == 0
+        assert case.roost("task", "stop", "t-slow", *case.place.at).code == 0
     return said
 
 
 def waiting(case: Case, task_id: str, proplet: str) -> str:
     """What `roost task show` prints of a task that waits for a proplet; it is cancelled then."""
-    order = ["task", "launch", pushed(case, SLEEPER), "--id", task_id, "--proplet", proplet]
+    order = ["task", "run", pushed(case, SLEEPER), "--id", task_id, "--on", proplet]
     assert case.roost(*order, "--detach", *case.place.at).code == 0
     said = case.roost("task", "show", task_id, *case.place.at).out
-    assert case.roost("task", "cancel", task_id, *case.place.at).code == 0
+    assert case.roost("task", "stop", task_id, *case.place.at).code == 0
     return said
 
 
@@ -539,7 +539,7 @@ def shown(case: Case, round_id: str, words: str) -> str:
 
 def status(case: Case, proplet: str) -> str | None:
     """Return a proplet's row of `roost device list`."""
-    listed = case.roost("proplet", "list", "--json", *case.place.at).json
+    listed = case.roost("device", "list", "--json", *case.place.at).json
     return next((row["status"] for row in listed if row["proplet"] == proplet), None)
 
 

@@ -107,9 +107,7 @@ class Site:
     def enroll(self, server: Machine) -> Machine:
         """Invite a new device on a server, enroll it, give it data and start its proplet."""
         device = self._add(f"device-{len(self.devices) + 1}")
-        invitation = json.loads(server.run(f"roost device invite --name {device.name} --json"))[
-            "line"
-        ]
+        invitation = json.loads(server.run(f"roost device invite {device.name} --json"))["line"]
         device.run(f"roost device join '{invitation}' --dir proplet")
         write_samples(device.home / "proplet" / "data", len(self.devices))
         device.start("set -a; . proplet/proplet.env; exec python -m roost.proplet")

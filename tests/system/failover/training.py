@@ -33,7 +33,7 @@ class Training:
         self._devices = list(site.devices)
         self._experiment, self._rounds = "", 0
         layers = ",".join(map(str, SIZES[size]))
-        site.leader().run(f"roost model init --name {name} --arch mlp --layers {layers}")
+        site.leader().run(f"roost model init --model {name} --arch mlp --layers {layers}")
 
     def start(self, rounds: int) -> None:
         """Start an experiment on the latest version."""
@@ -43,8 +43,8 @@ class Training:
         participants = ",".join(device.name for device in self._devices)
         self._site.leader().run(
             f"roost experiment start --id {self._experiment} --model {self.name} --rounds {rounds} "
-            f"--participants {participants} -k {len(self._devices)} --strategy fedavgm "
-            f"--hyperparams '{json.dumps(hyperparams)}' --time {ROUND_TIMEOUT_S} --detach"
+            f"--on {participants} -k {len(self._devices)} --strategy fedavgm "
+            f"--hyperparams '{json.dumps(hyperparams)}' --round-time {ROUND_TIMEOUT_S} --detach"
         )
 
     @property

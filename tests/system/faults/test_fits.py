@@ -38,8 +38,8 @@ class Site:
         self.server.wait_for("ready")
         rng = np.random.default_rng(0)
         for name in DEVICES:
-            url = self.run("proplet", "invite", "--name", name, "--url").split()[-1]
-            self.run("proplet", "join", "--dir", name, url)
+            url = self.run("device", "invite", name, "--url").split()[-1]
+            self.run("device", "join", "--dir", name, url)
             x = rng.normal(size=(400, 4))
             y = x[:, 0] * x[:, 1] + rng.normal(size=400) / 4 > 0
             rows = (
@@ -62,7 +62,7 @@ class Site:
     def start(self, name):
         """Start an experiment that trains a model of the same name."""
         sample = "--table", "east.csv", "--label", "sick"
-        self.run("model", "init", "--name", name, "--arch", "trees", *sample)
+        self.run("model", "init", "--model", name, "--arch", "trees", *sample)
         settings = json.dumps({"trees": TREES, "depth": 3, "patience": 0})
         trees = "--dataset", "patients", "--arch", "trees", "--hyperparams", settings
         self.run("experiment", "start", "--id", name, "--model", name, "--detach", *trees)

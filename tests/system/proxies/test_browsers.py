@@ -31,7 +31,7 @@ def test_a_phone_trains_and_the_dashboard_shows_it(
         if page.await_phase("standby", "waiting") == "standby":
             page.click("power")
         page.await_phase("waiting")
-        output = server.run("roost round start --participants anna --json")
+        output = server.run("roost round start --on anna --json")
         assert json.loads(output.splitlines()[-1])["verdicts"] == {"anna": "accepted"}
         page.when(SAID, "main", "This is version 1 of")
 

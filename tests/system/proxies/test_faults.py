@@ -20,7 +20,7 @@ def test_transfers_survive_a_cut_every_minute(network: ProxiedNetwork) -> None:
     with network.cutting_connections(every_s=60):
         run_round(network, device)
     assert device.log.read_text().count("broker.disconnected") >= 2
-    network.server.run("roost model pull latest --name clinic -o trained.safetensors")
+    network.server.run("roost model pull latest --model clinic -o trained.safetensors")
     check_mean(network.server.home / "trained.safetensors", millions, 1, 1)
 
 

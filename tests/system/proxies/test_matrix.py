@@ -102,7 +102,7 @@ def test_a_device_is_upgraded(
     # The server has no package index, so fill uv's cache outside its namespace.
     build_release(tmp_path, [f"python-{sysconfig.get_python_version()} {platform.machine()}"])
     monkeypatch.setenv("UV_OFFLINE", "1")
-    command = ["proplet", "update", devices[1].name, "--state", site.server.home / ".roost"]
+    command = ["device", "update", devices[1].name, "--state", site.server.home / ".roost"]
     argv = site.server.host.argv(sys.executable, "-m", "roost.cli", *command)
     result = subprocess.run(
         argv, capture_output=True, text=True, check=False, timeout=2 * DEADLINE_S

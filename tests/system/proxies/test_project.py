@@ -66,7 +66,7 @@ def test_a_project_is_installed_trained_edited_and_traced(
         changes = [line for line in review.splitlines() if line.startswith(("+", "-"))]
         assert changes == ["-STEP = 1", "+STEP = 10"]
 
-    server.run("roost model pull latest --name study -o study.safetensors")
+    server.run("roost model pull latest --model study -o study.safetensors")
     assert load_file(server.home / "study.safetensors")["weight"].item() == 22
     listed = devices[0].run("roost program list --json --dir proplet").splitlines()
     first, second = (json.loads(line)["digest"][:12] for line in listed)

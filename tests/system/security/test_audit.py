@@ -163,9 +163,9 @@ def test_audit_trail_attributes_requests_and_survives_a_restore(
     services = ("manager", "coordinator", "model-server", "dashboard")
     with run_services(state, secured_broker, services, ["p1"], dashboard_port):
         run("ada", "model", "init", "--arch", "mlp", "--layers", "2,2")
-        run("ada", "model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,3600,10")
+        run("ada", "model", "init", "--model", "large", "--arch", "mlp", "--layers", "64,3600,10")
         image = f"file:{guest_path()}"
-        experiment = ("--id", "e", "--rounds", 2, "--participants", "p1", "--image", image)
+        experiment = ("--id", "e", "--rounds", 2, "--on", "p1", "--image", image)
         run("ada", "experiment", "start", *experiment)
         seen: dict[str, Any] = {}
         while len(seen.keys() & {"fl/rounds/start", "proplets/p1/tasks/e:0002:p1/start"}) < 2:
@@ -179,11 +179,11 @@ def test_audit_trail_attributes_requests_and_survives_a_restore(
             binary = {"Content-Type": "application/octet-stream"}
             upload = api.post("/programs", content=guest_path().read_bytes(), headers=binary)
             assert (upload.status_code, api.post("/tasks", json=task).status_code) == (201, 201)
-        assert "analyst ada may not" in run("ada", "task", "cancel", "t", code=1)[0]["error"]
+        assert "analyst ada may not" in run("ada", "task", "stop", "t", code=1)[0]["error"]
         observer.publish("tasks/launch", b"{}")
-        run("operator", "task", "cancel", "t")
+        run("operator", "task", "stop", "t")
         script.until("tasks/t/cancel")  # Shared credentials keep the ordinary topic (AUDIT-007).
-        assert "forbidden" in run("bob", "model", "delete", "large", "--yes", code=1)[0]["error"]
+        assert "forbidden" in run("bob", "model", "remove", "large", "--yes", code=1)[0]["error"]
 
     rows = run(None, "audit")
     table = roost("audit", "--state", tmp_path).out.splitlines()[1:]
@@ -229,10 +229,10 @@ def test_analysis_is_audited_as_one_entry_with_its_queries(
     (tmp_path / "t.csv").write_text("age\n" + "".join(f"{20 + n}\n" for n in range(30)))
     for name in proplets:
         folder = state.proplet(name) / "data"
-        run(None, "data", "import", "t.csv", "--data", folder, "--mount", "heart")
+        run(None, "data", "import", "t.csv", "--data-dir", folder, "--dataset", "heart")
     run(None, "user", "add", "ada", "--role", "analyst")
     with run_services(state, secured_broker, ("manager", "sum-server"), proplets):
-        run("ada", "stats", "describe", "--data", "heart")
+        run("ada", "stats", "describe", "--dataset", "heart")
     _, line = roost("audit", "--user", "ada", "--state", tmp_path).out.splitlines()
     expected = ("ada", "stats/start (+", "heart", "a, b, c", "describe")
     assert all(text in line for text in expected), line

@@ -39,8 +39,8 @@ class Site:
         self.options = ["--proplets", 1, "--port", free_port(), *listen]
         self.server = stack.enter_context(ExitStack())
         self.server.enter_context(up(*self.at, *self.options))
-        line = json_result("proplet", "invite", "--name", "attic", *self.at)["line"]
-        json_result("proplet", "join", line, "--dir", folder / "board")
+        line = json_result("device", "invite", "attic", *self.at)["line"]
+        json_result("device", "join", line, "--dir", folder / "board")
         (folder / "board/data").mkdir(exist_ok=True)
         (folder / "board/data/programs.toml").write_text(
             '[program.nap]\ncommand = ["/bin/sleep", "999"]\nfolder = "/usr"\n'
@@ -61,7 +61,7 @@ class Site:
         shutil.copytree(Path(runtime.__file__).parents[2], file.parents[2], dirs_exist_ok=True)
         file.write_text(source.replace(old, new, 1))
         env = {**os.environ, "PYTHONPATH": str(self.folder / "changed")}
-        with command("proplet", "update", *self.at, env=env) as updating:
+        with command("device", "update", *self.at, env=env) as updating:
             output, _ = updating.communicate(timeout=2 * DEADLINE_S)
         return updating.returncode, output
 

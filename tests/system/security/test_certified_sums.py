@@ -24,8 +24,8 @@ def test_device_with_uncertified_keys_is_named_and_rejected(tmp_path: Path) -> N
     board = tmp_path / "attic"
     add = ["task", "run", "program:one", "--all", "--sum-of", 3, *at]
     with up(*at, "--proplets", 2, "--port", free_port(), *listen, "--workloads", WORKLOADS):
-        line = json_result("proplet", "invite", "--name", "attic", *at)["line"]
-        json_result("proplet", "join", line, "--dir", board)
+        line = json_result("device", "invite", "attic", *at)["line"]
+        json_result("device", "join", line, "--dir", board)
         for where in (at, ["--file", board / "data/programs.toml"]):
             with command("program", "allow", "one", *where, "--", "echo", "1") as allowing:
                 assert allowing.wait(DEADLINE_S) == 0

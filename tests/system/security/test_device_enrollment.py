@@ -71,7 +71,7 @@ def dots(text: str) -> list[bytes]:
 
 def test_invite_prints_an_invitation_url_and_a_qr_code(folder: BrokerFolder, roost: Roost) -> None:
     """JOIN-001."""
-    code, out, err = roost("proplet", "invite", "--name", "attic", "--label", "room=attic", "--qr")
+    code, out, err = roost("device", "invite", "attic", "--device-label", "room=attic", "--qr")
     assert code == 0
     assert "No join server is running yet" in err
     assert "attic" in out
@@ -79,21 +79,21 @@ def test_invite_prints_an_invitation_url_and_a_qr_code(folder: BrokerFolder, roo
     line = out.partition("join '")[2].partition("'")[0]
     wanted = [bytes(row) for row in segno.make(line, error="l", micro=False).matrix_iter(border=4)]
     assert dots(out)[: len(wanted)] == wanted
-    assert "█" not in roost("proplet", "invite", "--no-qr")[1]
-    assert "█" not in roost("proplet", "invite")[1]
-    told = json.loads(roost("proplet", "invite", "--json")[1])
+    assert "█" not in roost("device", "invite", "--no-qr")[1]
+    assert "█" not in roost("device", "invite")[1]
+    told = json.loads(roost("device", "invite", "--json")[1])
     assert told["line"].startswith("roost-join://")
     assert told["minutes"] == 60
 
 
 def test_broker_show_lists_pending_invitations(folder: BrokerFolder, roost: Roost) -> None:
-    roost("proplet", "invite", "--name", "attic", "--no-qr")
+    roost("device", "invite", "attic", "--no-qr")
     assert json.loads(roost("broker", "show", "--json")[1])["invited"] == ["attic"]
     assert "invited: attic, until" in roost("broker", "show")[1]
-    code, out, _ = roost("proplet", "revoke", "attic")
+    code, out, _ = roost("device", "remove", "--kind", "proplet", "attic")
     assert (code, "had not enrolled yet" in out) == (0, True)
     assert json.loads(roost("broker", "show", "--json")[1])["invited"] == []
-    roost("proplet", "invite", "--name", "attic", "--no-qr")
+    roost("device", "invite", "attic", "--no-qr")
     folder.add_user("attic", Role.DEVICE, "joined")
     assert json.loads(roost("broker", "show", "--json")[1])["invited"] == []
 
@@ -102,7 +102,7 @@ def test_broker_show_lists_pending_invitations(folder: BrokerFolder, roost: Roos
 def test_standalone_join_server_serves_the_ca_certificate(
     folder: BrokerFolder, roost: Roost
 ) -> None:
-    told = json.loads(roost("proplet", "invite", "--json")[1])
+    told = json.loads(roost("device", "invite", "--json")[1])
     with command("broker", "join-server", "--folder", folder.paths.root) as process:
         try:
             assert wait_open("127.0.0.1", folder.site().join_port, DEADLINE_S)
@@ -113,7 +113,7 @@ def test_standalone_join_server_serves_the_ca_certificate(
 
 
 def test_invite_without_a_configured_broker_suggests_setup(roost: Roost) -> None:
-    code, _, err = roost("proplet", "invite")
+    code, _, err = roost("device", "invite")
     assert (code, "roost broker setup" in err) == (2, True)
 
 
@@ -124,14 +124,14 @@ def test_join_rejects_32_bit_python(
     """Wasmtime needs a 64-bit Python, regardless of the kernel's architecture."""
     monkeypatch.setattr("platform.machine", lambda: kernel)
     monkeypatch.setattr("sys.maxsize", 2**31 - 1)
-    code, _, err = roost("proplet", "join", "roost-join://h:1/x")
+    code, _, err = roost("device", "join", "roost-join://h:1/x")
     assert (code, "64-bit" in err) == (2, True)
 
 
 def test_invitation_can_be_read_from_stdin(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
     """This hides the invitation from other users of the device."""
     monkeypatch.setattr("sys.stdin", io.StringIO("roost-join://h:1/short\n"))
-    code, _, err = roost("proplet", "join", "-")
+    code, _, err = roost("device", "join", "-")
     assert (code, "invitation is incomplete" in err) == (2, True)
 
 
@@ -139,7 +139,7 @@ def test_join_does_not_overwrite_an_enrolled_proplet(roost: Roost, tmp_path: Pat
     (tmp_path / "board").mkdir()
     (tmp_path / "board" / "proplet.env").write_text("")
     line = f"roost-join://127.0.0.1:1/{'a' * 22}.{'A' * 43}"
-    code, _, err = roost("proplet", "join", line, "--dir", "board")
+    code, _, err = roost("device", "join", line, "--dir", "board")
     assert (code, "already belongs to a proplet" in err) == (2, True)
 
 
@@ -155,7 +155,7 @@ def test_join_resumes_with_a_used_invitation_once_the_broker_is_reachable(
 
     monkeypatch.setattr("roost.site.device_enrollment.log_in", log_in)
     serve(folder)
-    join = ("proplet", "join", str(invitation_url(folder, "attic")), "--dir", "board")
+    join = ("device", "join", str(invitation_url(folder, "attic")), "--dir", "board")
     assert roost(*join)[0] == 3
     code, out, err = roost(*join)
     assert (code, err) == (0, "")
@@ -169,7 +169,7 @@ def test_printed_run_command_works_with_spaces_in_the_path(
     monkeypatch.setattr("roost.site.device_enrollment.log_in", lambda _: None)
     serve(folder)
     line = str(invitation_url(folder, "attic"))
-    _, out, _ = roost("proplet", "join", line, "--dir", "my board")
+    _, out, _ = roost("device", "join", line, "--dir", "my board")
     step = next(text for text in out.splitlines() if "until Ctrl-C:" in text)
     shown = step.partition("Ctrl-C:")[2].replace(
         "-m roost.updater", "-c 'import os;print(*os.environ)'"
@@ -249,16 +249,19 @@ def test_device_enrolls_trains_and_is_revoked(tmp_path: Path) -> None:
         np.save(data / "y.npy", np.array([0, 1], np.int64))
     listen = ["--listen", f"127.0.0.1:{port}"]
     with up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS):
-        line = json_result("proplet", "invite", "--name", "attic", *at)["line"]
-        joined = json_result("proplet", "join", line, "--dir", tmp_path / "board")
+        line = json_result("device", "invite", "attic", *at)["line"]
+        joined = json_result("device", "join", line, "--dir", tmp_path / "board")
         assert joined["proplet"] == "attic"
         with proplet(tmp_path / "board" / "proplet.env") as board:
             json_result("model", "init", "--arch", "mlp", "--layers", "2,2", *at)
             await_online("attic", *at)
-            told = json_result("round", "start", "--participants", "proplet-1,attic", "-k", 2, *at)
+            told = json_result("round", "start", "--on", "proplet-1,attic", "-k", 2, *at)
             assert told["outcome"] == "completed", told
-            assert json_result("proplet", "revoke", "attic", *at)["outcome"] == "disconnected"
+            assert (
+                json_result("device", "remove", "--kind", "proplet", "attic", *at)["outcome"]
+                == "disconnected"
+            )
             assert board.wait(DEADLINE_S) == 1
-        listed = command("proplet", "list", "--json", *at)
+        listed = command("device", "list", "--json", *at)
         out, _ = listed.communicate(timeout=DEADLINE_S)
         assert [json.loads(row)["proplet"] for row in out.splitlines()] == ["proplet-1"]

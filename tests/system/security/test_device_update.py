@@ -30,7 +30,7 @@ pytestmark = [
 
 def releases(*at: object) -> dict[str, str]:
     """The version that each proplet runs."""
-    with command("proplet", "list", *at) as listing:
+    with command("device", "list", *at) as listing:
         table, _ = listing.communicate(timeout=DEADLINE_S)
     rows = [line.split() for line in table.splitlines()[1:]]
     return {row[0]: row[-1] for row in rows}
@@ -45,13 +45,13 @@ def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
     at, port = ["--state", tmp_path / "state"], free_port(others=2)
     listen = ["--listen", f"127.0.0.1:{port}", "--host", "127.0.0.1"]
     with up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS):
-        line = json_result("proplet", "invite", "--name", "attic", *at)["line"]
-        json_result("proplet", "join", line, "--dir", tmp_path / "board")
+        line = json_result("device", "invite", "attic", *at)["line"]
+        json_result("device", "join", line, "--dir", tmp_path / "board")
         with supervised_proplet(tmp_path / "board" / "proplet.env") as log:
             await_online("attic", *at)
             before = releases(*at)["attic"]
             json_result("broker", "renew", "--authority", *at)
-            with command("proplet", "update", "attic", *at) as updating:
+            with command("device", "update", "attic", *at) as updating:
                 said, _ = updating.communicate(timeout=2 * DEADLINE_S)
             assert updating.returncode == 0, said + log.read_text()
             assert "updated: 1 of 1" in said
@@ -62,7 +62,7 @@ def test_device_installs_the_server_release_and_rolls_back_a_broken_release(
             broken.parent.mkdir(parents=True)
             broken.write_text("raise RuntimeError('this version is broken')\n")
             with command(
-                "proplet", "update", "attic", *at,
+                "device", "update", "attic", *at,
                 env={**os.environ, "PYTHONPATH": str(tmp_path / "broken")},
             ) as updating:  # fmt: skip
                 said, _ = updating.communicate(timeout=2 * DEADLINE_S)

@@ -61,8 +61,8 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
             up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS)
         )
         for name in BOARDS:
-            line = json_result("proplet", "invite", "--name", name, *at)["line"]
-            json_result("proplet", "join", line, "--dir", tmp_path / name)
+            line = json_result("device", "invite", name, *at)["line"]
+            json_result("device", "join", line, "--dir", tmp_path / name)
             learn(tmp_path / name)
         plugs = {name: ExitStack() for name in BOARDS}
         for name, plug in plugs.items():
@@ -74,19 +74,9 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
         json_result("task", "run", "program:beat", *everywhere, *at)
         json_result("model", "init", "--arch", "mlp", "--layers", "2,2", *at)
         rounds = stack.enter_context(
-            command(
-                "experiment",
-                "start",
-                "--rounds",
-                30,
-                "-k",
-                7,
-                "--participants",
-                ",".join(BOARDS),
-                *at,
-            )
+            command("experiment", "start", "--rounds", 30, "-k", 7, "--on", ",".join(BOARDS), *at)
         )
-        with command("proplet", "update", *at) as updating:
+        with command("device", "update", *at) as updating:
             assert updating.stdout is not None
             plugs["board-7"].close()  # in the middle: its plug is pulled
             said, _ = updating.communicate(timeout=4 * DEADLINE_S)
@@ -101,7 +91,7 @@ def test_rollout_updates_ten_devices_including_an_offline_device(
         broken.parent.mkdir(parents=True)
         broken.write_text("raise RuntimeError('this version is broken')\n")
         path = {**os.environ, "PYTHONPATH": str(tmp_path / "broken")}
-        with command("proplet", "update", "board-3", *at, env=path) as updating:
+        with command("device", "update", "board-3", *at, env=path) as updating:
             said, _ = updating.communicate(timeout=4 * DEADLINE_S)
         assert (updating.returncode, "this version is broken" in said) == (1, True), said
         await_release("board-3", new, *at)  # the one before the broken one

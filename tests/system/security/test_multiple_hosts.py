@@ -161,8 +161,8 @@ def watching(hub: Host, topic: str, *more: str) -> Iterator[Iterator[dict[str, A
 
 def join(host: Host, hub: Host, state: Path, folder: Path) -> dict[str, str]:
     """Invite a board, let it join, and give it data; the proplet's settings."""
-    line = hub.roost("proplet", "invite", "--name", host.name, "--state", state)["line"]
-    assert host.roost("proplet", "join", line, "--dir", folder)["proplet"] == host.name
+    line = hub.roost("device", "invite", host.name, "--state", state)["line"]
+    assert host.roost("device", "join", line, "--dir", folder)["proplet"] == host.name
     data = folder / "data" / "train"
     data.mkdir()
     np.save(data / "x.npy", np.array([[0.0, 1.0], [1.0, 0.0]], np.float32))
@@ -195,8 +195,8 @@ def test_round_survives_a_link_outage_and_an_address_change(
         state = stack.enter_context(watching(hub, "fl/rounds/far/state"))
         assert next(presence)["status"] == "online"
         attic.set_link(hub, plugged=False)
-        hub.roost("round", "start", "--id", "far", "--participants", ",".join(BOARDS), "-k", 2,
-                  "--time", ROUND_TIMEOUT_S, "--detach", *at)  # fmt: skip
+        hub.roost("round", "start", "--id", "far", "--on", ",".join(BOARDS), "-k", 2,
+                  "--round-time", ROUND_TIMEOUT_S, "--detach", *at)  # fmt: skip
         assert any(message["updates"] == 1 for message in state)
         assert any(message["status"] == "offline" for message in presence)
         attic.move(ELSEWHERE)

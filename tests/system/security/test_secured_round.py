@@ -131,20 +131,20 @@ def test_round_completes_with_tls_passwords_and_acl(
     names = ",".join((*PROPLETS, PHONE))
     # They are connected before they say so, and a round asks for none that was never seen.
     wait_until(
-        lambda: {row["proplet"] for row in roost("proplet", "list")},
+        lambda: {row["proplet"] for row in roost("device", "list")},
         "all devices are listed",
         accept=lambda listed: listed.issuperset((*PROPLETS, PHONE)),
     )
     told = roost(
-        "round", "start", "--participants", names, "--image", f"file:{guest_path()}",
-        "-k", 3, "--time", ROUND_TIMEOUT_S, "--timeout", COMMAND_TIMEOUT_S,
+        "round", "start", "--on", names, "--image", f"file:{guest_path()}",
+        "-k", 3, "--round-time", ROUND_TIMEOUT_S, "--timeout", COMMAND_TIMEOUT_S,
     )  # fmt: skip
     assert told[-1]["outcome"] == "completed", told
-    assert {row["proplet"]: row["status"] for row in roost("proplet", "list")} == dict.fromkeys(
+    assert {row["proplet"]: row["status"] for row in roost("device", "list")} == dict.fromkeys(
         (*PROPLETS, PHONE), "online"
     )
-    roost("model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,3600,10")
-    assert roost("model", "retain", "--name", "large")[-1]["versions"] == 1
-    assert roost("model", "delete", "large", "--yes")[-1]["size"] > 1_000_000
+    roost("model", "init", "--model", "large", "--arch", "mlp", "--layers", "64,3600,10")
+    assert roost("model", "retain", "--model", "large")[-1]["versions"] == 1
+    assert roost("model", "remove", "large", "--yes")[-1]["size"] > 1_000_000
     for log in services:
         assert "refused" not in log.read_text(), log.read_text()

@@ -32,7 +32,7 @@ def test_an_analyst_describes_guarded_data_under_their_own_name(
     (tmp_path / "t.csv").write_text("age\n" + "".join(f"{20 + n}\n" for n in range(30)))
     for name in proplets:
         folder = state.proplet(name) / "data"
-        run(None, "data", "import", "t.csv", "--data", folder, "--mount", "heart")
+        run(None, "data", "import", "t.csv", "--data-dir", folder, "--dataset", "heart")
     run(None, "user", "add", "ada", "--role", "analyst")
     port, observer = (
         free_port(),
@@ -43,7 +43,7 @@ def test_an_analyst_describes_guarded_data_under_their_own_name(
     ):
         partners = ",".join(row["partner"] for row in run(None, "data", "fingerprint"))
         for name in proplets:
-            run(None, "stats", "allow", "--data", "heart", "--proplet", name, "--partner", partners)
+            run(None, "stats", "allow", "--dataset", "heart", "--on", name, "--partner", partners)
         observer.subscribe("proplets/+/presence")
         guarded = set()
         while len(guarded) < len(proplets):
@@ -60,7 +60,7 @@ def test_an_analyst_describes_guarded_data_under_their_own_name(
             timeout=DEADLINE_S,
             trust_env=False,
         )
-        run("ada", "stats", "histogram", "age", "--data", "heart")
+        run("ada", "stats", "histogram", "age", "--dataset", "heart")
     assert response.status_code == 200, response.text
     [age] = response.json()["tables"]["numeric"]
     assert (age["count"], age["mean"]) == (90, 34.5)

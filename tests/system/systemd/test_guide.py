@@ -57,10 +57,10 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Debian]:
 @pytest.fixture(scope="module")
 def site(server: Debian) -> Debian:
     """The server, with a device that an ordinary user has enrolled and installed as a service."""
-    advice = server.run(f"{EXPORT}roost device invite --name spare 2>&1")
+    advice = server.run(f"{EXPORT}roost device invite spare 2>&1")
     server.run(EXPORT + re.findall(r"`(systemd-run .*)`", advice)[0])
     server.await_output("ss -ltn", ":8885 ")
-    invitation = server.run(f"{EXPORT}roost device invite --name {DEVICE} --url").strip()
+    invitation = server.run(f"{EXPORT}roost device invite {DEVICE} --url").strip()
     server.run(f"python3 -m venv .venv && .venv/bin/pip install {CLONE}/deploy/board", USER)
     joined = server.run(f".venv/bin/roost device join {shlex.quote(invitation)}", USER)
     server.run(re.findall(r"as a service: (.*)", joined)[0], USER)
@@ -124,7 +124,7 @@ def test_a_reviewed_project_finishes_its_experiment_after_a_reboot(site: Debian)
     site.reboot()
     site.await_output(f"{EXPORT}roost experiment list", r"study .*completed")
     assert "round.completed" in site.run("journalctl --boot --unit roost-coordinator")
-    site.run(f"{EXPORT}roost model pull latest --name study -o study.safetensors")
+    site.run(f"{EXPORT}roost model pull latest --model study -o study.safetensors")
     assert load_file(site.path("/root/study.safetensors"))["weight"].item() == ROUNDS
     site.await_output(f"{EXPORT}roost doctor && echo HEALTHY", "HEALTHY")
 

@@ -87,8 +87,8 @@ class Site:
         stack.enter_context(up(*self.at, *listen, *options))
         self.proplets = {}
         for number, name in enumerate(DEVICES):
-            invitation = json_result("proplet", "invite", "--name", name, *self.at)["line"]
-            json_result("proplet", "join", invitation, "--dir", root / name)
+            invitation = json_result("device", "invite", name, *self.at)["line"]
+            json_result("device", "join", invitation, "--dir", root / name)
             write_files(root / name, {"data/scans/rows.txt": f"1 2 {number}"})
             is_restricted = name == "restricted" and not is_plain
             prefix = as_ordinary_user(root / name) if is_restricted else []
@@ -199,10 +199,10 @@ def test_project_trains_under_slurm_and_podman_and_leaves_nothing(tmp_path, monk
             'unconfined = true\nuser = "root"\n'
         )
         write_files(site.root / "cluster", {"data/programs.toml": programs})
-        wait_until(lambda: '"plain"' in run("proplet", "list", "--json", *site.at))
+        wait_until(lambda: '"plain"' in run("device", "list", "--json", *site.at))
         run("task", "run", "program:plain", "--id", "plain", "--detach", *site.at)
         wait_until(lambda: slurm.jobs() == ["RUNNING"])
-        run("task", "cancel", "plain", *site.at)
+        run("task", "stop", "plain", *site.at)
         wait_until(is_clean)
 
         with site.hang("restarted", DEVICES):
