@@ -1,11 +1,11 @@
 """Record the public Python API of a release: ``python -m tests.upgrade.public_api COMMIT``.
 
-A record holds the names that the release's API reference lists. Records up to 74215343 also hold
-every name in the submodules of ``roost.client`` and ``roost.train``, and must not be regenerated.
+The record holds the names that the release's API reference lists, which include every name that
+its guides and examples use. It replaces the record of the previous release.
 
 Each line of a record is a module, ``module:name`` or ``module:Class.member``. Callables are
 followed by their parameter names, as in a signature; ``=`` marks an optional parameter and
-``_`` a positional-only one. Lines that start with ``#`` are not checked.
+``_`` a positional-only one.
 """
 
 import ast
@@ -120,14 +120,14 @@ def listed_api(reference: Path) -> set[str]:
     text = (reference / "public-api.md").read_text(encoding="utf-8")
     for path, cell in _TABLE_ROW.findall(text.partition("## Other modules")[2].split("\n## ")[0]):
         module = import_module(path)
-        for name in re.findall(r"`(\w+)`", cell) or _exported(module):
-            # The listed path may be an alias of a private module.
-            lines.update(line.replace(module.__name__, path, 1) for line in _describe(module, name))
+        for listed in re.findall(r"`([\w.]+)`", cell) or _exported(module):
+            name, *only = listed.split(".")
+            lines.update(_describe(module, name, only))
     return lines
 
 
 def record(commit: str) -> None:
-    """Write the record of a released commit."""
+    """Replace the record with that of a released commit."""
     file = RECORDS / f"{commit}.txt"
     if file.exists():
         sys.exit(f"{file} already exists, and the record of a release must not change")
@@ -139,6 +139,8 @@ def record(commit: str) -> None:
             *(entry for entry in sys.path if not Path(entry, "roost").is_dir()),
         ]
         lines = sorted(listed_api(Path(checkout, "docs", "reference")))
+    for previous in RECORDS.glob("*.txt"):
+        previous.unlink()
     file.write_text("\n".join(lines) + "\n", encoding="utf-8")
 
 

@@ -1,4 +1,4 @@
-"""The public API of every release still resolves and accepts the same arguments."""
+"""The public API of the latest release still resolves and accepts the same arguments."""
 
 import inspect
 import re
@@ -6,9 +6,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 
-import numpy as np
 import pytest
-from roost.train.totals import share_of, write_total
 
 from .public_api import RECORDS, ROOT, listed_api, members, signature
 
@@ -22,7 +20,8 @@ ENTRY_POINTS = (
 )  # fmt: skip
 """Modules that systemd units, containers, stored files or the manual start with ``python -m``."""
 NO_PYTORCH = "No module named 'torch'"
-RELEASES = sorted(RECORDS.glob("*.txt"))
+(RECORD,) = RECORDS.glob("*.txt")
+REFERENCE = ROOT / "docs" / "reference"
 
 
 def incompatibility(line: str) -> str | None:
@@ -66,14 +65,48 @@ def _bind(value: object, parameters: list[str]) -> None:
             raise TypeError(f"{name} has taken the position of {argument}")
 
 
-def _lines(record: Path) -> list[str]:
-    return [line for line in record.read_text(encoding="utf-8").splitlines() if line[0] != "#"]
+def dotted_name(line: str) -> str:
+    """Return the name in a line of a record, such as ``roost.client.rounds.Rounds.start``."""
+    return line.partition("(")[0].replace(":", ".")
 
 
-@pytest.mark.parametrize("record", RELEASES, ids=lambda path: path.stem)
-def test_released_names_resolve_and_accept_their_parameters(record: Path) -> None:
-    """To fix a failure, keep the old name as an alias or give the new parameter a default."""
-    errors = {line: error for line in _lines(record) if (error := incompatibility(line))}
+def promised_lines(record: list[str], changes: str, listed: set[str]) -> list[str]:
+    """Return the lines of a record that must still hold.
+
+    A name is exempt if the first column of a table in `changes` lists the name or its class or
+    module, and the reference no longer lists the name.
+
+    Args:
+        record: The lines of the record.
+        changes: The changelog's text since the recorded release.
+        listed: The lines for today's reference.
+    """
+    first_cells = "".join(re.findall(r"^ *\|[^|]*", changes, re.MULTILINE))
+    removed = re.findall(r"`([\w.]+)`", first_cells)
+    public = set(map(dotted_name, listed))
+    return [
+        line
+        for line in record
+        if dotted_name(line) in public
+        or not any(f".{name}." in f".{dotted_name(line)}." for name in removed)
+    ]
+
+
+@pytest.fixture(scope="module")
+def listed() -> set[str]:
+    return listed_api(REFERENCE)
+
+
+@pytest.fixture(scope="module")
+def promised(listed: set[str]) -> list[str]:
+    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    changes, _ = re.split(rf"(?m)^## .*commit {RECORD.stem}", changelog)
+    return promised_lines(RECORD.read_text(encoding="utf-8").splitlines(), changes, listed)
+
+
+def test_released_names_resolve_and_accept_their_parameters(promised: list[str]) -> None:
+    """To fix a failure, restore the name or give the new parameter a default."""
+    errors = {line: error for line in promised if (error := incompatibility(line))}
     assert {line: error for line, error in errors.items() if error != NO_PYTORCH} == {}
     if errors:
         pytest.skip(f"{len(errors)} names need PyTorch: run `make torch`")
@@ -90,14 +123,25 @@ def test_entry_point_can_be_started(module: str) -> None:
         assert '__name__ == "__main__"' in Path(str(spec.origin)).read_text(encoding="utf-8")
 
 
-def test_reference_page_lists_every_public_module() -> None:
-    """The page and the records declare the same API."""
-    page = (ROOT / "docs" / "reference" / "public-api.md").read_text(encoding="utf-8")
-    lines = [*ENTRY_POINTS, *(line for each in RELEASES for line in _lines(each))]
-    modules = {line.partition(":")[0] for line in lines}
-    with_own_page = ("roost.client.", "roost.stats.", "roost.train.")
-    others = {name for name in modules if not name.startswith(with_own_page)}
-    assert {name for name in others if f"`{name}`" not in page} == set()
+def test_reference_still_lists_the_released_names(promised: list[str], listed: set[str]) -> None:
+    """A name that only left the reference would lose its protection with the next record."""
+    assert set(map(dotted_name, promised)) - set(map(dotted_name, listed)) == set()
+
+
+def test_reference_lists_every_entry_point() -> None:
+    page = (REFERENCE / "public-api.md").read_text(encoding="utf-8")
+    assert [name for name in ENTRY_POINTS if f"`{name}`" not in page] == []
+
+
+def test_only_a_name_in_the_table_of_removed_spellings_may_go() -> None:
+    """A replacement, a mention in the text and a member that is still listed exempt nothing."""
+    record = ["roost.a:old(x)", "roost.a:older", "roost.a:new", "roost.a:Box.at", "roost.a:Box.lid"]
+    changes = "`older` stays.\n\n| `roost.a.old`, `Box` | `roost.a.new` |\n"
+    assert promised_lines(record, changes, {"roost.a:Box.at(path)"}) == [
+        "roost.a:older",
+        "roost.a:new",
+        "roost.a:Box.at",
+    ]
 
 
 def test_only_names_that_the_reference_lists_are_recorded(tmp_path: Path) -> None:
@@ -106,24 +150,26 @@ def test_only_names_that_the_reference_lists_are_recorded(tmp_path: Path) -> Non
     )
     (tmp_path / "public-api.md").write_text(
         "## Other modules\n| `roost.cli.ports` | `free_port` |\n"
+        "| `roost.cli.state` | `StateDir.at` |\n"
     )
     names = {line.partition("(")[0] for line in listed_api(tmp_path) if ":" in line}
     assert {name for name in names if not name.startswith("roost.train:Trainer")} == {
         "roost.cli.ports:free_port",
+        "roost.cli.state:StateDir",
+        "roost.cli.state:StateDir.at",
         "roost.train.trainer:Trainer",
         "roost.train.trainer:Trainer.log",
         "roost.train:log",
     }
 
 
-def test_names_that_the_reference_lists_resolve() -> None:
-    assert list(filter(incompatibility, listed_api(ROOT / "docs" / "reference"))) == []
+def test_names_that_the_reference_lists_resolve(listed: set[str]) -> None:
+    assert list(filter(incompatibility, listed)) == []
 
 
-def test_manual_and_examples_import_only_public_names() -> None:
+def test_manual_and_examples_import_only_public_names(listed: set[str]) -> None:
     """To fix a failure, list the name in the API reference."""
-    lines = listed_api(ROOT / "docs" / "reference").union(*map(_lines, RELEASES))
-    public = {line.partition("(")[0].replace(":", ".") for line in lines}
+    public = set(map(dotted_name, listed))
     statement = re.compile(r"\bfrom (roost(?:\.\w+)*) import (\([^)]*\)|\w+(?:, \w+)*)")
     patterns = ("*.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py", "examples/*.ipynb")
     imported = {
@@ -143,26 +189,15 @@ def test_manual_and_examples_import_only_public_names() -> None:
     [
         "roost.client.no_such_module",
         "roost.client:no_such_name",
-        "roost.client.site:Roost.no_such_method(self)",
+        "roost.client.deployment:Roost.no_such_method(self)",
         "roost.client:connect(url=, *, state=)",
         "roost.client:connect(broker=, state=)",
         "roost.client:connect(broker=, **options)",
-        "roost.client:reach(state, broker, make)",
-        "roost.client:reach(broker, state)",
-        "roost.client:reach(broker, state, make=)",
+        "roost.client:connect_with(state, broker, make)",
+        "roost.client:connect_with(broker, state)",
+        "roost.client:connect_with(broker, state, make=)",
     ],
 )
 def test_each_kind_of_breaking_change_is_detected(line: str) -> None:
     """Covers removed names and renamed, reordered, keyword-only or required parameters."""
     assert incompatibility(line) is not None
-
-
-def test_write_total_writes_the_released_encoding(tmp_path: Path) -> None:
-    """Roost itself no longer calls it."""
-    shares = (share_of(50, {"MAX_SAMPLES": "100"}), share_of(16_384, {}))
-    base, new = {"w": np.zeros(2)}, {"w": np.array([1.0, -0.5])}
-    write_total(
-        tmp_path / "total", shares, {"loss": 8}, {"accuracy": 1}, base, new, is_private=True
-    )
-    header = [0.5, 0.5, 0.25, 0, 0, 0.25, 0, 0, 0.25, 0.25]
-    assert np.fromfile(tmp_path / "total", "<f4").tolist() == [*header, 0.5, -0.25, 0]

@@ -1,7 +1,5 @@
 """Local inference on the rows of a table."""
 
-# Compatibility: 0.5.0, for the imports that are marked as released.
-
 import io
 import math
 from collections import Counter
@@ -17,8 +15,6 @@ import numpy as np
 from numpy.typing import NDArray
 from roost.chassis.csv_output import write_rows
 from roost.chassis.user_errors import UsageError
-from roost.modeling.architectures import compute_scores  # noqa: F401 - released
-from roost.modeling.dense_layers import dense_layers  # noqa: F401 - released
 from roost.modeling.log_link import count_decimals, predict_amounts
 from roost.modeling.runtimes.registry import runtime_of
 from roost.modeling.table_metadata import read_decision_rule, read_schema

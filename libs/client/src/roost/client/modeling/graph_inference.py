@@ -1,5 +1,5 @@
-"""The public name of `roost.modeling.graph_inference.predict_images`."""
+"""The public names of `roost.modeling.graph_inference`."""
 
-from roost.modeling.graph_inference import predict_images
+from roost.modeling.graph_inference import predict_images, predict_series, predict_texts
 
-__all__ = ["predict_images"]
+__all__ = ["predict_images", "predict_series", "predict_texts"]
