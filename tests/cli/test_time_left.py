@@ -88,4 +88,4 @@ def test_marker_that_an_earlier_coordinator_ignores_causes_no_warning() -> None:
     assert format_ignored_fields(round_(ignored_fields=("timeout_is_default",))) == []
     assert format_ignored_fields(round_(ignored_fields=("recipe",))) == []
     state = ExperimentState.model_construct(ignored_fields=("recipe",))
-    assert "upgrade the server" in format_ignored_fields(state)[0]
+    assert "upgrade the server" in format_ignored_fields(state)[0].text

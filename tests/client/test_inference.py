@@ -145,12 +145,12 @@ def test_formulas_in_the_input_are_escaped_in_the_predictions(tmp_path: Path) ->
 def test_unknown_categories_and_skipped_headers_are_reported(tmp_path: Path) -> None:
     model, file = parse_model(base64.b64decode(CASES["models"][0]["model"])), tmp_path / "new.csv"
     file.write_text("".join(f"{','.join(row)}\n" for row in [CASES["columns"], *CASES["rows"]]) * 2)
-    notes, csv_notes = list[str](), list[str]()
+    notes, csv_notes = [], []
     assert len(predict(model, file, ReadOptions(), notes)) == 8
     assert predict_rows(model, file, ReadOptions(), io.BytesIO(), notes=csv_notes) == 8
     assert "--probabilities" in csv_notes.pop(0)
     assert csv_notes == notes
-    assert notes == [
+    assert [*map(str, notes)] == [
         "rows skipped because they repeat the header: 1, first on line 6",
         "the model does not know 'blue' in column 'colour'; it matches no category",
     ]

@@ -38,7 +38,8 @@ def run(tmp_path):
     def predict_text(text, mapping=None, model=MODEL):
         (tmp_path / "new.csv").write_text(text)
         notes = []
-        return predict(model, tmp_path / "new.csv", ReadOptions(), notes, mapping), notes
+        predictions = predict(model, tmp_path / "new.csv", ReadOptions(), notes, mapping)
+        return predictions, [*map(str, notes)]
 
     return predict_text
 

@@ -25,6 +25,7 @@ from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.model_extension import Extension, extend_model
 from roost.tables.schemas.schema import Schema
+from roost.wire.notes import Note
 
 from tests.client.test_decision_rules import classifier
 from tests.coordinator.core.test_result_table import run_rounds, start_experiment
@@ -66,8 +67,8 @@ def test_blank_column_is_not_said_to_be_imputed_and_outliers_are_reported(tmp_pa
     rows[1]["heat [°C]"] = 900
     table = write_csv(tmp_path / "new.csv", rows)
     predict(random_trees(OUTPUTS["binary"]), table, ReadOptions(), notes)
-    assert "warning: 'open' is blank in every row; the model treats it as missing" in notes
-    assert any("is 900 in row 2 (1 of 9 rows" in note for note in notes)
+    assert Note.warning("'open' is blank in every row; the model treats it as missing") in notes
+    assert any("is 900 in row 2 (1 of 9 rows" in str(note) for note in notes)
 
 
 def test_category_outside_the_dictionary_has_no_prediction_but_a_blank_row_has(tmp_path):
@@ -152,7 +153,7 @@ def test_xgboost_gives_the_probability_of_the_class_that_the_note_advises(tmp_pa
     first = output.classes[0]
     model = with_decision_rule(random_trees(output), first, None)
     export_xgboost(model, ExportOptions(note=notes.append))
-    assert notes[0].endswith(f"add --positive {first}")
+    assert notes[0].text.endswith(f"add --positive {first}")
     example = run_guide(tmp_path, monkeypatch, model, ExportOptions(first, note=notes.append))
     expected = expected_outputs(model, output, ROWS)[:, 0]
     np.testing.assert_allclose(example.predictions, expected, atol=2e-6)
@@ -173,7 +174,7 @@ def test_plain_names_are_accepted_by_dmatrix(tmp_path, monkeypatch):
     model, capitals = replace(model, metadata=metadata), {"yes": "Yes", "no": "No"}
     rows = [{names.get(k, k): capitals.get(v, v) for k, v in row.items()} for row in ROWS]
     export_xgboost(model, ExportOptions(note=notes.append))
-    assert "add --plain-names" in notes[-1]
+    assert "add --plain-names" in notes[-1].text
     example = run_guide(tmp_path, monkeypatch, model, ExportOptions(plain_names=True), rows)
     matrix = xgboost.DMatrix(example.rows, enable_categorical=True)
     np.testing.assert_allclose(example.booster.predict(matrix), expected)
@@ -276,7 +277,7 @@ def test_a_background_gives_shap_values_also_where_it_has_no_row(tmp_path, monke
     estimator = xgboost.XGBClassifier() if output.classes else xgboost.XGBRegressor()
     estimator.load_model("pumps.json")
     assert list(estimator.feature_importances_ > 0) == [True] * 4 + [False]
-    assert "reveals how many of the background's 12 rows" in notes[-1]
+    assert "reveals how many of the background's 12 rows" in notes[-1].text
 
 
 def test_a_background_needs_the_inputs_and_xgboost(tmp_path):

@@ -97,8 +97,8 @@ def test_a_blank_or_negative_exposure_fails_only_its_row(tmp_path, model):
     predict_rows(model, write_csv(tmp_path / "new.csv", rows), ReadOptions(), out, notes=notes)
     cells = [line.rpartition(",")[2] for line in out.getvalue().decode().splitlines()[1:]]
     assert (cells[:3], float(cells[3]) > 0) == (["0", "", ""], True)
-    assert any("(row 2), because the model needs a value in 'years'" in note for note in notes)
-    assert any("(row 3), because the exposure 'years' is negative" in note for note in notes)
+    assert any("(row 2), because the model needs a value in 'years'" in str(note) for note in notes)
+    assert any("(row 3), because the exposure 'years' is negative" in str(note) for note in notes)
     zero, blank, negative, _ = serve(model, rows)
     assert (zero["predicted claims"], blank["error"]) == (0, "years must be a number")
     with pytest.raises(TableError, match=negative["error"]):

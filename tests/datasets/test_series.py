@@ -229,13 +229,17 @@ def test_a_repeated_header_is_skipped(tmp_path, columns, line):
     rows.insert(line - 2, "when,a,b")
     series = read_series(write(tmp_path, rows, "when,a,b"), ReadOptions(), columns)
     assert (list(series.columns["a"]), series.has_dates) == (list(range(1200)), True)
-    assert f"rows skipped because they repeat the header: 1, first on line {line}" in series.notes
+    assert f"rows skipped because they repeat the header: 1, first on line {line}" in map(
+        str, series.notes
+    )
 
 
 def test_a_label_that_is_a_missing_value_marker_is_named_and_can_be_kept(tmp_path):
     """TABLE-018."""
     file = write(tmp_path, ["1,walk", "2,none", "4,run"], "a,k")
-    assert "--not-missing 'k=none'" in "".join(read_series(file, ReadOptions(label="k")).notes)
+    assert "--not-missing 'k=none'" in "".join(
+        map(str, read_series(file, ReadOptions(label="k")).notes)
+    )
     options = ReadOptions(label="k", not_missing=frozenset({"k=none"}))
     assert read_series(file, options).labels == ["walk", "none", "run"]
 
@@ -243,4 +247,4 @@ def test_a_label_that_is_a_missing_value_marker_is_named_and_can_be_kept(tmp_pat
 def test_quotes_that_may_have_joined_rows_are_reported(tmp_path):
     rows = ["1,ok", "2,ok", '3,"loose', ',pipe 5"', "5,ok"]
     series = read_series(write(tmp_path, rows, "a,remark"), ReadOptions(), ["a"])
-    assert any("lines 4 to 5 are read as one row" in note for note in series.notes)
+    assert any("lines 4 to 5 are read as one row" in str(note) for note in series.notes)

@@ -73,4 +73,4 @@ def test_quotes_that_may_have_joined_texts_are_reported_only_for_text_files(
     read_back(tmp_path / name, ["text"], ["good service", "too slow\nmy screen is 15", "fine"])
     notes = []
     list(read_table_documents(tmp_path / name, "text", ReadOptions(), notes))
-    assert any("lines 3 to 4 are read as one row" in note for note in notes) == is_reported
+    assert any("lines 3 to 4 are read as one row" in str(note) for note in notes) == is_reported

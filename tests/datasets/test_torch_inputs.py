@@ -95,7 +95,7 @@ def test_devices_use_the_pixel_range_of_the_model(tmp_path):
     model = model_from_torch(
         dense(4, 4), tmp_path, "mse", pixel_range=(290, 320), notify=notes.append
     )
-    assert any("training rejects other imports" in note for note in notes)
+    assert any("training rejects other imports" in str(note) for note in notes)
     import_images(tmp_path, tmp_path / "out", spec(model))
     assert load(tmp_path / "out")[0].ravel().tolist() == [0, 85, 170, 255]
     assert run_on(model, tmp_path / "out").code == 0
@@ -117,7 +117,7 @@ def test_an_ignored_output_is_reported_and_can_be_selected(pack):
     model = model_from_torch(*arguments, output_index=1, notify=notes.append)
     assert (spec(model).outputs, notes) == ((3,), [MEMORY_NOTE])
     model_from_torch(*arguments, notify=notes.append)
-    assert "'head.weight', 'head.bias' will not be trained: the module returns 2" in notes[1]
+    assert "'head.weight', 'head.bias' will not be trained: the module returns 2" in notes[1].text
     with pytest.raises(UsageError, match="from 0 to 1, got 2"):
         model_from_torch(*arguments, output_index=2)
 

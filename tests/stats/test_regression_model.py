@@ -173,7 +173,7 @@ def test_incomplete_rows_get_no_prediction(fleet, table, tmp_path):
     added = pd.read_csv(io.BytesIO(out.getvalue())).iloc[:, len(ROW) :]
     assert added[:3].isna().all(axis=None)
     assert added.iloc[3, -1] == pytest.approx(risk, rel=1e-3)
-    assert all(name in " ".join(notes) for name in ("'weight'", "'ward'"))
+    assert all(name in " ".join(map(str, notes)) for name in ("'weight'", "'ward'"))
     *failures, answer = serve(model, [*INCOMPLETE, ROW])
     assert answer["probability of died = 1"] == pytest.approx(risk, rel=1e-3)
     for row, failure, name in zip(INCOMPLETE, failures, ("weight", "ward", "ward"), strict=True):

@@ -75,7 +75,7 @@ def measure(fleet):
             return stack.enter_context(fleet._study("describe", "", DATA, {}))
 
         schema = scale_schema(COLUMNS.schema(), start, notices.append)
-    return schema, {column.name: column for column in schema.inputs}, "\n".join(notices)
+    return schema, {column.name: column for column in schema.inputs}, "\n".join(map(str, notices))
 
 
 def assert_matches_pooled_regression(risks, training, test, label):

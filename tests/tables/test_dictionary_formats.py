@@ -9,6 +9,7 @@ from roost.tables.dictionary.mapping import MappingAnswers
 from roost.tables.dictionary.reading import read_dictionary
 from roost.tables.dictionary.table_schema import format_table_schema, parse_table_schema
 from roost.tables.dictionary.units import find_conversion
+from roost.wire.notes import Note
 
 REDCAP = """\
 Variable / Field Name,Form Name,Section Header,Field Type,Field Label,\
@@ -93,7 +94,7 @@ def test_choices_without_any_codes_are_their_own_codes(tmp_path):
     file.write_text(REDCAP.replace("high dose", "high | low"), "utf-8")
     warnings = []
     assert read_dictionary(file, warnings.append).columns[1].name == "height"
-    assert "warning: arm is left out: a choice must be 'CODE, LABEL': 'low'" in warnings
+    assert Note.warning("arm is left out: a choice must be 'CODE, LABEL': 'low'") in warnings
 
 
 def test_quotes_that_may_have_joined_rows_of_an_export_are_reported(tmp_path):

@@ -56,7 +56,7 @@ def predict(site, text, *, use_mapping=True):
     (file := site.with_name("new.csv")).write_text(text)
     out, notes, mapping = io.BytesIO(), [], load_mapping(site) if use_mapping else None
     predict_rows(MODEL, file, ReadOptions(), out, notes=notes, mapping=mapping)
-    return out.getvalue().decode().splitlines(), notes
+    return out.getvalue().decode().splitlines(), [*map(str, notes)]
 
 
 @pytest.mark.parametrize("has_rows", [True, False])

@@ -113,8 +113,8 @@ def test_an_unreadable_cell_fails_only_its_row(tmp_path, model, row, cell, other
     assert [p.certainty for p in good] == pytest.approx([p.certainty for p in expected])
     assert math.isnan(bad.value)
     [note] = [note for note in notes if isinstance(note, UnreadableRows)]
-    assert f"1 row (row {others + 1})" in note
-    assert note.endswith(f"--missing {cell!r}")
+    assert f"1 row (row {others + 1})" in note.text
+    assert note.text.endswith(f"--missing {cell!r}")
     assert predict(model, file, ReadOptions(missing=frozenset({cell})))[-1].certainty
 
 
@@ -131,7 +131,7 @@ def test_an_unreadable_cell_fails_only_its_row_under_a_dictionary(tmp_path):
     model = model_from_schema(schema, [2], 0, dictionary)
     predictions = predict(model, tmp_path / "new.csv", ReadOptions(), notes)
     assert [p.certainty is None for p in predictions] == [False, True, False]
-    assert ["line 3: 'ERR'" in note for note in notes if isinstance(note, UnreadableRows)] == [True]
+    assert ["line 3: 'ERR'" in n.text for n in notes if isinstance(n, UnreadableRows)] == [True]
 
 
 def test_an_unreadable_once_only_cell_is_not_missing_in_later_visits(tmp_path):
@@ -169,7 +169,7 @@ def test_a_bound_a_flag_or_a_mistyped_date_fails_only_its_row(
     *good, bad = predict(model, file, ReadOptions(), notes)
     assert [p.certainty for p in good] == pytest.approx([p.certainty for p in expected])
     assert math.isnan(bad.value)
-    assert [advice in note for note in notes if isinstance(note, UnreadableRows)] == [True]
+    assert [advice in note.text for note in notes if isinstance(note, UnreadableRows)] == [True]
     assert predict(model, file, ReadOptions(**options))[-1].certainty
 
 
@@ -204,7 +204,7 @@ def test_a_column_that_is_empty_in_training_is_empty_in_predictions(
     notes = []
     predictions = predict(model, tmp_path / "own.csv", ReadOptions(), notes)
     assert predictions == predict(model, tmp_path / "blank.csv", ReadOptions())
-    assert [warning in note for note in notes if note.startswith("warning")] == [True]
+    assert [warning in note for note in map(str, notes) if note.startswith("warning")] == [True]
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from roost.protocol.round.formats.model import encode_model
 from roost.tables import import_table
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import columns_from_dictionary
+from roost.wire.notes import format_note
 
 from tests.support.waiting import DEADLINE_S
 from tests.tables.fixture_recorder import FIXTURES
@@ -92,7 +93,9 @@ def compare_imports(folder, tables):
         x = np.array(page["x"], float).reshape(-1, page["features"])
         assert_matches_case(page | {"inputs": page["columns"], "x": x}, folder / str(number))
         notes = (note for note in page["notes"] if not PAGE_ONLY.match(note))
-        assert shared_parts(notes) == shared_parts(note.text for note in table.notes), text
+        assert shared_parts(notes) == shared_parts(
+            format_note(note.level, note.text) for note in table.notes
+        ), text
     return Counter("same" if "x" in page else next(iter(page)) for page in results)
 
 
@@ -127,7 +130,7 @@ def test_typed_rows_get_the_same_predictions_and_warnings(source):
         notes = []
         expected = predict_one(model, dict(zip(HEADER.split(","), row, strict=False)), notes)
         assert page["confidence"] == pytest.approx(expected.probabilities[page["text"]], abs=1e-4)
-        assert shared_parts(page["notes"]) == shared_parts(notes)
+        assert shared_parts(page["notes"]) == shared_parts(map(str, notes))
 
 
 def test_a_table_is_read_with_the_codes_of_the_model():

@@ -163,9 +163,9 @@ def test_durations_error_cells_and_hidden_rows_are_imported(tmp_path: Path) -> N
 def test_hidden_rows_of_text_are_reported(tmp_path: Path) -> None:
     rows = [["text", "k"], ["too slow", "x"], ["filtered out", "y"]]
     file = rewritten(sheet_of(tmp_path, rows), b'<row r="3"', b'<row r="3" hidden="1"')
-    notes: list[str] = []
+    notes = []
     assert len([*read_table_documents(file, "text", ReadOptions(), notes)]) == 2
-    assert "1 hidden row is also read" in notes[0]
+    assert "1 hidden row is also read" in str(notes[0])
 
 
 def test_hidden_sheet_is_ignored_unless_requested(tmp_path: Path) -> None:

@@ -38,7 +38,7 @@ def test_predict_reports_the_text_that_it_ignores(tmp_path, name, content, given
     (tmp_path / name).write_text(content)
     notes = []
     predict(Mock(out=Mock(note=notes.append)), CLASSIFIER, [tmp_path / name], given, ReadOptions())
-    assert notes == expected
+    assert [*map(str, notes)] == expected
 
 
 @pytest.mark.parametrize(
@@ -82,5 +82,5 @@ def test_pull_warns_that_transformers_cannot_load_a_wrapped_backbone(tmp_path, h
     if has_config:
         (target / "config.json").write_text("{}")
     save_model(Mock(), file, target, 1, warnings.append)
-    (warning,) = warnings
+    (warning,) = map(str, warnings)
     assert "`from_pretrained` cannot load" in warning

@@ -35,6 +35,6 @@ def test_language_model_without_a_tokenizer_causes_a_warning(
     metadata = {f"roost.file.{name}": text for name, text in files.items()}
     model = Model(ModelFormat.SAFETENSORS, {"w": np.zeros(2, np.float32)}, metadata)
     (tmp_path / "model").write_bytes(encode_model(model))
-    notes = list[str]()
+    notes = []
     assert save_model(Mock(), tmp_path / "model", tmp_path / "tuned", 1.0, notes.append)
-    assert ["has no tokenizer" in note for note in notes] == [True] * warnings
+    assert ["has no tokenizer" in note.text for note in notes] == [True] * warnings

@@ -202,7 +202,7 @@ def describe_overlooked_site(state: StateDir, broker: str | None) -> str | None:
 def _create_output(state: StateDir, broker: str | None, *, as_json: bool) -> CommandOutput:
     output = CommandOutput(as_json=as_json)
     if hint := describe_overlooked_site(state, broker):
-        output.note(f"warning: {hint}")
+        output.warn(hint)
     return output
 
 

@@ -38,11 +38,11 @@ class CommandOutput:
         self._err = err or sys.stderr
         self._status_shown = False
 
-    def line(self, text: str = "") -> None:
+    def line(self, text: NoteLike = "") -> None:
         """Print a line of the result, unless `--json` is set."""
         if not self.as_json:
             self._clear_status()
-            print(escape_control_characters(text), file=self._out, flush=True)
+            print(escape_control_characters(str(text)), file=self._out, flush=True)
 
     def text(self, text: str) -> None:
         """Print a chunk of a program's output without adding a newline."""

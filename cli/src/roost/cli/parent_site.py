@@ -49,13 +49,13 @@ def select_state(out: CommandOutput, state: StateDir, *, is_client: bool) -> Ite
     if not _is_running(site):
         hint = f"the site in {site.root} is stopped; run `roost up` in {site.root.parent}"
     elif command in _WARNED:
-        out.note(f"warning: this command uses the state folder {state.root}, but {hint}")
+        out.warn(f"this command uses the state folder {state.root}, but {hint}")
     elif command == "device invite" or (is_client and serves_clients(site)):
         out.note(f"using the site in {site.root}")
         yield site
         return
     elif is_client:
-        out.note(f"warning: this command uses the broker at {DEFAULT_BROKER}, but {hint}")
+        out.warn(f"this command uses the broker at {DEFAULT_BROKER}, but {hint}")
     try:
         yield state
     except RoostError as error:

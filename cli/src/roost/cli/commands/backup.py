@@ -125,12 +125,12 @@ def _write_backup(call: CommandContext, file: Path, *, with_data: bool) -> _Back
         files = write_archive(folder, label, file)
         lost = model_integrity.find_lost_models(folder)
     if lost is not None:
-        call.out.note(
-            f"warning: this backup lacks models, so keep an earlier one: {lost}. `roost doctor"
+        call.out.warn(
+            f"this backup lacks models, so keep an earlier one: {lost}. `roost doctor"
             f"{call.state.option}` explains how to recover them"
         )
     for path, reason in skipped.items():
-        call.out.note(f"warning: not in the backup, save it separately: {path} ({reason})")
+        call.out.warn(f"not in the backup, save it separately: {path} ({reason})")
     return _BackupSummary(files, skipped)
 
 
@@ -185,8 +185,8 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
     for note in restore_workloads(call.state):
         call.out.note(note)
     if topics := list_followed_topics(root):
-        call.out.note(
-            f"warning: services return to the backup's version of {', '.join(topics)}. If one "
+        call.out.warn(
+            f"services return to the backup's version of {', '.join(topics)}. If one "
             "has changed since, publish or promote it again once the site is running"
         )
     urls = {"--store-url": store_url, "--blob-url": blob_url}

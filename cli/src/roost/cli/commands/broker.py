@@ -34,6 +34,7 @@ from roost.site.workload_folders import find_workload_folders, require_bindings_
 from roost.supervisor.credentials import write_client_credentials
 from roost.supervisor.processes.open_file_limit import raise_open_file_limit
 from roost.supervisor.site_options import SiteOptions, resolve_site_settings
+from roost.wire.notes import Note
 from roost.wire.quantities import format_count
 
 
@@ -149,7 +150,7 @@ def setup(
         call.out.note(warning)
 
 
-def _find_port_conflicts(broker: BrokerFolder) -> Iterator[str]:
+def _find_port_conflicts(broker: BrokerFolder) -> Iterator[Note]:
     """Yield a warning for each port of a stopped broker that another process listens on."""
     site = broker.site()
     ports = () if running_pid(broker.paths) else (site.loopback_port, site.port, site.people_port)
@@ -158,8 +159,8 @@ def _find_port_conflicts(broker: BrokerFolder) -> Iterator[str]:
             fix = "Stop that process"
             if "mosquitto" in f"{owner.user} {owner.command}":
                 fix = "If it is the package's broker, run `sudo systemctl disable --now mosquitto`"
-            yield (
-                f"warning: this broker cannot start while port {port} is in use ({owner}). {fix}, "
+            yield Note.warning(
+                f"this broker cannot start while port {port} is in use ({owner}). {fix}, "
                 "or choose other ports with --listen and --loopback"
             )
 

@@ -234,7 +234,9 @@ def stop(call: CommandContext, experiment_id: str, reason: str, now: bool) -> in
     """
     with call.connect() as connection:
         state = stop_experiment(connection, experiment_id, reason, call.timeout_s, now=now)
-    call.out.result(state, "\n".join([format_experiment(state), *format_ignored_fields(state)]))
+    call.out.result(
+        state, "\n".join([format_experiment(state), *map(str, format_ignored_fields(state))])
+    )
     if state.dismissed:
         call.out.note("the failure is dismissed, so it is no longer an open problem")
     if running_fit(state) and not now:
@@ -352,8 +354,8 @@ def compare(call: CommandContext, experiment_ids: tuple[str, ...]) -> None:
         results = [(experiment.state(), _load_curve(call, experiment)) for experiment in selected]
     rows = comparison_rows(results)
     if have_different_populations(state for state, _ in results):
-        call.out.note(
-            "warning: these experiments were evaluated on different devices or data, so their "
+        call.out.warn(
+            "these experiments were evaluated on different devices or data, so their "
             "scores cannot be compared"
         )
     call.out.table(list(dict.fromkeys(name for row in rows for name in row)), rows, empty="")
@@ -540,7 +542,10 @@ def _report_outcome(
         _model_history(connection, state) if state.state.final and state.rounds_completed else None
     )
     lines, versions = (
-        [format_experiment(state).removesuffix(f": {shown}"), *format_ignored_fields(state)],
+        [
+            format_experiment(state).removesuffix(f": {shown}"),
+            *map(str, format_ignored_fields(state)),
+        ],
         line.versions if line else (),
     )
     lines += [*format_fit(state), *format_promotion(state, line)]

@@ -29,7 +29,7 @@ def results(call: CommandContext, name: str | None) -> None:
         call.out.note(f"results of experiment {name}")
     record, _ = _load(call, name)
     if record.gap:
-        call.out.note(f"warning: {record.gap}")
+        call.out.warn(record.gap)
     rows = record.rows()
     for row in () if call.out.as_json else rows:
         row["version"] = "(alone)" if row["version"] is None else row["version"]
@@ -60,7 +60,7 @@ def report(call: CommandContext, name: str | None, output: Path | None) -> None:
     with open_output_file(path) as file:
         file.write(html.encode(errors="replace"))
     if record.gap:
-        call.out.note(f"warning: {record.gap}")
+        call.out.warn(record.gap)
     if not is_stream(path):
         call.out.result({"report": str(path)}, f"report of {kind.lower()} {name} written: {path}")
 

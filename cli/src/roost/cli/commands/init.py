@@ -17,8 +17,8 @@ from roost.client.demo import MOUNT
 from roost.client.errors import UsageError
 from roost.client.projects.folder import find_entry_candidates
 from roost.client.projects.selection import select_files
-from roost.client.state.service_faults import Notify
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note, NoteCallback
 
 _MANIFEST: Final = "pyproject.toml"
 _DEPENDENCY_FILES: Final = ("requirements.txt", "setup.py")
@@ -134,7 +134,7 @@ def _advise_on_script(script: Path, scan: ScriptScan, dataset: str) -> Iterator[
 
 
 def _declare_packages(
-    manifest: Manifest, name: str, packages: Mapping[str, str], note: Notify
+    manifest: Manifest, name: str, packages: Mapping[str, str], note: NoteCallback
 ) -> None:
     """Add the missing dependencies, unless that would hide those that are declared elsewhere."""
     listed = manifest.get("project.dependencies") or []
@@ -148,11 +148,13 @@ def _declare_packages(
     is_dynamic = "dependencies" in (manifest.get("project.dynamic") or ())
     if other_file is not None:
         if missing:
-            note(f"warning: {other_file} does not list {', '.join(missing)}")
+            note(Note.warning(f"{other_file} does not list {', '.join(missing)}"))
     elif not listed and (is_dynamic or manifest.get("tool.poetry")):
         note(
-            f"warning: Roost cannot read the dependencies in {manifest.path}; list them in "
-            f"requirements.txt: {', '.join(missing) or 'none'}"
+            Note.warning(
+                f"Roost cannot read the dependencies in {manifest.path}; list them in "
+                f"requirements.txt: {', '.join(missing) or 'none'}"
+            )
         )
     elif manifest.get("project") is None:
         manifest.add_keys("project", {"name": name, "version": "0.1.0", "dependencies": missing})

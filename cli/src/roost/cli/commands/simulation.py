@@ -129,7 +129,7 @@ def compare(
     A NAME can be a pattern, such as 'fedavg-*'. Without one, all runs are compared.
     """
     if picture is not None and picture.suffix.lower() in (".png", ".jpg", ".jpeg", ".pdf"):
-        call.out.note(f"warning: {picture} will contain an SVG image; name it {picture.stem}.svg")
+        call.out.warn(f"{picture} will contain an SVG image; name it {picture.stem}.svg")
     result = comparison.compare(load_runs(*names, state=call.state.root), metric)
     rows = [{**row, "metric": result.metric} for row in result.rows]
     columns = ["configuration", "seeds", "round", "metric", "mean", "std"]

@@ -114,8 +114,8 @@ def remove(call: CommandContext, name: str) -> None:
 
 def _warn_of_leftovers(call: CommandContext, name: str) -> None:
     if team_admin.may_have_retained_messages(_broker_folder(call), name):
-        call.out.note(
-            f"warning: the broker has no loopback listener, so the retained messages of the "
+        call.out.warn(
+            f"the broker has no loopback listener, so the retained messages of the "
             f"removed team {name} were not cleared, and a new team with that name can read them; "
             "give a new team another name"
         )

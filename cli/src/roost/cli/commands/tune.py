@@ -150,8 +150,8 @@ def tune(
             f"version, use --model {fields.get('model_uri') or fields.get('data') or 'NAME'}@latest"
         )
     for name in filter(find_privacy_option, settings[0]):
-        call.out.note(
-            f"warning: --vary {name} varies a hyperparameter, which gives no privacy protection; "
+        call.out.warn(
+            f"--vary {name} varies a hyperparameter, which gives no privacy protection; "
             f"only --{find_privacy_option(name)} does"
         )
     if fields.get("promote"):
@@ -310,7 +310,7 @@ def _report_results(
     if len(ineffective) == len(best.setting):
         raise RoostError(f"cannot compare settings: {describe_unread(ineffective, read)}")
     if unread := sorted({*best.unread, *ineffective}):
-        call.out.note(f"warning: {describe_unread(unread, read)}")
+        call.out.warn(describe_unread(unread, read))
     best, *_ = distinct = without_names(all_trials, ineffective)
     notes = [*tuning_advice(distinct, measure, tuning.request["rounds"])]
     applied = apply_trial_setting(tuning.request, best.setting)["hyperparams"]

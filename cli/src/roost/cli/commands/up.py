@@ -197,9 +197,7 @@ def up(
         options |= read_secret_options()
     if not (no_site_file or os.path.lexists(state.site_file)) and is_always_shared(state.root):
         no_site_file = True
-        call.out.note(
-            f"warning: options are not stored in {state.site_file}, which others could edit"
-        )
+        call.out.warn(f"options are not stored in {state.site_file}, which others could edit")
     given = {key: options.pop(key, None) for key in site_file.KEYS if key != "broker"}
     merged = merge_options(
         {**given, **{key: list(given[key]) or None for key in ("hosts", "alert_url")}},
@@ -214,7 +212,7 @@ def up(
     for note in merged.notes:
         call.out.note(f"{state.site_file}: {note}")
     if warning := describe_missing_extra(merged.alert_settings):
-        call.out.note(f"warning: {warning}")
+        call.out.warn(warning)
     console = None if ready_fd is None else DetachedConsole(ready_fd, state.logs)
     startup = Startup(call.out, state, None if no_site_file else merged.changes, console)
     try:

@@ -22,6 +22,7 @@ from roost.site.device.mount_rules import TRAINING_TOPICS
 from roost.site.device.project_approvals import Version
 from roost.site.device.project_decisions import describe_bypass
 from roost.site.device.project_terms import TermsOffer
+from roost.wire.notes import NoteLike
 from roost.wire.quantities import format_count
 
 _EARLIER: Final = " of an earlier release"
@@ -102,7 +103,7 @@ def describe_terms(
     return DatasetTerms(
         "; ".join((*(f"{text} too" for text in shared), summary)),
         _merge_releases(readers),
-        tuple(_DIGEST.sub(lambda found: names.get(found[1], found[0]), gap) for gap in gaps),
+        tuple(_DIGEST.sub(lambda found: names.get(found[1], found[0]), str(gap)) for gap in gaps),
     )
 
 
@@ -185,7 +186,7 @@ def _describe_results(topics: Collection[str]) -> str:
 
 def _find_gaps(
     entries: Sequence[DataAccessGrant], dataset: str, proplet: str
-) -> Iterator[str | None]:
+) -> Iterator[NoteLike | None]:
     yield words.describe_column_gap(entries, dataset)
     yield words.describe_requester_gap(entries, dataset)
     yield words.describe_replaced_thresholds(entries, dataset)

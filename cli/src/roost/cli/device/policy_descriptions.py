@@ -14,6 +14,7 @@ from roost.proplet.core.data_grants import (
 from roost.protocol.round.model_types.tree_terms import only_allows_trees
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.wire.notes import Note
 
 STATISTICS_TOPICS: Final = "stats/#"
 _THRESHOLDS: Final = ("min_subset", "min_cell")
@@ -54,19 +55,19 @@ def list_setting_rules(grant: DataAccessGrant, guest: str) -> list[str]:
     return [f"{programs} receives these settings and must enforce them: {json.dumps(settings)}"]
 
 
-def describe_replaced_thresholds(grants: Sequence[DataAccessGrant], mount: str) -> str | None:
+def describe_replaced_thresholds(grants: Sequence[DataAccessGrant], mount: str) -> Note | None:
     """Warn of a mount's statistics thresholds that its budget turns off; None if there are none."""
     entries = [grant for grant in grants if grant.mount == mount and is_statistics_grant(grant)]
     names = [name for name in _THRESHOLDS if any(name in (e.settings or {}) for e in entries)]
     if not names or mount not in privacy_budgets_by_mount(grants):
         return None
-    return (
-        f"warning: the privacy budget of {mount!r} turns off {' and '.join(names)}. Only noise "
+    return Note.warning(
+        f"the privacy budget of {mount!r} turns off {' and '.join(names)}. Only noise "
         "protects small groups, so keep epsilon small"
     )
 
 
-def describe_column_gap(grants: Sequence[DataAccessGrant], mount: str) -> str | None:
+def describe_column_gap(grants: Sequence[DataAccessGrant], mount: str) -> Note | None:
     """Warn of programs that a mount's list of columns does not bind; None if there are none."""
     entries = [grant for grant in grants if grant.mount == mount]
     listing = [e for e in entries if is_statistics_grant(e) and "columns" in (e.settings or {})]
@@ -74,8 +75,8 @@ def describe_column_gap(grants: Sequence[DataAccessGrant], mount: str) -> str | 
     others.difference_update(*(entry.images for entry in listing))
     if not (listing and others):
         return None
-    return (
-        f"warning: the allowed columns of {mount!r} apply only to statistics. Training and other "
+    return Note.warning(
+        f"the allowed columns of {mount!r} apply only to statistics. Training and other "
         f"allowed programs ({', '.join(map(format_image, sorted(others)))}) can read every column. "
         "To withhold one, import the table again with `roost data import --leave-out COLUMN`"
     )
@@ -107,7 +108,7 @@ def describe_requesters(names: Sequence[str] | None) -> str:
     return f"only these users may ask: {', '.join(names) or 'none'}"
 
 
-def describe_requester_gap(grants: Sequence[DataAccessGrant], mount: str) -> str | None:
+def describe_requester_gap(grants: Sequence[DataAccessGrant], mount: str) -> Note | None:
     """Describe the programs that a mount's lists of requesters do not cover; None if no gap."""
     entries = [grant for grant in grants if grant.mount == mount]
     bound = {image for grant in entries if grant.requesters is not None for image in grant.images}
@@ -115,8 +116,8 @@ def describe_requester_gap(grants: Sequence[DataAccessGrant], mount: str) -> str
     if not (bound and exempt) or ANY in bound:
         return None
     users = sorted({f'"{user}"' for grant in entries for user in grant.requesters or ()})
-    return (
-        f"warning: any user may run {', '.join(map(format_image, exempt))} on {mount!r}, because "
+    return Note.warning(
+        f"any user may run {', '.join(map(format_image, exempt))} on {mount!r}, because "
         "a list of requesters covers only its own entry. To restrict a program, add "
         f"`requesters = [{', '.join(users)}]` to its entry"
     )

@@ -44,6 +44,7 @@ from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.state import TaskState
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note
 from roost.wire.quantities import format_count
 from roost.wire.transfers import TransferProgress
 
@@ -353,23 +354,27 @@ def _traffic_text(complete: RoundComplete) -> str:
     return f", {bound}{megabytes:.10g} MB" if complete.traffic else ""
 
 
-def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) -> list[str]:
-    """Return a warning line that names a request's unknown fields; empty if it has none."""
+def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) -> list[Note]:
+    """Return a warning that names a request's unknown fields; empty if it has none."""
     # Compatibility: 0.5.0
     # The user did not write the markers that an earlier coordinator ignores.
     ignored = report.ignored_fields or ()
     markers = TIMEOUT_IS_DEFAULT, "recipe", "refit"
     names = ", ".join(repr(name) for name in ignored if name not in markers)
-    lines = [f"warning: ignored unknown request fields: {names}"] if names else []
+    lines = [Note.warning(f"ignored unknown request fields: {names}")] if names else []
     if "recipe" in ignored and isinstance(report, ExperimentState):
         lines.append(
-            "warning: the coordinator is too old for the MLP's default recipe, so each round "
-            "trains for one epoch, which is less accurate; upgrade the server to Roost 0.6.0"
+            Note.warning(
+                "the coordinator is too old for the MLP's default recipe, so each round "
+                "trains for one epoch, which is less accurate; upgrade the server to Roost 0.6.0"
+            )
         )
     elif "refit" in ignored:
         lines.append(
-            "warning: the coordinator is too old to update a model's scales, or to fit a series "
-            "to its newest rows; upgrade the server"
+            Note.warning(
+                "the coordinator is too old to update a model's scales, or to fit a series "
+                "to its newest rows; upgrade the server"
+            )
         )
     return lines
 
@@ -388,12 +393,12 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
         faults: Lines about failed participants, from `describe_failures`.
     """
     if complete.measure_on is not None and complete.outcome is RoundStatus.COMPLETED:
-        warning = f"\n  warning: {complete.message}" if complete.message else ""
+        warning = f"\n  {Note.warning(complete.message)}" if complete.message else ""
         return "\n  ".join(
             [
                 format_evaluation_round(complete) + warning,
                 *describe_reserve_calls(complete),
-                *format_ignored_fields(complete),
+                *map(str, format_ignored_fields(complete)),
             ]
         )
     if complete.model_topic is not None:
@@ -423,8 +428,8 @@ def format_round_outcome(complete: RoundComplete, faults: Sequence[str] = ()) ->
     # In a completed round, missing devices are "still training" if their updates may yet count.
     may_count = {complete.verdicts[name] for name in silent} - {"missing"}
     awaited = complete.model_topic is not None and may_count
-    warned = complete.model_topic is not None and complete.message is not None
-    lines = [f"  warning: {complete.message}"] if warned else []
+    message = complete.message if complete.model_topic is not None else None
+    lines = [] if message is None else [f"  {Note.warning(message)}"]
     if complete.strategy is not None and complete.model_topic is not None:
         lines.append(f"  aggregated with {format_strategy(complete)}")
     lines += [f"  {line}" for line in describe_reserve_calls(complete)]

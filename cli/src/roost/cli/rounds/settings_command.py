@@ -22,6 +22,7 @@ from roost.cli.rounds.settings_file import (
 from roost.client.errors import UsageError
 from roost.client.projects.folder import is_project_folder
 from roost.client.projects.packing import Project
+from roost.wire.notes import Note, NoteLike
 
 GIVEN_VALUES = "roost.given_values"
 """The key in the context's `meta` for the unconverted command-line values, by parameter name."""
@@ -42,7 +43,7 @@ class _AppliedSettings:
     file: SettingsFile
     program: Path | None
     hyperparams: dict[str, Any]
-    notes: list[str]
+    notes: list[NoteLike]
 
 
 def settings_path() -> Path | None:
@@ -129,13 +130,15 @@ class SettingsCommand(SectionedCommand):
             if key not in skipped
             and (value is not False or key in ("stay", "fresh") or not options[key].is_flag)
         }
-        notes = [f"read settings from {file.path}"]
+        notes: list[NoteLike] = [f"read settings from {file.path}"]
         for keys, reason in self._explain_ignored(ignored).items():
             notes.append(f"ignoring {keys}, which {reason}")
         hyperparams = _read_hyperparams(file)
         notes += [
-            f"warning: {name!r} under `set` is only a hyperparameter; to set --{name}, move it "
-            "above that table"
+            Note.warning(
+                f"{name!r} under `set` is only a hyperparameter; to set --{name}, move it "
+                "above that table"
+            )
             for name in _EASILY_MISPLACED
             if name in hyperparams and name not in file.values
         ]
@@ -177,7 +180,7 @@ def _list_unread_files(program: Path | None, in_use: SettingsFile | None) -> lis
     return [path for real, path in paths.items() if not in_use or real != in_use.path.resolve()]
 
 
-def _describe_unread_privacy(paths: Iterable[Path], options: Mapping[str, Any]) -> Iterator[str]:
+def _describe_unread_privacy(paths: Iterable[Path], options: Mapping[str, Any]) -> Iterator[Note]:
     """Yield a warning for each file with privacy settings that the options lack (PROJ-093).
 
     Args:
@@ -188,11 +191,11 @@ def _describe_unread_privacy(paths: Iterable[Path], options: Mapping[str, Any]) 
         try:
             settings = read_pyproject_settings(path)
         except UsageError as error:
-            yield f"warning: this command does not read {path}, which is invalid: {error}"
+            yield Note.warning(f"this command does not read {path}, which is invalid: {error}")
             continue
         if settings and (keys := _find_missing(settings.values, _with_request(options))):
-            yield (
-                f"warning: {path} sets {', '.join(keys)}, which this command does not read; to "
+            yield Note.warning(
+                f"{path} sets {', '.join(keys)}, which this command does not read; to "
                 f"keep that protection, pass {' and '.join(f'--{key}' for key in keys)}"
             )
 

@@ -119,7 +119,7 @@ class LiveCurve:
         except (RoostError, OSError) as error:
             if source not in self._failing:
                 self._failing.add(source)
-                self._out.note(f"warning: the learning curve is not up to date: {error}")
+                self._out.warn(f"the learning curve is not up to date: {error}")
         else:
             self._failing.discard(source)
 

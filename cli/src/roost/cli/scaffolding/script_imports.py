@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageError
-from roost.client.state.service_faults import Notify
+from roost.wire.notes import Note, NoteCallback
 
 _PACKAGE_NAMES: Final = {
     "Bio": "biopython", "PIL": "pillow", "bs4": "beautifulsoup4", "cv2": "opencv-python-headless",
@@ -60,7 +60,7 @@ def scan_script(script: Path, folder: Path) -> ScriptScan:
     return scan
 
 
-def find_packages(modules: set[str], note: Notify) -> dict[str, str]:
+def find_packages(modules: set[str], note: NoteCallback) -> dict[str, str]:
     """Return the package that provides each module, and report those that are uncertain."""
     installed, packages = packages_distributions(), {}
     for module in sorted(modules - {"roost"}):
@@ -70,10 +70,18 @@ def find_packages(modules: set[str], note: Notify) -> dict[str, str]:
         elif module in _PACKAGE_NAMES:
             packages[module] = _PACKAGE_NAMES[module]
         elif providers:
-            note(f"warning: {', '.join(providers)} all provide {module}; declare the one you use")
+            note(
+                Note.warning(
+                    f"{', '.join(providers)} all provide {module}; declare the one you use"
+                )
+            )
         else:
             packages[module] = module.strip("_")
-            note(f"warning: {module} is not installed here; check that its package has that name")
+            note(
+                Note.warning(
+                    f"{module} is not installed here; check that its package has that name"
+                )
+            )
     return packages
 
 

@@ -21,6 +21,7 @@ from roost.client.errors import UsageError
 from roost.client.projects.folder import is_project_folder, read_project
 from roost.simulation.notebooks import read_notebook
 from roost.train.project.project_imports import imported_modules
+from roost.wire.notes import Note
 
 NOTES: Final = "roost.script_option_notes"
 """The key in the context's `meta` for the warning about ambiguous options, if any."""
@@ -79,7 +80,7 @@ class ScriptCommand(SettingsCommand):
         ctx.meta[NOTES] = [self._warn(ctx, given, script_index, yielded)] if yielded else []
         return rest
 
-    def _warn(self, ctx: click.Context, args: list[str], script: int, yielded: list[int]) -> str:
+    def _warn(self, ctx: click.Context, args: list[str], script: int, yielded: list[int]) -> Note:
         """Return the warning about options that go to the script, with the unambiguous command.
 
         Args:
@@ -99,8 +100,8 @@ class ScriptCommand(SettingsCommand):
         words = [args[index] for index in sorted(range(len(args)), key=lambda i: i not in own)]
         names = list(dict.fromkeys(args[index].partition("=")[0] for index in yielded))
         verb, pronoun = ("goes", "it") if len(names) == 1 else ("go", "them")
-        return (
-            f"warning: {', '.join(names)} {verb} to {args[script]}, which may read {pronoun}, and "
+        return Note.warning(
+            f"{', '.join(names)} {verb} to {args[script]}, which may read {pronoun}, and "
             f"not to Roost. If that is intended, put {pronoun} after --. Roost's options belong "
             f"before the script:\n  roost try {shlex.join(words)}"
         )

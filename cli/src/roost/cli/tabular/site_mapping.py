@@ -64,7 +64,7 @@ class SiteSelection:
             else read_enrolled_device(call.state.device_dir)
         )
         if device is None and call.state.is_enrolled and not (proplet or data or is_ignored):
-            call.out.note("warning: this device's stored codes and units apply only with sudo")
+            call.out.warn("this device's stored codes and units apply only with sudo")
         if proplet:
             device = get_local_proplet(call.state, proplet)
             if not device.data.is_dir():

@@ -27,8 +27,8 @@ def resolve_command_name(call: CommandContext, options: dict[str, Any]) -> dict[
         return options
     call.out.note(f"using {PROGRAM_SCHEME}{name}")
     if options["args"]:
-        call.out.note(
-            "warning: arguments are not appended to the command that the owner allowed; it can "
+        call.out.warn(
+            "arguments are not appended to the command that the owner allowed; it can "
             "read them from the file that ROOST_TASK points to"
         )
     return {**options, "image": PROGRAM_SCHEME + name}

@@ -30,6 +30,7 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.warnings import warnings_in
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note
 
 _MAX_NAMES_SHOWN = 5
 
@@ -82,9 +83,7 @@ def follow_task_group(
         first_state = next(task_group_changes(connection, task_id, answer_s, tell=call.out.note))
         call.out.result(first_state, f"task {task_id} {first_state.state}")
         if first_state.tally is not None and not first_state.tally.proplets:
-            call.out.note(
-                "warning: no device matches yet; the service starts on each one that does"
-            )
+            call.out.warn("no device matches yet; the service starts on each one that does")
         return 0
     return report_group_outcome(call, wait_for_task_group(call, connection, task_id, answer_s))
 
@@ -290,7 +289,7 @@ def format_task(state: TaskState, *, with_history: bool = False) -> str:
         lines += [f"  {line}" for line in _history_lines(state)]
     if state.progress and not state.state.final:
         lines.append(f"  {format_task_progress_values(state)}")
-    lines += [f"  warning: {text}" for text in warnings_in(state.progress)]
+    lines += [f"  {Note.warning(text)}" for text in warnings_in(state.progress)]
     if state.message:
         lines.append(f"  {state.message}")
     if state.deployment and state.tally:

@@ -22,6 +22,7 @@ from roost.protocol.round.objective import check_objective
 from roost.protocol.round.result_table import MAX_LISTED_DEVICES
 from roost.simulation.python_interpreter import ScriptInterpreter
 from roost.simulation.sources import Sources
+from roost.wire.notes import Note, NoteLike
 
 ROUND_S: Final = 3600.0
 DEFAULT_DEVICES: Final = 4
@@ -193,13 +194,13 @@ class SimulationConfig:
         """The script's complete arguments, as a device would pass them."""
         return self.arguments.render(self.hyperparams) if self.arguments else self.args
 
-    def describe_arguments(self) -> Iterator[str]:
+    def describe_arguments(self) -> Iterator[NoteLike]:
         """Yield notes on the arguments that need a review, and on ignored hyperparameters."""
         yield from describe_arguments(self.arguments)
         if self.strategy_sources or (self.strategy and os.environ.get("ROOST_STRATEGIES")):
             return  # A custom strategy may read them. The run's own notice accounts for that.
         for text in warn_unread_hyperparams(self.sources.files, self.arguments, self.hyperparams):
-            yield f"warning: {text}"
+            yield Note.warning(text)
 
     @property
     def is_summed(self) -> bool:

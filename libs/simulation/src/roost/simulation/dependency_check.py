@@ -26,6 +26,7 @@ from roost.simulation.workers.interface import ClientResult, ClientTask, TaskCon
 from roost.simulation.workers.local_workers import LocalWorkers
 from roost.simulation.workers.spot_check import summarize_update
 from roost.site.state_dir import StateDir
+from roost.wire.notes import Note, NoteLike
 
 _MISSING_MODULE: Final = re.compile(r"No module named '(\w+)'")
 
@@ -100,24 +101,24 @@ class DependencyCheck:
         """Delete the temporary folder."""
         remove_tree(self._folder)
 
-    def run(self) -> Iterator[str]:
+    def run(self) -> Iterator[NoteLike]:
         """Repeat the recorded tasks, and yield the notes for the author."""
         try:
             yield from self._check(InstalledPackages(self._simulation.python))
         except (OSError, ValueError, RoostError) as error:
-            yield f"warning: cannot check for undeclared packages: {error}"
+            yield Note.warning(f"cannot check for undeclared packages: {error}")
 
-    def _check(self, packages: InstalledPackages) -> Iterator[str]:
+    def _check(self, packages: InstalledPackages) -> Iterator[NoteLike]:
         for text in packages.find_excluded_versions(self._declared):
-            yield (
-                "warning: this run did not test the required version, which devices may be "
+            yield Note.warning(
+                "this run did not test the required version, which devices may be "
                 f"unable to install: {text}. Require the version that you use"
             )
         find_conflict = (
             None if packages.satisfy(self._declared) else self._simulation.sources.find_conflict
         )
         if find_conflict and (conflict := find_conflict()):
-            yield f"warning: this project cannot be sent to real devices: {conflict}"
+            yield Note.warning(f"this project cannot be sent to real devices: {conflict}")
         if not (hidden := packages.find_undeclared(self._declared.requirements)):
             return
         if self._recorder is None:
@@ -130,7 +131,7 @@ class DependencyCheck:
                 hidden -= {name, *packages.find_closure([name])}
                 effect = "fails" if is_fatal else "trains other tensors"
                 fix = self._simulation.sources.requirement_hint.format(name)
-                yield f"warning: on a real device, this project {effect} without {name}; {fix}"
+                yield Note.warning(f"on a real device, this project {effect} without {name}; {fix}")
 
     def _repeat(
         self, packages: InstalledPackages, task: ClientTask, hidden: Collection[str]

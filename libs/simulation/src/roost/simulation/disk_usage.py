@@ -7,6 +7,7 @@ from typing import Final
 
 from roost.site.state_dir import StateDir
 from roost.wire.blob import INLINE_LIMIT
+from roost.wire.notes import Note
 from roost.wire.quantities import format_count, format_size
 
 MAX_HISTORY_BYTES: Final = 100 * 10**6
@@ -29,7 +30,7 @@ _MODEL_COPIES: Final = (
 )
 
 
-def disk_space_warning(site: StateDir, model_bytes: int, devices: int) -> str | None:
+def disk_space_warning(site: StateDir, model_bytes: int, devices: int) -> Note | None:
     """Return a warning if a simulation may fill the disk, or None.
 
     Args:
@@ -41,8 +42,8 @@ def disk_space_warning(site: StateDir, model_bytes: int, devices: int) -> str | 
     free = shutil.disk_usage(site.root).free
     if needed <= free:
         return None
-    return (
-        f"warning: training a model of {format_size(model_bytes)} on "
+    return Note.warning(
+        f"training a model of {format_size(model_bytes)} on "
         f"{format_count(devices, 'device')} may need {format_size(needed)} of disk space, but "
         f"{site.root} has {format_size(free)} free; use fewer --devices, or put --state on another "
         "disk"

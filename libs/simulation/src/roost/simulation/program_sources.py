@@ -1,7 +1,6 @@
 """Reading the program that a simulation is given as a path."""
 
 import os
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import Final
 from roost.client.projects.folder import ProjectFolder, read_project
 from roost.simulation.notebooks import read_notebook
 from roost.simulation.sources import Sources, read_script
+from roost.wire.notes import Note, NoteCallback
 
 _DATA_SUFFIXES: Final = (
     *(".csv", ".tsv", ".txt", ".jsonl", ".xlsx", ".parquet", ".feather", ".arrow", ".sqlite"),
@@ -18,9 +18,7 @@ _DATA_SUFFIXES: Final = (
 _DATA_FOLDERS: Final = (("data",), ("dataset",), ("datasets",))
 
 
-def read_program(
-    path: Path, show: Callable[[str], None], settings_file: Path | None = None
-) -> Sources:
+def read_program(path: Path, show: NoteCallback, settings_file: Path | None = None) -> Sources:
     """Read a script, a notebook or a project. `show` receives a project's files and warnings.
 
     A project is read without `settings_file`, the experiment file in use.
@@ -67,15 +65,13 @@ def _find_data_path(sources: Sources) -> Path | None:
     return None
 
 
-def _add_dependencies(
-    sources: Sources, project: ProjectFolder, show: Callable[[str], None]
-) -> Sources:
+def _add_dependencies(sources: Sources, project: ProjectFolder, show: NoteCallback) -> Sources:
     from roost.client.projects import lock_file, requirements  # noqa: PLC0415 - slow, and only for projects
 
     try:
         declared = lock_file.preview_dependencies(project, show)
     except (OSError, ValueError) as error:
-        show(f"warning: real devices cannot install this project's dependencies: {error}")
+        show(Note.warning(f"real devices cannot install this project's dependencies: {error}"))
         return sources
     hint = requirements.describe_how_to_require(project)
     find_conflict = partial(lock_file.find_conflict, project)

@@ -45,6 +45,7 @@ from roost.simulation.simulated_site import Connect, TaskObserver, simulated_sit
 from roost.site.output_file import is_stream, open_output_file
 from roost.site.reporting import Reporter, TransferDisplay
 from roost.site.state_dir import StateDir
+from roost.wire.notes import Note
 
 _IMPORTS_ESTIMATOR = rb"\bsklearn\b[^#\n]*\b(linear_model|neural_network)\b"
 _FETCH_S = 30.0
@@ -191,7 +192,7 @@ class SimulationRun:
             try:
                 delete_model(connection, simulation.name, None, _FETCH_S)
             except RoostError as error:
-                out.note(f"warning: earlier versions remain in {site.root}: {error}")
+                out.note(Note.warning(f"earlier versions remain in {site.root}: {error}"))
             else:
                 self.is_history_deleted = True
                 self._journal.set_once(restart_reason="its versions were deleted to save space")

@@ -18,6 +18,7 @@ from roost.simulation.workers.local_workers import LocalWorkers
 from roost.simulation.workers.script_workers import ScriptWorkers
 from roost.site.reporting import Reporter
 from roost.site.state_dir import StateDir
+from roost.wire.notes import Note
 from roost.wire.quantities import format_count
 
 Connect: TypeAlias = Callable[[], AbstractContextManager[BrokerConnection]]
@@ -105,8 +106,10 @@ def _checking_dependencies(
 def _warn_of_edits(out: Reporter, scripts: ScriptWorkers) -> None:
     if names := scripts.configuration.find_unprotected_edits():
         out.note(
-            f"warning: {', '.join(names)} changed during the run, and later rounds may have read "
-            "the change; simulate a project folder, whose files are copied"
+            Note.warning(
+                f"{', '.join(names)} changed during the run, and later rounds may have read "
+                "the change; simulate a project folder, whose files are copied"
+            )
         )
 
 

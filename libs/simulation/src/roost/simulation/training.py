@@ -11,14 +11,13 @@ from roost.client.training_requests import publish_request
 from roost.protocol.round.messages import ExperimentStatus, RoundComplete
 from roost.simulation.round_failures import explain_failure
 from roost.simulation.runner import SimulationRun
+from roost.wire.notes import Note, NoteCallback
 
 _ANSWER_S: Final = 60.0
 
 
 def train_rounds(
-    run: SimulationRun,
-    note: Callable[[str], None],
-    on_round: Callable[[RoundComplete], None] | None,
+    run: SimulationRun, note: NoteCallback, on_round: Callable[[RoundComplete], None] | None
 ) -> str:
     """Run the rounds, report their warnings, and return the final model's topic."""
     connection, config = run.connection, run.config
@@ -40,7 +39,7 @@ def train_rounds(
                 )
                 raise RoostError(explain_failure(connection, config, change)[0] or summary)
             for text in faults:
-                note(f"warning: {text}")
+                note(Note.warning(text))
             if on_round is not None:
                 on_round(change)
     assert end is not None

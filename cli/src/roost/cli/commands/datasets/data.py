@@ -51,6 +51,7 @@ from roost.proplet.core.data_grants import ANY, privacy_budgets_by_mount
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.site.device import mount_rules
 from roost.site.device.mount_rules import TRAINING_TOPICS
+from roost.wire.notes import Note, NoteLike
 
 DEFAULT_PROPLETS = 5
 
@@ -261,7 +262,7 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
         "numbers": numbers, "budget": limit and asdict(limit), "new": entry is not None,
         **({"partners": named} if named else {}), **({"requesters": users} if users else {}),
     }  # fmt: skip
-    notes = list(_describe_missing_topics(proplet, rules_file, mount, digests))
+    notes = list[NoteLike](_describe_missing_topics(proplet, rules_file, mount, digests))
     if limit and any(g.reports or ANY in g.images for g in before if g.mount == mount):
         notes.append(f'"*" and `reports` in earlier entries no longer apply to {mount!r}')
     if (sum_of or limit) and (names := _programs_with_network(call, digests)):
@@ -300,7 +301,7 @@ def _renew(
 
 def _describe_missing_topics(
     proplet: str | None, rules_file: Path, mount: str, digests: list[str]
-) -> Iterator[str]:
+) -> Iterator[Note]:
     """Yield a warning if data rules let programs read a mount but not publish any results."""
     grants = [
         grant
@@ -312,14 +313,14 @@ def _describe_missing_topics(
         return
     if digests == [f"sha256:{guest_digest()}"]:
         owner = owner_flags(proplet, rules_file)
-        yield (
-            "warning: without --training, this device refuses to train on the data. To let it send "
+        yield Note.warning(
+            "without --training, this device refuses to train on the data. To let it send "
             "model updates and table summaries, run "
             f"`{shlex.join(('roost', 'data', 'allow', *owner, '--dataset', mount, '--training'))}`"
         )
     elif not any(grant.reports for grant in grants):
-        yield (
-            "warning: no results may leave this device. Repeat the command with --topic for the "
+        yield Note.warning(
+            "no results may leave this device. Repeat the command with --topic for the "
             "program's outputs, with --training for model updates, or with --reports for its "
             "printed text"
         )

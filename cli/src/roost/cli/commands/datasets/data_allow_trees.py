@@ -37,6 +37,7 @@ from roost.protocol.round.model_types.tree_terms import TREES_ANALYSIS
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.site.device import mount_rules
+from roost.wire.notes import Note, NoteLike
 
 _HISTOGRAM_TOPICS: Final = ("fl/#", "outputs/sum-server/+")
 _WHAT_LEAVES: Final = (
@@ -81,7 +82,7 @@ def allow_trees(
     shared = _merge_terms(call, rules_file, existing, terms)
     before = CombinedTerms.of(binding)
     _require_requester(mount, shared["requesters"], before.requesters)
-    notes = [] if shared["partners"] else [NO_PARTNERS_WARNING]
+    notes: list[NoteLike] = [] if shared["partners"] else [NO_PARTNERS_WARNING]
     # The other terms go first, because a running proplet applies each entry immediately.
     existing = _add_empty_settings(rules_file, mount, existing)
     if _renew_statistics(call, rules_file, mount, existing):
@@ -105,7 +106,7 @@ def allow_trees(
     grants = [grant for grant in mount_rules.read_rules(rules_file) if grant.mount == mount]
     after = CombinedTerms.of([grant for grant in grants if grant.admits(stats_guest_digest())])
     if binding and (additions := after.describe_additions(before)):
-        notes.append(f"warning: these terms for trees also bind your statistics: {additions}")
+        notes.append(Note.warning(f"these terms for trees also bind your statistics: {additions}"))
     lines = [
         f"boosted trees on {mount!r} are allowed ({rules_file}):",
         _WHAT_LEAVES,

@@ -136,8 +136,8 @@ def run(
 def _warn_of_differencing(call: CommandContext, folder: Path) -> None:
     marker = history_directory(folder) / DIFFERENCING_NOTICE
     if not marker.exists():
-        call.out.note(
-            "warning: the difference between two analyses, before and after an append, can reveal "
+        call.out.warn(
+            "the difference between two analyses, before and after an append, can reveal "
             "the changed rows. Append many people's rows at a time, or set a privacy budget with "
             f"`roost stats allow --dataset {folder.name} --epsilon 3`"
         )

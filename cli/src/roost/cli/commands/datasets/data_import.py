@@ -388,9 +388,7 @@ def _warn_if_not_started(call: CommandContext, proplet: str) -> None:
                 "Use --state to select another state folder"
             )
     elif is_numbered_proplet(proplet) and proplet not in call.state.known_proplets():
-        call.out.note(
-            f"warning: `roost up` does not run {proplet} here yet; raise its --proplets option"
-        )
+        call.out.warn(f"`roost up` does not run {proplet} here yet; raise its --proplets option")
 
 
 def _describe_unknown_proplet(call: CommandContext, proplet: str) -> str:

@@ -33,6 +33,7 @@ from roost.proplet.core.data_grants import (
 from roost.protocol.task.owner_policy import PARTNER_PATTERN, partner_name
 from roost.protocol.task.privacy_budgets import format_epsilon
 from roost.site.device import local_proplets, mount_rules
+from roost.wire.notes import NoteLike
 
 DEFAULT_DELTA = 1e-5
 
@@ -150,7 +151,7 @@ def report_terms(
     rules_file: Path,
     result: Mapping[str, Any],
     summary: str,
-    notes: Sequence[str],
+    notes: Sequence[NoteLike],
 ) -> None:
     """Report the new terms of `result["mount"]` and their gaps, and open its budget's ledger."""
     mount = result["mount"]
@@ -198,7 +199,7 @@ def warn_of_gaps(call: CommandContext, proplet: str | None, rules_file: Path, mo
     if gap := describe_column_gap(grants, mount):
         call.out.note(gap)
     if gap := describe_requester_gap(grants, mount):
-        call.out.note(f"{gap} in {rules_file}")
+        call.out.warn(f"{gap.text} in {rules_file}")
     if warning := describe_replaced_thresholds(grants, mount):
         call.out.note(warning)
     if not rules_file.parent.joinpath(mount).is_dir():

@@ -46,14 +46,15 @@ from roost.tables.dictionary.visits import visit_columns
 from roost.tables.public_columns import DataDictionary
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
+from roost.wire.notes import Note, NoteLike
 
 DEFAULT_MIN_SUBSET: Final = 5
 PER_DEVICE_MIN_CELL: Final = 5
 """The default smallest cell of results that no other device's rows hide."""
 _MAX_THRESHOLD: Final = 1_000_000
 _THRESHOLD: Final = click.IntRange(1, _MAX_THRESHOLD)
-NO_PARTNERS_WARNING: Final = (
-    "warning: without --partner, the operator can isolate this device's results by summing "
+NO_PARTNERS_WARNING: Final = Note.warning(
+    "without --partner, the operator can isolate this device's results by summing "
     "it with devices of their own. Exchange `roost data fingerprint` with the other owners"
 )
 
@@ -177,7 +178,7 @@ def allow(  # noqa: PLR0913 - one for each option
     limit = resolve_budget(grant.budget, epsilon, delta)
     grant = replace(grant, budget=limit)
     is_new = write_grant(rules_file, grant)
-    notes = [] if limit or grant.partners else [NO_PARTNERS_WARNING]
+    notes: list[NoteLike] = [] if limit or grant.partners else [NO_PARTNERS_WARNING]
     notes += describe_renewal(find_outdated_entries(before, mount))
     if not any(grant.mount == mount for grant in before):
         notes.append(

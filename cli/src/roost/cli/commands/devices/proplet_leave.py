@@ -53,7 +53,7 @@ def leave_(call: CommandContext, directory: Path | None, *, yes: bool) -> None:
     shutil.rmtree(device.root)
     if not (is_saved or _save_history(call, record, device.root, to_remove)):  # Space is free now.
         text = record.decode("utf-8-sig")
-        call.out.note(f"warning: cannot save the history of your decisions; copy it now:\n{text}")
+        call.out.warn(f"cannot save the history of your decisions; copy it now:\n{text}")
     call.out.result(
         {"proplet": name, "removed": to_remove}, f"{name} has left; removed: {', '.join(to_remove)}"
     )
@@ -80,9 +80,9 @@ def _export_history(call: CommandContext, folder: Path) -> bytes:
         try:
             entries = read_described_record(device)
         except (RoostError, OSError) as error:
-            call.out.note(f"warning: the saved history omits what was sent: {error}")
+            call.out.warn(f"the saved history omits what was sent: {error}")
     except (RoostError, OSError) as error:
-        call.out.note(f"warning: the history of your decisions is not saved: {error}")
+        call.out.warn(f"the history of your decisions is not saved: {error}")
         return b""
     return owner_record.export_record(entries, "csv") if entries else b""
 

@@ -95,10 +95,10 @@ def promotions(call: CommandContext, model: ModelSelection) -> None:
         empty=f"no version of {name} is in production; see `roost model promote --help`",
     )
     for reason in sorted({item.rollback for item in devices if item.rollback}):
-        call.out.note(f"warning: the devices rolled back their last update: {reason}")
+        call.out.warn(f"the devices rolled back their last update: {reason}")
     for message in sorted(set(filter(None, map(_warning, devices))))[:_MAX_MESSAGES]:
         names = [item.device for item in devices if _warning(item) == message]
-        call.out.note(f"warning: {abbreviate_names(names)}: {message}")
+        call.out.warn(f"{abbreviate_names(names)}: {message}")
 
 
 def _warning(item: ServingDevice) -> str | None:

@@ -506,8 +506,8 @@ def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path 
     is_by_folder = folder is not None and bool(proplet.settings)
     scope = ("--dir", str(proplet.state.parent)) if is_by_folder else ("--on", proplet.name)
     for dataset in project_decisions.find_missing_datasets(version):
-        call.out.note(
-            f"warning: {proplet.name} has no dataset '{dataset}', so this project fails when it "
+        call.out.warn(
+            f"{proplet.name} has no dataset '{dataset}', so this project fails when it "
             f"reads it. Add it with `roost data add FOLDER --dataset {dataset} "
             f"{shlex.join(scope)}{call.target_flags}`"
         )

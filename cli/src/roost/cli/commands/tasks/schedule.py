@@ -117,7 +117,7 @@ def show(call: CommandContext, name: str) -> None:
         state = schedule_state(connection, name)
     _show(call, state)
     for warning in find_misleading_steps(state.cron):
-        call.out.note(f"warning: {warning}")
+        call.out.warn(warning)
 
 
 @group.command("logs")

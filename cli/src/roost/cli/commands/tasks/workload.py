@@ -85,7 +85,7 @@ def check(call: CommandContext, folder: str | None) -> int:
     for binding in bindings.files:
         for rule in binding.schedules:
             for warning in find_misleading_steps(rule.schedule.cron):
-                call.out.note(f"warning: {binding.file}: schedule '{rule.name}': {warning}")
+                call.out.warn(f"{binding.file}: schedule '{rule.name}': {warning}")
     _note_skipped(call, directory)
     for warning in warnings:
         call.out.note(warning)

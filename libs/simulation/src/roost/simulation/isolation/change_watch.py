@@ -5,7 +5,7 @@ import os
 import stat
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -13,6 +13,7 @@ from typing import Final
 
 from roost.client.errors import RoostError
 from roost.simulation.isolation.copy_plan import walk
+from roost.wire.notes import Note, NoteCallback
 
 _MAX_FILES: Final = 20_000
 _PAUSE_FACTOR: Final = 20
@@ -36,7 +37,7 @@ class ChangeWatch:
         report: Path,
         data: Iterable[Path],
         named: Iterable[Path],
-        note: Callable[[str], None],
+        note: NoteCallback,
         originals: Iterable[Path] = (),
     ) -> None:
         self._report, self._note, self._lock = report, note, threading.Lock()
@@ -75,7 +76,7 @@ class ChangeWatch:
     def _warn(self, path: str, text: str) -> None:
         if path not in self._reported and len(self._reported) < _MAX_WARNINGS:
             self._reported.add(path)
-            self._note(f"warning: {text}")
+            self._note(Note.warning(text))
 
     def _compare_files(self) -> None:
         began = time.monotonic()

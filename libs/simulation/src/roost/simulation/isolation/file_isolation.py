@@ -4,7 +4,7 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path, PurePosixPath
@@ -23,6 +23,7 @@ from roost.simulation.isolation.declared_data import declared_folders
 from roost.simulation.isolation.folder_copies import CopyPool
 from roost.train.simulated.private_copy import LAYOUT_VARIABLE
 from roost.train.simulated.write_guard import RULES_VARIABLE, WriteRule
+from roost.wire.notes import Note, NoteCallback
 
 _DEVICE_FOLDERS: Final = ("/dev", "/proc", "/sys")
 _MAX_PATH_CHARS: Final = 1000
@@ -65,7 +66,7 @@ class FileIsolation:
         overlays: OverlayMounts,
         configuration: FrozenConfiguration,
         work: Path,
-        note: Callable[[str], None],
+        note: NoteCallback,
         *,
         may_stay: bool,
     ) -> None:
@@ -100,7 +101,7 @@ class FileIsolation:
         self,
         overlays: OverlayMounts,
         configuration: FrozenConfiguration,
-        note: Callable[[str], None],
+        note: NoteCallback,
         *,
         may_stay: bool,
     ) -> CopyPlan | None:
@@ -122,8 +123,10 @@ class FileIsolation:
                 f"not available here, but {excess}"
             )
         note(
-            f"warning: devices cannot have their own files in {obstacle}, which is a mount point "
-            f"or has another owner or group. Copying the script's folder avoids that, but {excess}"
+            Note.warning(
+                f"devices cannot have their own files in {obstacle}, which is a mount point or has "
+                f"another owner or group. Copying the script's folder avoids that, but {excess}"
+            )
         )
         return None
 

@@ -7,7 +7,6 @@ import os
 import re
 import secrets
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -34,6 +33,7 @@ from roost.simulation.runs.settings import (
     describe_settings,
     find_changes,
 )
+from roost.wire.notes import Note, NoteCallback
 
 _NAME: Final = re.compile(r"\w[\w .,=+:-]*")
 _MAX_NAME_BYTES: Final = 200
@@ -52,7 +52,7 @@ class RunStore:
         note: Receives notes on restarted and deleted runs.
     """
 
-    def __init__(self, state: Path, note: Callable[[str], None]) -> None:
+    def __init__(self, state: Path, note: NoteCallback) -> None:
         self._root, self.latest, self._note = state / "runs", state / "try", note
 
     def folder(self, name: str) -> Path:
@@ -144,9 +144,11 @@ class RunStore:
                 if record.status == "finished" or record.restart_reason is None:
                     if changed := changed_inputs(record, simulation):
                         self._note(
-                            f"warning: {', '.join(changed)} changed after run {record.name} "
-                            "started, but its completed rounds are reused; to train from round 1, "
-                            "choose another name"
+                            Note.warning(
+                                f"{', '.join(changed)} changed after run {record.name} started, "
+                                "but its completed rounds are reused; to train from round 1, "
+                                "choose another name"
+                            )
                         )
                     if record.status == "finished":
                         started = datetime.fromtimestamp(record.started).astimezone()

@@ -7,13 +7,13 @@ from roost.client.projects.arguments import (
     merge_hyperparams,
     warn_unread_hyperparams,
 )
-from roost.client.state.service_faults import Notify
 from roost.simulation.sources import Sources
 from roost.simulation.tuning.search_grid import Setting, apply_trial_setting
+from roost.wire.notes import Note, NoteCallback
 
 
 def check_grid(
-    sources: Sources, args: Sequence[str], grid: Sequence[Setting], note: Notify
+    sources: Sources, args: Sequence[str], grid: Sequence[Setting], note: NoteCallback
 ) -> bool:
     """Warn of values that the script ignores, and return whether its command line may vary.
 
@@ -24,7 +24,7 @@ def check_grid(
     for setting in grid:
         merge_hyperparams(arguments, {}, apply_trial_setting({}, setting)["hyperparams"])
     for warning in warn_unread_hyperparams(sources.files, arguments, grid[0]):
-        note(f"warning: {warning}")
+        note(Note.warning(warning))
     return arguments is not None and any(
         argument.key in {"seed", *grid[0]} for argument in arguments.variable
     )

@@ -32,6 +32,7 @@ from roost.simulation.workers.spot_check import have_same_tensors
 from roost.simulation.workers.staging import Execute, StagingArea
 from roost.site.state_dir import StateDir
 from roost.train.simulated.loaded_fork import LOAD_TIME_FILE
+from roost.wire.notes import Note, NoteCallback
 
 _SLOW_LOAD_S: Final = 0.2
 _DIAGNOSTICS: Final = (".last", ".seeds")
@@ -56,11 +57,7 @@ class LocalWorkers:
     """
 
     def __init__(
-        self,
-        site: StateDir,
-        simulation: SimulationConfig,
-        note: Callable[[str], None],
-        journal: RunJournal,
+        self, site: StateDir, simulation: SimulationConfig, note: NoteCallback, journal: RunJournal
     ) -> None:
         self._site, self._simulation, self._note, self._journal = site, simulation, note, journal
         self.capacity = simulation.worker_count
@@ -202,9 +199,11 @@ class LocalWorkers:
         if not again.outcome.stopped:
             self._next_check = sys.maxsize
             self._note(
-                "warning: two fresh processes gave different tensors for the same task, so this "
-                "run is not reproducible and the reuse of workers cannot be checked. Seed every "
-                "generator with fl.seed() and use deterministic GPU kernels, or pass --isolate"
+                Note.warning(
+                    "two fresh processes gave different tensors for the same task, so this run is "
+                    "not reproducible and the reuse of workers cannot be checked. Seed every "
+                    "generator with fl.seed() and use deterministic GPU kernels, or pass --isolate"
+                )
             )
         return again  # The device's files are from this run.
 
@@ -244,7 +243,7 @@ class LocalWorkers:
 
     def _fall_back(self, reason: str) -> None:
         if self._journal.set_once(isolation_reason=reason):
-            self._note(f"warning: the script now gets a fresh process for each task: {reason}")
+            self._note(Note.warning(f"the script now gets a fresh process for each task: {reason}"))
 
     def _check_forks(self, run: Callable[[Execute], ClientResult], seed: object) -> ClientResult:
         """Run a task normally, and fork after loading from now on if that gives the same result."""

@@ -2,7 +2,6 @@
 
 import re
 import threading
-from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from typing import Final
@@ -31,6 +30,7 @@ from roost.simulation.workers.ray_actors import (
 )
 from roost.simulation.workers.remote_worker import RemoteResult, RemoteSetup
 from roost.simulation.workers.spot_check import have_same_tensors
+from roost.wire.notes import Note, NoteCallback, NoteLike
 
 _STOPPED: Final = ClientResult(GuestOutcome(None, "", stopped=True))
 
@@ -46,7 +46,7 @@ class RayWorkers:
         self,
         cluster: RayCluster,
         simulation: SimulationConfig,
-        note: Callable[[str], None],
+        note: NoteCallback,
         journal: RunJournal,
     ) -> None:
         self._show, self._journal, self._lock = note, journal, threading.Lock()
@@ -118,8 +118,8 @@ class RayWorkers:
                 poll = actor.handle.poll.remote(stop=control.stopper.stopped)
                 control.on_progress(ray.get(poll, timeout=POLL_S))
         remote: RemoteResult = ray.get(pending)
-        for text in remote.notes:
-            self._note(text, key=re.sub(r"such as \S+|[\d.]+", "", text))
+        for note in remote.notes:
+            self._note(note, key=re.sub(r"such as \S+|[\d.]+", "", str(note)))
         if remote.isolation_reason:
             self._journal.set_once(isolation_reason=remote.isolation_reason)
         outcome = remote.result.outcome
@@ -145,14 +145,17 @@ class RayWorkers:
                 self._compared_nodes.add(actor.node)
             if not have_same_tensors(expected, repeated):
                 self._note(
-                    f"warning: the Ray nodes {node} and {actor.node} gave different tensors for "
-                    "the same task, so this run is not reproducible. Check that they have the same "
-                    "data and package versions; other processors or unseeded code also cause this"
+                    Note.warning(
+                        f"the Ray nodes {node} and {actor.node} gave different tensors for the "
+                        "same task, so this run is not reproducible. Check that they have the same "
+                        "data and package versions; other processors or unseeded code also "
+                        "cause this"
+                    )
                 )
 
-    def _note(self, text: str, key: str = "") -> None:
+    def _note(self, note: NoteLike, key: str = "") -> None:
         """Show a note once, although each worker may report it with its own details."""
         with self._lock:
-            if (key or text) not in self._shown:
-                self._shown.add(key or text)
-                self._show(text)
+            if (key := key or str(note)) not in self._shown:
+                self._shown.add(key)
+                self._show(note)

@@ -23,6 +23,7 @@ from roost.simulation.workers.interface import ClientResult, ClientTask, TaskCon
 from roost.simulation.workers.local_workers import LocalWorkers
 from roost.site.state_dir import StateDir
 from roost.train.project.project_sources import is_installed
+from roost.wire.notes import Note, NoteLike
 
 _FOLDER_PREFIX: Final = "roost-worker-"
 _NODE_VARIABLES: Final = frozenset(
@@ -63,7 +64,7 @@ class RemoteResult:
     """A task's result, with the worker's new notes and its reason for not reusing its process."""
 
     result: ClientResult
-    notes: tuple[str, ...]
+    notes: tuple[NoteLike, ...]
     isolation_reason: str | None
 
 
@@ -85,7 +86,7 @@ class RemoteWorker:
             python=ScriptInterpreter(sys.executable, simulation.python.env),
             sources=sources if _has_files(simulation) else replace(sources, folder=None),
         )
-        self._site, self._notes = StateDir(root / "run"), list[str]()
+        self._site, self._notes = StateDir(root / "run"), list[NoteLike]()
         self._journal = RunJournal(record=RunRecord(is_small=False))
         workers = LocalWorkers(self._site, simulation, self._notes.append, self._journal)
         self._workers = self._resources.enter_context(closing(workers))
@@ -127,8 +128,10 @@ class RemoteWorker:
         changes = device_changes_folder(self._site, layer)
         if file := next(changed_paths(changes), None):
             self._notes.append(
-                f"warning: the script writes files, such as {file.name}, which are deleted after "
-                "each task on a cluster. If it reads them in later rounds, use `keep` instead"
+                Note.warning(
+                    f"the script writes files, such as {file.name}, which are deleted after "
+                    "each task on a cluster. If it reads them in later rounds, use `keep` instead"
+                )
             )
         remove_tree(changes)
         remove_tree(self._site.root / "undo")

@@ -3,7 +3,7 @@
 import json
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
@@ -57,6 +57,7 @@ from roost.train.project.project_sources import ORIGIN_VARIABLE, SOURCES_VARIABL
 from roost.train.reused_worker import REUSE_VARIABLE
 from roost.train.simulated.private_copy import COPY_VARIABLE
 from roost.train.simulated.site_permissions import PERMISSIONS_VARIABLE
+from roost.wire.notes import NoteCallback
 
 _MB: Final = 1024 * 1024
 _DISPLAY_VARIABLES: Final = ("DISPLAY", "WAYLAND_DISPLAY")
@@ -136,7 +137,7 @@ class ScriptWorkers:
         simulation: SimulationConfig,
         journal: RunJournal,
         kept: Path,
-        note: Callable[[str], None],
+        note: NoteCallback,
     ) -> None:
         self._site, self._simulation, self._journal = site, simulation, journal
         self._waiting: dict[str, ScriptWorker] = {}
