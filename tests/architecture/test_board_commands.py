@@ -88,7 +88,7 @@ def test_services_start_as_in_0_2_0_or_name_the_full_package() -> None:
     """`roost site move` reads the settings of every service."""
     missing = " ".join(dependencies(".") - dependencies("deploy/board"))
     working = ["manager.__main__", "sum_server.__main__", "site.join_server", "cli.readiness",
-               "coordinator.settings", "client.stats.formulas"]  # fmt: skip
+               "coordinator.settings", "stats.regressions.formulas"]  # fmt: skip
     others = [
         f"{name}.__main__" for name in ("coordinator", "model_server", "dashboard", "ios_bridge")
     ]
