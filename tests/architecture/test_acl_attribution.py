@@ -11,10 +11,10 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.wire.requester import Requester
 
 
-def test_only_operators_fall_back_under_an_earlier_acl(
+def test_a_request_is_never_sent_without_its_requester(
     tmp_path: Path, start_mosquitto: Callable[[Path, str], Iterator[int]]
 ) -> None:
-    """The dashboard must not send an analyst's request without its limits (AUDIT-007)."""
+    """An ACL that denies the requester's topic must not hide who sent a request (AUDIT-007)."""
     released = Path(__file__).with_name("released.acl")
     (tmp_path / "acl").write_text(released.read_text())
     (tmp_path / "acl").chmod(0o600)
@@ -22,7 +22,8 @@ def test_only_operators_fall_back_under_an_earlier_acl(
         settings = partial(BrokerSettings, broker=f"mqtt://127.0.0.1:{port}", username="dashboard")
         with BrokerConnection.connect_as(settings()) as connection:
             connection.requester = Requester.parse("operator/olga")
-            connection.publish("tasks/launch", b"{}")
+            with pytest.raises(ForbiddenError):
+                connection.publish("tasks/launch", b"{}")
         with (
             BrokerConnection.connect_as(settings(requester="analyst/dashboard")) as connection,
             pytest.raises(ForbiddenError),

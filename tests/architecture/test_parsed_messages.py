@@ -1,7 +1,7 @@
 """Phrases that another component still parses, because they have no reason code yet.
 
-Before you reword one, give it a code (TASK-231), move the old phrase to the reader's
-``legacy_messages`` module, and delete its row here.
+Before you reword one, give it a code (TASK-231) and delete its row here. The reader must still
+recognize the phrase from a device of the previous release.
 """
 
 from pathlib import Path

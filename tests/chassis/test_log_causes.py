@@ -53,12 +53,3 @@ def test_duplicate_client_id_is_recognized() -> None:
         parsed(event="service.failed", why="reworded", cause=fault.cause)
     )
     assert not log_parser.find_duplicate_client(parsed(event="service.failed", why="reworded"))
-
-
-def test_logs_of_earlier_releases_are_recognized() -> None:
-    """Those logs have no `cause` field."""
-    assert log_parser.unwritable_since(
-        parsed(event="state.unwritable", why="cannot write to /x (full)")
-    )
-    why = "another process connected with this client id, 'roof'"
-    assert log_parser.find_duplicate_client(parsed(event="service.failed", why=why))

@@ -61,9 +61,6 @@ class Site:
         """Return to a site without experiments and projects."""
         self.core = Fleet()
         self.core.connect()
-        self.harness.broker.route(
-            Publish(topics.INITIAL_MODEL_CREATOR.template, b"{}", retain=True)
-        )
         self.harness.publish(
             messages.retained_message(topics.EXPERIMENT_STATE, None, experiment_id="x")
         )

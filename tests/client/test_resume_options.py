@@ -10,7 +10,6 @@ from roost.client.projects.packing import Project
 from roost.client.projects.requests import plan_training_delivery
 from roost.coordinator.core.events import ExperimentStopRequested, RequestRejected
 from roost.protocol.round import topics
-from roost.protocol.round.messages import ExperimentResume
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.refusal import RejectedError
 
@@ -132,22 +131,6 @@ def test_resume_sends_the_project_to_an_added_device(site, roost, monkeypatch, t
     assert "tasks/launch" not in site.sent
     result = roost(*command, folder)
     assert (result.code, experiment.state().state) == (0, "running"), result
-
-
-def test_earlier_coordinator_refuses_new_devices_instead_of_ignoring_them(site, monkeypatch):
-    """EXP-086."""
-    experiment = site.start()
-    with monkeypatch.context() as patch:
-        patch.setattr(site, "_decode", lambda received, _: EarlierResume.decode(received.payload))
-        with pytest.raises(RoostError, match="upgrade the coordinator"):
-            experiment.resume(participants=["a"])
-    assert experiment.resume().state == "running"
-
-
-class EarlierResume(ExperimentResume):
-    """The request as Roost 0.5.0 reads its version."""
-
-    VERSION = 1
 
 
 @pytest.mark.parametrize(

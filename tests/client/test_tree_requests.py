@@ -315,7 +315,7 @@ def test_two_devices_need_an_explicit_sum_size(start, built):
     ("device", "reason"),
     [
         ({**DEVICE, "labels": {"kind": "phone"}}, "phones cannot"),
-        ({**DEVICE, "runtimes": (SUMS,)}, "boosted trees need Roost 0.5.0"),
+        ({**DEVICE, "runtimes": (SUMS,)}, "boosted trees need secure sums of type int32"),
     ],
 )
 def test_an_incapable_device_is_left_out_by_name(start, device, reason):

@@ -63,7 +63,11 @@ def of_round(who: str, status: str, **more: object) -> ReceivedMessage:
         ([presence("p", "offline"), known("offline", why="it was stopped")], "is offline", THEN_S),
         ([presence("p", "offline"), known("online", trouble=FULL)], "is offline", None),
         ([presence("p", draining=True), known("online", drained_since=THEN)], "is drained", THEN_S),
-        ([presence("p"), telemetry("p", trouble=FULL)], "has a full disk", None),
+        (
+            [presence("p"), telemetry("p", trouble=FULL, trouble_code="disk_full")],
+            "has a full disk",
+            None,
+        ),
         (
             [presence("p"), telemetry("p", trouble="mounts.toml is broken")],
             "is not accepting tasks",
@@ -149,7 +153,9 @@ def test_exhausted_privacy_budget_is_recognized_from_the_proplet_error(
     cost = Cost(gaussian=(Gaussian(noise=0.5, rate=1.0, steps=1),))
     with pytest.raises(DataRefusedError) as refusal:
         require_budget("wards", Budget(epsilon=1.0, delta=1e-5), cost)
-    harness.publish(task("t", "failed", reason="data_refused", message=str(refusal.value)))
+    harness.publish(
+        task("t", "failed", reason="data_refused", message_code=refusal.value.message_code)
+    )
     assert harness.get("tasks/t")["waits"]["text"] == "has too little privacy budget left"
 
 

@@ -313,7 +313,7 @@ def revoked_device(site: Site) -> None:
 def lose_devices(site: Site) -> None:
     """Two devices lost their connections at the same time."""
     for name in ("roof", "gate"):
-        board(name, OFFLINE, why="it went without a goodbye")(site)
+        board(name, OFFLINE, why="no network", why_code="lost")(site)
         problem("proplet", name, "device_offline")(site)
 
 
@@ -816,7 +816,7 @@ def device_faults() -> dict[str, Fault]:
         ),
         "its card was copied": Fault(
             lambda board: board.say(
-                '[error    ] service.failed why="another process connected with this client id"'
+                '[error    ] service.failed cause=client_id_taken why="the id is in use"'
             ),
             WHAT, "shares its name with another device", "roost device invite OTHER",
         ),
@@ -1053,12 +1053,13 @@ def test_log_parser_round_trips_quoted_messages_among_other_lines(
         (log_parser.CONNECTED, ""), ("service.failed", why), ("broker.disconnected", "lost"),
     ]  # fmt: skip
     assert log_parser.unwritable_since(said) is None
-    full = said[1]._replace(why="cannot write to x")
+    full = said[1]._replace(fields={"cause": "unwritable"})
     assert (
         log_parser.unwritable_since([*said, full, full._replace(at=datetime.now(UTC))]) == full.at
     )
     assert (
-        log_parser.unwritable_since([full, full._replace(event="service.started", why="")]) is None
+        log_parser.unwritable_since([full, full._replace(event="service.started", fields={})])
+        is None
     )
     assert [each.event for each in log_parser.outage_events(said)] == [
         "service.failed",

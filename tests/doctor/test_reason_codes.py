@@ -1,8 +1,7 @@
-"""Diagnoses follow reason codes, and the sentences of releases that send none (TASK-231)."""
+"""Diagnoses follow reason codes, whatever the wording (TASK-231)."""
 
 import ast
 import json
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -20,20 +19,11 @@ from tests.support.problems import make_problem
 
 ROOT = Path(__file__).parents[2]
 REWORDED = "Some other text; see `roost device list`"
-Rewrite = Callable[[dict[str, Any], str, str], dict[str, Any]]
 
 
-def reworded(body: dict[str, Any], text_field: str, _sentence: str) -> dict[str, Any]:
+def reworded(body: dict[str, Any], text_field: str) -> dict[str, Any]:
     """Return a message as a later release might send it."""
     return {**body, text_field: REWORDED}
-
-
-def released(body: dict[str, Any], text_field: str, sentence: str) -> dict[str, Any]:
-    """Return a message as a release without codes sends it."""
-    return {**body, text_field: sentence, f"{text_field}_code": None}
-
-
-both_versions = pytest.mark.parametrize("rewrite", [reworded, released])
 
 
 def task_state(body: dict[str, Any]) -> TaskState:
@@ -52,23 +42,14 @@ def world() -> World:
     return world
 
 
-@both_versions
-@pytest.mark.parametrize(
-    ("stopped", "sentence", "outages"),
-    [
-        (False, "it went without a goodbye: no network, no power, or a crash", 1),
-        (True, "it was stopped, or its device was shut down", 0),
-    ],
-)
-def test_doctor_detects_a_correlated_outage(
-    rewrite: Rewrite, stopped: bool, sentence: str, outages: int
-) -> None:
+@pytest.mark.parametrize(("stopped", "outages"), [(False, 1), (True, 0)])
+def test_doctor_detects_a_correlated_outage(stopped: bool, outages: int) -> None:
     """Simultaneous clean shutdowns are not an outage."""
     world, site = make_world(), ReadModel()
     for name in ("attic", "roof"):
         world.presence(name)
         world.presence(name, "offline", stopped=stopped)
-        state = rewrite(world.health(name), "why", sentence)
+        state = reworded(world.health(name), "why")
         for topic, body in (("presence", state["card"]), ("state", state)):
             site.apply(
                 ReceivedMessage(f"proplets/{name}/{topic}", json.dumps(body).encode()), world.at
@@ -78,12 +59,11 @@ def test_doctor_detects_a_correlated_outage(
     assert [finding.what for finding in findings].count("2 boards") == outages
 
 
-@both_versions
-def test_client_recognizes_an_exhausted_budget(world: World, rewrite: Rewrite) -> None:
+def test_client_recognizes_an_exhausted_budget(world: World) -> None:
     """The manager passes the device's code on."""
     report = {"reason": "data_refused", "message": "no", "message_code": "budget_exceeded"}
     world.report("roof", "first", 1, "failed", **report)
-    body = rewrite(world.state("first"), "message", "2 is spent, and this task would make it 4")
+    body = reworded(world.state("first"), "message")
     wait = task_blockers.task_blocker(task_state(body), None, 0)
     assert wait is not None
     assert wait.reason is task_blockers.BlockerCause.BUDGET
@@ -93,11 +73,6 @@ def test_client_recognizes_an_exhausted_budget(world: World, rewrite: Rewrite) -
     ("trouble", "code", "cause"),
     [
         (REWORDED, "disk_full", task_blockers.BlockerCause.DISK_FULL),
-        (
-            "cannot write to /x (disk I/O error; 0 MB are free)",
-            None,
-            task_blockers.BlockerCause.DISK_FULL,
-        ),
         ("not because the disk is full", "a_later_code", task_blockers.BlockerCause.TROUBLE),
         (REWORDED, None, task_blockers.BlockerCause.TROUBLE),
     ],

@@ -14,7 +14,7 @@ from roost.ios_bridge.settings import BridgeSettings
 from starlette.applications import Starlette
 from starlette.routing import Route
 
-from tests.support.releases import RELEASES, export_release
+from tests.support.releases import LAST_RELEASE, export_release
 from tests.support.waiting import DEADLINE_S
 
 INDEX = b"<!doctype html><title>Roost</title>"
@@ -70,14 +70,11 @@ def test_files_are_served_with_content_type_and_etag(host: Host) -> None:
     assert (again.status_code, again.content, again.headers["etag"]) == (304, b"", etag)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_a_page_left_open_during_an_upgrade_finds_its_worker(host, release, tmp_path):
-    export_release(tmp_path, "ios-bridge", release=release)
-    if workers := list(tmp_path.rglob("page/assets/worker-*.js")):
-        assert host.http.get(f"/assets/{workers[0].name}").content == workers[0].read_bytes()
-    else:  # Since 0.4.0, the page embeds its Worker, and loads only the tokenizers on demand.
-        [script] = tmp_path.rglob("page/assets/tokenizers-*.js")
-        assert list(FOLDER.parent.glob(f"*page*/assets/{script.name}"))
+def test_a_page_left_open_during_an_upgrade_finds_its_tokenizers(tmp_path):
+    """The previous release's page loads this one file on demand."""
+    export_release(tmp_path, "ios-bridge", release=LAST_RELEASE)
+    [script] = tmp_path.rglob("page/assets/tokenizers-*.js")
+    assert (FOLDER / "assets" / script.name).is_file()
 
 
 def test_content_security_policy_allows_only_the_same_origin(host: Host) -> None:

@@ -31,7 +31,6 @@ from roost.model_server.core.events import (
     VersionDamaged,
 )
 from roost.protocol.round.formats.model import digest, encode_safetensors
-from roost.protocol.round.messages import RoundState, RoundStatus
 from roost.wire.blob import MAX_BLOB_BYTES, Manifest
 
 from .test_adapters import LARGE, AdapterHarness
@@ -184,22 +183,6 @@ def test_operator_request_is_distinguished_from_a_model(tmp_path: Path) -> None:
     assert bench.publish(request, retain=True).refusal.name == "retained_order"
     assert "'request_id' is missing" in bench.publish(b'{"action":"delete","name":"m"}').detail
     assert bench.publish(b'{"action":').refusal.name == "bad_model"
-
-
-def test_an_earlier_coordinators_rounds_retain_their_models(tmp_path: Path) -> None:
-    """It cannot report which devices need them (MODEL-062)."""
-    state = RoundState(
-        round_id="r",
-        state=RoundStatus.OPEN,
-        model_uri="fl/models/m_v1",
-        k_of_n=1,
-        participants=1,
-        updates=0,
-    )
-    event = AdapterHarness(tmp_path).decode(
-        ReceivedMessage("fl/rounds/r/state", state.encode()), 5.0
-    )
-    assert event.retained == ("fl/models/m_v1", "fl/models/I8/m_v1")
 
 
 def test_a_refresh_clears_stale_quantized_copies(tmp_path: Path) -> None:

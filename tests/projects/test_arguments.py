@@ -1,22 +1,15 @@
 """A project's command line, from its declaration to the device's check (PROJ-050)."""
 
 import json
-import os
-import subprocess
-import sys
 
 import pytest
-from roost.client.errors import RoostError, UsageError
-from roost.client.projects.approvals import ApprovalProgress
+from roost.client.errors import UsageError
 from roost.client.projects.arguments import declare_arguments, merge_hyperparams
-from roost.client.projects.delivery import require_possible
 from roost.client.projects.packing import Project, pack_project
 from roost.client.rounds import round_options_to_fields
 from roost.projects.errors import ProjectError
-from roost.protocol.task.presence import Presence, PresenceStatus
 
 from tests.projects.conftest import pack
-from tests.support.releases import export_release
 
 VARY = {
     "--lr": {"min": 0, "max": 1},
@@ -90,38 +83,10 @@ def test_only_fixed_arguments_change_the_digest(tmp_path):
     assert declared.digest == digest("-n", "2") != digest("free")
 
 
-@pytest.mark.system
-@pytest.mark.parametrize("setting", ['args = ["-x"]', 'large_files = ["a.pt"]'])
-def test_previous_release_refuses(tmp_path, setting):
-    """PROJ-051."""
-    plain = pack(tmp_path / "p", {})
-    packed = pack(tmp_path / "p", {"pyproject.toml": f"[tool.roost]\n{setting}", "a.pt": "1"})
-    for project in (plain, packed):
-        (tmp_path / project.digest).write_bytes(project.bundle)
-    code = f"""
-from pathlib import Path
-from roost.projects.bundle import read_bundle
-for file in Path("{plain.digest}"), Path("{packed.digest}"):
-    print(read_bundle(file, file.name).encode() == file.read_bytes())
-"""
-    env = os.environ | {"PYTHONPATH": export_release(tmp_path, "libs/chassis", release="800f087e")}
-    old = subprocess.run(
-        [sys.executable, "-c", code],
-        env=env,
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert old.stdout == "True\n"
-    assert "needs a newer Roost" in old.stderr
-
-    device = Presence(
-        proplet_id="old",
-        status=PresenceStatus.ONLINE,
-        boot_id="b",
-        runtimes=("projects",),
-        release="0.3.0",
-    )
-    with pytest.raises(RoostError, match=r"old: .* need Roost 0\.4\.0"):
-        require_possible(packed, ApprovalProgress(packed.digest, {"old": device}, 1))
+def test_a_manifest_omits_unused_fields(tmp_path):
+    """An approval names the manifest's digest, which must not change (PROJ-051)."""
+    plain = pack(tmp_path / "p", {}).bundle
+    assert b"arguments" not in plain
+    assert b"attachments" not in plain
+    declared = pack(tmp_path / "p", {"pyproject.toml": '[tool.roost]\nargs = ["-x"]'})
+    assert b"arguments" in declared.bundle

@@ -1,4 +1,4 @@
-"""Projects between this version and an author or device of 0.3.0."""
+"""Projects that a device installed while it ran 0.3.0."""
 
 import os
 import subprocess
@@ -7,7 +7,6 @@ import sys
 import pytest
 from roost.proplet.runtimes.program.project_store import ProjectStore
 
-from tests.projects.conftest import pack
 from tests.support.package_index import serve_index, write_files
 from tests.support.releases import export_release
 
@@ -61,14 +60,3 @@ def test_approval_with_public_seeds_is_ready_on_a_released_device(run_released, 
     store = ProjectStore(device.root / "device/state")
     assert all(approval.public_seeds for approval in store.decisions().approved.values())
     assert [status.state for status in store.statuses()] == ["ready"]
-
-
-def test_released_device_installs_constraints_and_private_packages(run_released, device, index):
-    """PROJ-026."""
-    index.add("alpha")
-    index.add("alpha", "2.0")
-    text = f"--extra-index-url {index.folder.as_uri()}\n-c limits\nalpha"
-    packed = pack(device.root / "study", {"requirements.txt": text, "limits": "alpha<2\nunused<1"})
-    assert b"private" in packed.bundle
-    run_released(INSTALL, write_files(device.root, {"in/bundle": packed.bundle}))
-    assert list(device.store.root.glob("environments/env-*/lib/*/*/alpha-1.0.dist-info"))

@@ -1,13 +1,12 @@
 """Command lines and environments that worked with an earlier `roost try` keep their meaning."""
 
-import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 from roost.cli.commands.try_script import try_script
 from roost.cli.simulation.script_options import NOTES
+from roost.client.errors import UsageError
 from roost.simulation import python_interpreter
 
 DEFINES = 'parser.add_argument("--workers"); parser.add_argument("--debug")'
@@ -79,13 +78,11 @@ def test_suggested_command_gives_all_options_to_roost(
 
 
 @pytest.mark.system
-def test_earlier_roost_train_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """This also works outside a source checkout (PROG-076)."""
+def test_outdated_roost_train_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The error names the interpreter and the fix (PROG-076)."""
     (tmp_path / "roost/train").mkdir(parents=True)
     (tmp_path / "roost/train/__init__.py").touch()
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
     monkeypatch.setattr(python_interpreter, "_environments", lambda: [{}])
-    python = python_interpreter.find_python(sys.executable)
-    assert python.env
-    command = [python.path, "-c", "import roost.train.process.debugging"]
-    subprocess.run(command, env={**os.environ, **python.env}, check=True)
+    with pytest.raises(UsageError, match=r"has an outdated roost\.train: upgrade Roost"):
+        python_interpreter.find_python(sys.executable)

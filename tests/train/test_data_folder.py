@@ -25,13 +25,12 @@ def test_project_cannot_name_two_data_folders(tmp_path: Path, variable: str) -> 
     assert trainer.data_folder("data/test") == expected
 
 
-def test_script_that_names_two_data_folders_is_warned(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_script_cannot_name_two_data_folders(tmp_path: Path) -> None:
     trainer = Trainer(ScriptTask(tmp_path, settings={"dataset": "heart"}).environ)
     (tmp_path / "data/heart").mkdir()
-    assert trainer.data_folder("train") == trainer.data_folder("test") == tmp_path / "data/heart"
-    assert "same folder for 'train' and 'test'" in capsys.readouterr().out
+    assert trainer.data_folder("train") == tmp_path / "data/heart"
+    with pytest.raises(UsageError, match="same folder for 'train' and 'test'"):
+        trainer.data_folder("test")
 
 
 def test_deployed_project_does_not_replace_a_missing_dataset(tmp_path: Path) -> None:

@@ -156,7 +156,7 @@ def test_split_needs_no_writable_folder(device: Device, capsys: Any) -> None:
     unwritable = {"ROOST_KEPT": str(device.folder / "file/kept")}
     assert device.split(DEVICE | unwritable) == device.split()
     assert isinstance(device.split(OLD_PROPLET | unwritable), bytes)
-    assert "upgrade this device's proplet" in capsys.readouterr().out
+    assert "make its folder writable" in capsys.readouterr().out
 
 
 @pytest.mark.new_interpreters

@@ -22,7 +22,7 @@ from roost.train.weights.model_files import (
     write_model,
     write_update,
 )
-from roost.train.weights.tensors import BLOCK_SIZE, ArrayTensor, as_views, zeros
+from roost.train.weights.tensors import BLOCK_SIZE, ArrayTensor, zeros
 
 from . import released_encoding as released
 from .device import ScriptTask, environment, warm_script
@@ -216,13 +216,6 @@ def test_a_checkpoint_of_an_earlier_release_is_read(tmp_path: Path) -> None:
     (tmp_path / "loop-1").write_bytes(hashlib.sha256(b"run" + content).digest() + content)
     done, saved = checkpoint_file.read(tmp_path / "loop-1", b"run")
     assert (done, saved["model"]["w"].tolist()) == (2, [1, 1])
-
-
-def test_an_earlier_release_ignores_a_new_checkpoint(tmp_path: Path) -> None:
-    """An earlier release could not unpickle the tensor references."""
-    checkpoint_file.write(tmp_path / "loop-1", b"run", as_views({"w": np.ones(2)}))
-    content = (tmp_path / "loop-1").read_bytes()
-    assert content[:32] != hashlib.sha256(b"run" + content[32:]).digest()
 
 
 WARM_SCRIPT = """

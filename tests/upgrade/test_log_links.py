@@ -4,8 +4,6 @@
 """
 
 import json
-import os
-import subprocess
 import sys
 from functools import cache
 from pathlib import Path
@@ -24,23 +22,8 @@ from tests.client_wasm.stats.tree_sites import CATEGORIES, GuestSite, sample
 from tests.client_wasm.test_log_link import RATES, ROWS, TREES, linear_model
 from tests.client_wasm.test_serving import serve
 from tests.support.boosting import schema_json
-from tests.support.releases import export_release
 
 FOLDER = Path(__file__).parent / "log_links"
-USE_MODELS = """
-import sys
-from roost.client.modeling.inference import predict_one
-from roost.client.modeling.onnx_export import export_onnx
-from roost.protocol.round.formats.model import parse_model
-from roost.tables import TableError
-
-for path in sys.argv[1:]:
-    for use in (lambda model: predict_one(model, {}), lambda model: export_onnx(model, "m")):
-        try:
-            print(use(parse_model(open(path, "rb").read())))
-        except TableError as error:
-            print(error)
-"""
 
 
 @pytest.mark.parametrize("path", sorted(FOLDER.glob("*.safetensors")), ids=lambda path: path.stem)
@@ -49,15 +32,6 @@ def test_recorded_model_predicts_the_same_in_python_and_in_the_guest(path):
     rows, claims = zip(*json.loads(path.with_suffix(".json").read_text()), strict=True)
     for answers in ([predict_record(model, row) for row in rows], serve(model, rows)):
         assert [answer["predicted claims"] for answer in answers] == pytest.approx(claims, rel=1e-4)
-
-
-@pytest.mark.system
-def test_the_released_client_neither_predicts_nor_exports(tmp_path):
-    (tmp_path / "linear").write_bytes(encode_model(linear_model()))
-    environment = os.environ | {"PYTHONPATH": export_release(tmp_path, release="f58996fd")}
-    command = [sys.executable, "-c", USE_MODELS, FOLDER / "1.safetensors", tmp_path / "linear"]
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
-    assert done.stdout.count("the schema has version 2; this Roost reads version 1") == 4
 
 
 @pytest.mark.slow

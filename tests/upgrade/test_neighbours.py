@@ -1,4 +1,4 @@
-"""Releases side by side: services of one, devices of all, in one round (TASK-100)."""
+"""This release's services, with devices of this and the previous release (TASK-100)."""
 
 from __future__ import annotations
 
@@ -17,13 +17,10 @@ from roost.client_wasm import guest_digest, released_guests
 
 from tests.support.ports import free_port
 from tests.support.processes import Process
-from tests.support.releases import export_release
-from tests.support.uv import uv
+from tests.support.releases import LAST_RELEASE, export_release
 from tests.support.waiting import DEADLINE_S, wait_until
 
 ROOT = Path(__file__).parents[2]
-RELEASED = {"f7e1246": "wasmtime==50.0.1", "aaa6c3a": "wasmtime==51.0.0"}
-"""What counts as released, with the engine that it was locked to."""
 TODAY = "today"
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
@@ -32,14 +29,12 @@ pytestmark = [pytest.mark.system, pytest.mark.slow]
 @pytest.fixture(scope="module")
 def releases(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, str]]:
     """The environment in which Python runs each release, in its own clone: `PWD`."""
-    found = {TODAY: {**os.environ, "PWD": str(ROOT)}}
-    for commit, engine in RELEASED.items():
-        folder = tmp_path_factory.mktemp(commit)
-        sources = export_release(folder, release=commit)
-        uv(["pip", "install", "--target", folder / "engine", "--no-deps", engine])
-        path = os.pathsep.join([sources, str(folder / "engine")])
-        found[commit] = {**os.environ, "PYTHONPATH": path, "PWD": str(folder)}
-    return found
+    folder = tmp_path_factory.mktemp(LAST_RELEASE)
+    sources = export_release(folder, release=LAST_RELEASE)
+    return {
+        TODAY: {**os.environ, "PWD": str(ROOT)},
+        LAST_RELEASE: {**os.environ, "PYTHONPATH": sources, "PWD": str(folder)},
+    }
 
 
 def data(folder: Path) -> None:
@@ -82,12 +77,11 @@ def await_online(environment: Mapping[str, str], names: set[str], *at: object) -
     )
 
 
-@pytest.mark.parametrize("services", [TODAY, *RELEASED])
-def test_devices_of_all_releases_train_in_one_round(
-    releases: dict[str, dict[str, str]], tmp_path: Path, services: str
+def test_devices_of_both_releases_train_in_one_round(
+    releases: dict[str, dict[str, str]], tmp_path: Path
 ) -> None:
-    """This lets a site upgrade its machines in any order."""
-    port, mine = free_port(), {**releases[services], "ROOST_MDNS": "off"}
+    """This lets a site upgrade its devices after its server."""
+    port, mine = free_port(), {**releases[TODAY], "ROOST_MDNS": "off"}
     at = ["--state", tmp_path / "state"]
     with ExitStack() as stack:
         up = ["roost.cli", "up", *at, "--proplets", 1, "--port", port]
@@ -118,7 +112,7 @@ def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_
     at = ["--state", tmp_path / "state"]
     folders = {
         "proplet-1": tmp_path / "state/proplets/proplet-1/data",
-        "aaa6c3a": tmp_path / "aaa6c3a/data",
+        "old": tmp_path / "old/data",
     }
     for folder, guest in zip(folders.values(), ("980de94c756b", "db9afb645da0"), strict=True):
         data(folder)
@@ -127,15 +121,15 @@ def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_
         assert roost(today, "data", "allow", *rule, "--image", file, *at).returncode == 0
     settings = {
         "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
-        "ROOST_PROPLET_ID": "aaa6c3a",
-        "ROOST_STATE_DIR": str(tmp_path / "aaa6c3a/state"),
-        "ROOST_DATA_DIR": str(folders["aaa6c3a"]),
+        "ROOST_PROPLET_ID": "old",
+        "ROOST_STATE_DIR": str(tmp_path / "old/state"),
+        "ROOST_DATA_DIR": str(folders["old"]),
     }
     with (
         running(
             today, tmp_path / "up.log", "roost.cli", "up", *at, "--proplets", 1, "--port", port
         ),
-        running({**releases["aaa6c3a"], **settings}, tmp_path / "old.log", "roost.proplet"),
+        running({**releases[LAST_RELEASE], **settings}, tmp_path / "old.log", "roost.proplet"),
     ):
         await_online(today, set(folders), *at)
         made = roost(today, "model", "init", "--arch", "mlp", "--layers", "2,2", *at)

@@ -18,7 +18,6 @@ from roost.coordinator.core.external_state import PropletCapabilities
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, RoundStatus
 from roost.protocol.round.timeouts import may_outlast_timeout
 from roost.protocol.task.state import TaskStatus
-from roost.wire.spelling import check_fields
 
 from tests.coordinator.world import BASE, IMAGE, World, sha
 
@@ -404,9 +403,3 @@ def test_scheduled_round_stops_waiting_before_its_next_time(cron: str, duration_
         "timed_out",
         duration_s,
     )
-
-
-def test_older_coordinator_takes_the_marker_for_an_unknown_field_not_a_typo() -> None:
-    known = dict(ExperimentStart.known_fields())
-    del known["timeout_is_default"]
-    assert check_fields(DEFAULT_TIMEOUT_FIELDS, known) == ("timeout_is_default",)

@@ -6,7 +6,6 @@ import pytest
 from roost.coordinator.core.effects import CancelFetches, FetchUpdate, PublishModel, Tidy
 from roost.coordinator.core.events import UpdateFetchFinished, UpdateManifestArrived
 from roost.coordinator.core.model.tensor_shapes import BaseModelShapes
-from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest
 
 from tests.coordinator.world import TENSORS, World, version
@@ -107,12 +106,3 @@ def test_a_slow_on_demand_download_is_not_started_again() -> None:
     world.advance_time(3600.0)
     offer(world, "r", "a")
     assert len(world.effects_of(FetchUpdate)) == 1
-
-
-def test_bf16_error_from_an_old_training_library_suggests_an_upgrade() -> None:
-    """The library's error does not mention Roost."""
-    world = World()
-    world.open(k=1)
-    detail = "TypeError: data type 'bfloat16' not understood"
-    world.task("a", TaskStatus.FAILED, reason="exit_code", detail=detail)
-    assert "upgrade Roost" in str(world.participants()["a"].failed)

@@ -25,8 +25,7 @@ from tests.coordinator.world import BASE, IMAGE, sha, version
 MIB = 2**20
 SCRIPT = "program:llm"
 DEFAULT_LIMITS = Limits(out_mb=321, auto=True)
-CURRENT_DEVICE = DeviceLimits(memory_mb=16_384, scales_limits=True)
-OLDER_DEVICE = replace(CURRENT_DEVICE, scales_limits=False)
+CURRENT_DEVICE = DeviceLimits(memory_mb=16_384)
 PHONE = replace(CURRENT_DEVICE, output_mb=64)
 LIMITED_DEVICE = replace(CURRENT_DEVICE, program_memory_mb={"llm": 1000})
 SCRIPT_CAPABILITIES: dict[str, Any] = {"runtimes": ("program",), "programs": ("llm",)}
@@ -55,24 +54,9 @@ OWNER_LIMIT_MESSAGE = (
             "address only 4,096 MiB; train it with a script",
         ),
         (300, [IMAGE], CURRENT_DEVICE, DEFAULT_LIMITS, None),
-        (
-            300,
-            [IMAGE],
-            OLDER_DEVICE,
-            DEFAULT_LIMITS,
-            "a guest is limited to 256 MiB; upgrade Roost",
-        ),
-        (300, [SCRIPT], OLDER_DEVICE, DEFAULT_LIMITS, None),
-        (
-            400,
-            [SCRIPT],
-            OLDER_DEVICE,
-            DEFAULT_LIMITS,
-            "output is limited to 321 MiB; upgrade Roost",
-        ),
-        (400, [SCRIPT], OLDER_DEVICE, Limits(out_mb=2000), None),
-        (400, [SCRIPT], OLDER_DEVICE, None, None),
-        (5000, [SCRIPT], OLDER_DEVICE, None, "output is limited to 4,096 MiB"),
+        (300, [IMAGE], CURRENT_DEVICE, Limits(), "a guest is limited to 256 MiB; add `auto"),
+        (400, [SCRIPT], CURRENT_DEVICE, Limits(out_mb=2000), None),
+        (400, [SCRIPT], CURRENT_DEVICE, None, None),
         (400, [SCRIPT], CURRENT_DEVICE, Limits(out_mb=321), "321 MiB; add `auto = true`"),
         (
             100,
@@ -118,24 +102,7 @@ def test_compression_and_evaluation_reduce_resource_needs(
         (2000, 4, SCRIPT, CURRENT_DEVICE, 4000, None),
         (2000, 4, SCRIPT, CURRENT_DEVICE, 3999, "needs 4,000 MiB of free disk space"),
         (2000, 2, SCRIPT, CURRENT_DEVICE, 7999, "needs 8,000 MiB of free disk space"),
-        (300, 4, SCRIPT, OLDER_DEVICE, None, None),
-        (
-            400,
-            4,
-            SCRIPT,
-            OLDER_DEVICE,
-            None,
-            "at least 400 MiB, but with the device's earlier release",
-        ),
-        (100, 4, IMAGE, OLDER_DEVICE, None, None),
-        (
-            200,
-            2,
-            IMAGE,
-            OLDER_DEVICE,
-            None,
-            "with secure aggregation, an update has at least 400 MiB",
-        ),
+        (200, 2, IMAGE, PHONE, None, "with secure aggregation, an update has at least 400 MiB"),
         (2100, 2, IMAGE, CURRENT_DEVICE, None, "guest's output is limited to 4,096 MiB"),
         (60, 4, IMAGE, PHONE, None, None),
         (120, 8, IMAGE, PHONE, None, None),
@@ -151,10 +118,7 @@ def test_secure_aggregation_needs_room_for_the_compact_encoding(
     disk_mb: int | None,
     expected: str | None,
 ) -> None:
-    """The encoding has 4 bytes per parameter and is the only one in earlier releases.
-
-    ROUND-125.
-    """
+    """The encoding has 4 bytes per parameter (ROUND-125)."""
     usual = {"round_id": "r", "model_uri": BASE, "task_wasm_image": image, "k_of_n": 3}
     start = RoundStart.model_validate({**usual, "participants": tuple("abc"), "update_type": "sum"})
     parameters = parameter_bytes and size_mb * MIB // parameter_bytes

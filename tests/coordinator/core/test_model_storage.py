@@ -34,7 +34,7 @@ def fleet(released: str, size: int = 2_000_000) -> World:
         ("b", 1_000_000, BASE, ()),
     ],
 )
-def test_round_retains_the_model_for_devices_on_an_older_release(
+def test_round_retains_the_model_for_devices_that_cannot_request_it(
     released: str, size: int, model_uri: str, expected: tuple[str, ...]
 ) -> None:
     """Only invited devices count, and only models that are not inline (MODEL-062)."""
@@ -43,8 +43,8 @@ def test_round_retains_the_model_for_devices_on_an_older_release(
     assert world.state().retain_models == expected
 
 
-def test_model_is_retained_for_an_older_release_reserve_only_once_invited() -> None:
-    """A reserve on an older release needs the model retained only once it is called (MODEL-062)."""
+def test_model_is_retained_for_a_reserve_only_once_invited() -> None:
+    """A reserve without `transfer` needs the model retained only once it is called (MODEL-062)."""
     world = fleet("x")
     world.start_round("r", "abc", 3, reserve=("x",))
     assert world.state().retain_models == ()

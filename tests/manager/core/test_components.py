@@ -18,10 +18,6 @@ MODULE_RUNTIMES = ["wasm", "services"]
 COMPONENT_HINT = (
     "the image is a WebAssembly component, which phones and devices with an older Roost"
 )
-RELEASED_REFUSAL = (
-    "the image was refused: it is a component; build a core module for wasm32-wasi (preview 1) "
-    "instead"
-)
 
 
 @pytest.fixture
@@ -173,17 +169,12 @@ def test_an_unreadable_image_counts_as_a_module_for_a_while(world: World) -> Non
     assert answer(world, is_component=None) == [IMAGE]
 
 
-@pytest.mark.parametrize(
-    "refusal", [{"message": RELEASED_REFUSAL}, {"message_code": "component_unsupported"}]
-)
-def test_a_task_moves_when_a_device_finds_a_component(
-    world: World, refusal: dict[str, str]
-) -> None:
+def test_a_task_moves_when_a_device_finds_a_component(world: World) -> None:
     """The manager cannot read a device's files (TASK-116)."""
     world.launch("t", image=FILE_IMAGE)
     assert starts(world) == [("old", 1)]
-    refuse(world, "t", **refusal)
-    refuse(world, "t", **refusal)
+    refuse(world, "t", message_code="component_unsupported")
+    refuse(world, "t", message_code="component_unsupported")
     assert COMPONENT_HINT in world.state("t")["message"]
     world.presence("new", runtimes=COMPONENT_RUNTIMES)
     world.launch("u", image=FILE_IMAGE)
@@ -196,9 +187,9 @@ def test_other_refusals_fail_the_task(world: World) -> None:
     world.launch("corrupt", image=FILE_IMAGE)
     world.launch("module", image=BLOB_IMAGE)
     answer(world, is_component=False)
-    refuse(world, "pinned", message=RELEASED_REFUSAL)
+    refuse(world, "pinned", message_code="component_unsupported")
     refuse(world, "corrupt", message="the image was refused: it does not compile")
-    refuse(world, "module", message=RELEASED_REFUSAL)
+    refuse(world, "module", message_code="component_unsupported")
     assert {world.state(id_)["state"] for id_ in ("pinned", "corrupt", "module")} == {"failed"}
     assert not world.all(COMPONENT)
 

@@ -238,8 +238,8 @@ def test_placeholders_are_expanded_in_input_topics_even_for_an_older_proplet(wor
 @pytest.mark.parametrize(
     "feature", [{"topics": []}, {"topics": ["a/+/c", "a/{proplet}/+"]}, {"lines": "base64"}]
 )
-def test_extended_stream_reaches_no_older_proplet_or_client(world: World, feature: dict) -> None:
-    """Newer stream features require `streams-2` and have their own state field (STREAM-011)."""
+def test_extended_stream_needs_its_runtime(world: World, feature: dict) -> None:
+    """Newer stream features require `streams-2` (STREAM-011)."""
     stream = {"topics": ["a"], "to": "b", **feature}
     world.presence("old", runtimes=["wasm", "streams"])
     world.launch("pinned", stream=stream, proplet="old")
@@ -248,15 +248,14 @@ def test_extended_stream_reaches_no_older_proplet_or_client(world: World, featur
     assert all("update Roost there" in world.state(task)["message"] for task in ("pinned", "any"))
     world.presence("new", runtimes=["wasm", "streams", "streams-2"])
     state = world.state("any")
-    assert (state["proplet"], state["extended_stream"]["to"]) == ("new", stream["to"])
-    assert "stream" not in state
+    assert (state["proplet"], state["stream"]["to"]) == ("new", stream["to"])
 
 
-def test_local_topics_reach_no_older_proplet(world: World) -> None:
+def test_local_topics_need_the_runtime_for_extended_streams(world: World) -> None:
     """A stream on `$local` topics requires a proplet with `streams-2` (STREAM-011, STREAM-020)."""
     stream = {"topics": ["$local/+/{proplet}"], "to": "$local/out"}
     for name, more in (("old", []), ("new", ["streams-2"])):
         world.presence(name, runtimes=["wasm", "streams", "services", *more])
         world.launch(f"on-{name}", stream=stream, proplet=name, restart="always")
     assert "update Roost there" in world.state("on-old")["message"]
-    assert world.state("on-new")["extended_stream"]["topics"] == ["$local/+/new"]
+    assert world.state("on-new")["stream"]["topics"] == ["$local/+/new"]

@@ -30,7 +30,7 @@ def entry(**keys):
         ({}, 1, None),
         (terms(TREES, entry(settings={"analyses": ["km"], "min_cell": 1})), 3, None),
         (terms(), 3, None),
-        ({"runtimes": ["sums"]}, 3, "a phone, or runs a Roost before 0.5.0"),
+        ({"runtimes": ["sums"]}, 3, "a phone, or announces no secure sums"),
         ({"budgets": {"t": {"epsilon": 1, "delta": 1e-5}}}, 3, "privacy budget"),
         ({"guarded": ["t"], "readers": {"t": {"*": 0}}}, 3, COMMAND),
         (terms(entry(settings={})), 3, COMMAND),

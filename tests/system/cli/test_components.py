@@ -1,4 +1,4 @@
-"""A component in a fleet with a proplet of the last release, launched by `mosquitto_pub`."""
+"""A component that is launched by `mosquitto_pub`."""
 
 import json
 import os
@@ -12,9 +12,8 @@ import pytest
 from tests.proplet import components
 from tests.support.enrolled_devices import up
 from tests.support.ports import free_port
-from tests.support.releases import export_release
 from tests.support.waiting import wait_until
-from tests.upgrade.test_neighbours import await_online, roost, running
+from tests.upgrade.test_neighbours import await_online, roost
 
 pytestmark = [
     pytest.mark.system,
@@ -25,10 +24,10 @@ pytestmark = [
 ]
 
 
-def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> None:
+def test_component_runs_under_the_data_policy(tmp_path: Path) -> None:
     """Data policies apply to components as they do to modules.
 
-    TASK-114, TASK-115, TASK-116, GUEST-006.
+    TASK-114, GUEST-006.
     """
     port, at, app = free_port(), ("--state", tmp_path / "state"), tmp_path / "app.wasm"
     app.write_bytes(components.prints("hello"))
@@ -37,13 +36,6 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
     rule = f'[[allow]]\nmount = "attic"\nimages = ["sha256:{0:064x}"]\ntopics = ["results/#"]\n'
     (data / "mounts.toml").write_text(rule)
     today = {**os.environ, "PWD": str(tmp_path)}
-    released = today | {
-        "PYTHONPATH": export_release(tmp_path, "protocol", "chassis", "proplet"),
-        "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
-        "ROOST_PROPLET_ID": "old",
-        "ROOST_STATE_DIR": str(tmp_path / "old"),
-        "ROOST_FILE_IMAGES": str(tmp_path),
-    }
     broker = ["-V", "5", "-h", "127.0.0.1", "-p", str(port), "-q", "1"]
 
     def state(task_id: str) -> dict[str, Any]:
@@ -59,16 +51,9 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
         wait_until(lambda: state(task_id)["state"] in ("succeeded", "failed"), f"{task_id} ends")
         return state(task_id)
 
-    with (
-        up("--proplets", 1, "--port", port, *at),
-        running(released, tmp_path / "old.log", "roost.proplet"),
-    ):
-        await_online(today, {"proplet-1", "old"}, *at)
+    with up("--proplets", 1, "--port", port, *at):
+        await_online(today, {"proplet-1"}, *at)
         image = roost(today, "image", "push", app, *at).stdout.strip()
-
-        pinned = run("pinned", image=image, proplet="old")
-        assert (pinned["reason"], pinned["attempt"]) == ("image_refused", 0)
-        assert "only proplet-1 can (the image is a WebAssembly component" in pinned["message"]
 
         group = run("group", image=image, proplets="all")
         assert (group["state"], group["tally"]["proplets"]) == ("succeeded", 1)
@@ -76,9 +61,3 @@ def test_component_is_not_sent_to_a_previous_release_proplet(tmp_path: Path) -> 
 
         guarded = run("guarded", image=image, proplet="proplet-1", mounts=["attic"])
         assert guarded["reason"] == "data_refused"
-
-        # The manager cannot read a device's file, and learns its format from the refusal.
-        assert roost(today, "device", "drain", "proplet-1", *at).returncode == 0
-        launch("file", image=f"file:{app}")
-        wait_until(lambda: "WebAssembly component" in state("file").get("message", ""))
-        assert state("file")["state"] == "queued"

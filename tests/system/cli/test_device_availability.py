@@ -5,19 +5,17 @@ import re
 import shlex
 from datetime import datetime, timedelta
 from typing import Any
-from unittest.mock import Mock
 from zoneinfo import ZoneInfo
 
 import httpx
 import pytest
 from roost.client import aio, connect
-from roost.client.errors import RoostError, UsageError
+from roost.client.errors import UsageError
 from roost.client.requests.readiness_rule import (
     parse_schedule,
     restore_device_selector,
     save_device_selector,
 )
-from roost.client.state import watch
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentState, RoundComplete
 
 from tests.support.cli import Roost, RunningRoost, kill_and_wait
@@ -79,22 +77,6 @@ def test_selection_rule_gets_a_default_minimum_and_mount(
 def test_invalid_schedule_or_time_zone_is_rejected(said: str, zone: str, why: str) -> None:
     with pytest.raises(UsageError, match=why):
         parse_schedule(said, zone)
-
-
-@pytest.mark.parametrize(
-    ("said", "stops"),
-    [({"state": "running"}, 1), ({"state": "failed", "message": "participants is empty"}, 0)],
-)
-def test_coordinator_without_selection_rule_support_is_detected(
-    said: dict[str, str], stops: int
-) -> None:
-    """An older coordinator ignores the rule and would run scheduled rounds immediately."""
-    order = {"at_least": 1, "among": {}}
-    state = {"experiment_id": "e", "rounds": 1, "rounds_completed": 0, "order": order, **said}
-    wire = Mock()
-    with pytest.raises(RoostError, match="earlier release"):
-        watch._check_rule_supported(wire, ExperimentState.model_validate(state, strict=False))
-    assert wire.publish.call_count == stops
 
 
 def printed() -> list[list[str]]:

@@ -19,7 +19,7 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from tests.support.enrolled_devices import command, json_result, proplet
 from tests.support.package_index import write_files
 from tests.support.ports import free_port
-from tests.support.releases import export_release
+from tests.support.releases import LAST_RELEASE, export_release
 from tests.support.waiting import wait_until
 
 pytestmark = [
@@ -87,7 +87,7 @@ def test_configuration_and_waiting_project_outlive_the_brokers_store(roost, tmp_
     write_files(first, {"workloads/alarm.toml": ALARM})
     write_files(Path("study"), PROJECT)
     (tmp_path / "release").mkdir()
-    released = export_release(tmp_path / "release", release="30ccddfa")
+    released = export_release(tmp_path / "release", release=LAST_RELEASE)
 
     def run(*args):
         result = roost(*args)

@@ -6,7 +6,6 @@ import os
 import subprocess
 import sys
 from contextlib import ExitStack, redirect_stdout, suppress
-from dataclasses import replace
 from pathlib import Path
 
 import httpx
@@ -14,14 +13,14 @@ import numpy as np
 import psutil
 import pytest
 from roost.cli.app import main
-from roost.client import RoostError, WaitTimeoutError, connect, training_requests
+from roost.client import RoostError, WaitTimeoutError, connect
 from roost.client.projects.packing import Project
 from roost.site.broker_config.mosquitto import find_mosquitto
 
 from tests.support.enrolled_devices import await_online, command, json_result, proplet
 from tests.support.package_index import write_files
 from tests.support.ports import free_port
-from tests.support.releases import install_release
+from tests.support.releases import LAST_RELEASE, install_release
 from tests.support.waiting import DEADLINE_S
 
 pytestmark = [
@@ -298,18 +297,13 @@ def test_analyst_submits_and_a_released_client_watches(site, run, approve, tmp_p
     json_result(*f"{write_project('own')} --id own --on north --rounds 1 --detach".split(), env=ada)
     site.await_devices("own", north="pending")
     (tmp_path / "release").mkdir()
-    released = [install_release(tmp_path / "release", "800f087e"), "-m", "roost.cli", "experiment"]
+    released = [
+        install_release(tmp_path / "release", LAST_RELEASE),
+        "-m",
+        "roost.cli",
+        "experiment",
+    ]
     assert b"awaiting the owner" in subprocess.check_output([*released, "list", "--json"], env=ada)
     approve("own", "north")
     assert b"own_v1" in subprocess.check_output([*released, "watch", "own"], env=ada)
     assert site.outcome("own").requested_by == "ada"
-
-
-@pytest.mark.thorough
-@pytest.mark.usefixtures("trusting")
-def test_client_prepares_the_experiment_if_the_coordinator_cannot(run, monkeypatch):
-    """PROJ-031."""
-    absent = replace(training_requests.INITIAL_MODEL_CREATOR, template="fl/first/absent")
-    monkeypatch.setattr(training_requests, "INITIAL_MODEL_CREATOR", absent)
-    end = run(f"{write_project('earlier')} --on north --rounds 1 --json").json[-1]
-    assert (end["state"], end.get("fingerprint")) == ("completed", None)

@@ -1,8 +1,6 @@
 """Named partners and pooled thresholds with real processes: `kill -9`, and released peers."""
 
-import os
 import shutil
-import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -19,12 +17,9 @@ from roost.site.broker_config.mosquitto import find_mosquitto
 from roost.sums.partners import format_partner
 
 from tests.proplet.programs import allow, entry
-from tests.support.processes import Process
-from tests.support.releases import export_release
 from tests.support.waiting import DEADLINE_S
 
 from .cases import Case, kill
-from .processes import ManagedProcess
 from .secure_sums import SERVER, SUMMING, WITHIN_S, SummingFleet, kill_at
 
 pytestmark = [
@@ -34,7 +29,6 @@ pytestmark = [
 ]
 
 PARTNERS: Final = ("proplet-1", "proplet-2")
-RELEASED_DEVICE: Final = "proplet-4"
 COUNTS: Final = "1 1234567 20000000"
 RAW_TOTAL: Final = b"4\n4938268\n80000000\n"
 PUBLISHED_TOTAL: Final = b"withheld\nwithheld\n80000000\n"
@@ -51,34 +45,14 @@ KILLS: Final = (
 
 
 class PartneredFleet(SummingFleet):
-    """Four proplets, of which two name each other and one runs the last release."""
+    """Four proplets, of which two name each other."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
-        self.release = export_release(folder, "protocol", "chassis", "proplet", "sum-server")
         for name in SUMMING:
             data = folder / name / "data"
             (data / "ward").mkdir()
             allow(data, warm=entry(folder / name, [str(shutil.which("echo")), COUNTS]))
-        self.services[RELEASED_DEVICE] = self.released(RELEASED_DEVICE, "roost.proplet")
-
-    def released(self, name: str, module: str) -> ManagedProcess:
-        """Return a service as the last release runs it."""
-        current = self.services[name]
-        env = os.environ | {
-            "PYTHONPATH": self.release,
-            "ROOST_BROKER": self.broker.url,
-            "ROOST_STATE_DIR": str(self.state(name)),
-        }
-        if name in SUMMING:
-            env |= {"ROOST_PROPLET_ID": name, "ROOST_DATA_DIR": str(self.folder / name / "data")}
-
-        def launch() -> Process[bytes]:
-            with current.log.open("ab") as log:
-                command = [sys.executable, "-m", module]
-                return Process(command, env=env, stdout=log, stderr=log)
-
-        return replace(current, begin=launch)
 
     def name_partners(self) -> None:
         """Write the partners' policies. Their keys must exist."""
@@ -160,44 +134,3 @@ def test_a_partner_that_dies_after_the_plan_fails_the_sum(fleet: PartneredFleet)
     ended = fleet.await_sum(case.name)
     fleet.restart_stopped()
     assert (ended.reason, fleet.operator.last(f"totals/{case.name}")) == ("partner_missing", None)
-
-
-def test_previous_release_sum_server_rejects_partners_and_thresholds(fleet: PartneredFleet) -> None:
-    """Sums without either feature still work (SUM-065, SUM-073)."""
-    fleet.services[SERVER].stop()
-    shutil.rmtree(fleet.state(SERVER))
-    fleet.state(SERVER).mkdir()
-    server = fleet.services[SERVER] = fleet.released(SERVER, "roost.sum_server")
-    server.start()
-
-    def await_rejection(topic: str) -> None:
-        line = f"topic={topic} why='newer_version"
-        fleet.until(lambda: line in server.log.read_text(), f"{topic} is rejected")
-
-    fleet.launch("partners", None)
-    for name in PARTNERS:
-        await_rejection(topics.SUM_PART.format(sum_id="partners", proplet_id=name))
-
-    for name in PARTNERS:
-        fleet.rules(name).write_text(fleet.rules(name).read_text().partition("partners")[0])
-    fleet.launch("plain", None)
-    assert fleet.published("plain") == RAW_TOTAL
-
-    fleet.launch("thresholds", THRESHOLDS)
-    await_rejection("tasks/sums/thresholds/order")
-    assert fleet.operator.last(topics.SUM_PLAN.format(sum_id="thresholds")) is None
-
-
-def test_previous_release_proplet_exits_on_a_policy_it_cannot_enforce(
-    fleet: PartneredFleet,
-) -> None:
-    """GUEST-041."""
-    device = fleet.services[RELEASED_DEVICE]
-    device.kill()
-    fleet.rules(RELEASED_DEVICE).write_text(
-        "[[allow]]\nmount = 'ward'\nimages = []\ntopics = []\npartners = []\nsettings = {}\n"
-    )
-    device.start()
-    assert device.process.wait(DEADLINE_S) == 2
-    assert "mounts.toml:5" in device.log_tail()
-    assert "mounts.toml:6" in device.log_tail()

@@ -35,7 +35,6 @@ GENERATED = (
     "site/workloads/statistics.toml",
     "site/workloads/trees.toml",
     "ios_bridge/page/index.html",
-    "ios_bridge/released_pages/assets/worker-DXYY_bMe.js",
     "dashboard/page/index.html",
     "client/digits.csv.gz",
     "site/workloads/federated-learning.toml",

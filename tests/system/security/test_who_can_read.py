@@ -27,7 +27,7 @@ from roost.site.state_dir import StateDir
 from roost.site.tls.key_certificate_issuer import certify_local_proplets
 
 from tests.support.enrolled_devices import proplet
-from tests.support.releases import export_release
+from tests.support.releases import LAST_RELEASE, export_release
 from tests.support.secured_broker import NOW, Client, SecuredBroker, make_site, running_broker
 from tests.support.uv import ROOT
 from tests.support.waiting import DEADLINE_S
@@ -37,7 +37,6 @@ from .test_printed_text import read_messages
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
-RELEASE = "30ccddfa"
 RELEASED_DEVICES = ("old1", "old2")
 ROLES = {
     "Another device": Role.DEVICE, "Sensor": Role.SENSOR, "Viewer": Role.VIEWER,
@@ -166,7 +165,7 @@ def run_marked_work(driver: Client) -> None:
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     root = tmp_path_factory.mktemp("readers")
-    state, released_path = StateDir.at(root), export_release(root, release=RELEASE)
+    state, released_path = StateDir.at(root), export_release(root, release=LAST_RELEASE)
     with ExitStack() as stack:
         broker = stack.enter_context(running_broker(root, make_site(root)))
         users = {title: broker.add(f"a-{role}", role) for title, role in ROLES.items()}

@@ -39,7 +39,6 @@ function serve(t, content, { intervalMs = 0, step = 1, cutAt = Infinity, ranges 
   const requested = [];
   t.mock.timers.enable({ apis: ["setTimeout"] });
   t.mock.method(globalThis, "fetch", async (_, { signal, headers: { range } }) => {
-    if (range && ranges === "blocked") throw new TypeError("the preflight request failed");
     requested.push(range);
     const isPartial = range && ranges === "served";
     const [first, last] = isPartial ? range.match(/\d+/g).map(Number) : [0, content.length - 1];
@@ -93,7 +92,7 @@ for (const scheme of ["HTTPS", "HTTP"]) {
   }
 }
 
-for (const ranges of ["served", "ignored", "blocked"]) {
+for (const ranges of ["served", "ignored"]) {
   test(`an interrupted download completes after a reload if ranges are ${ranges}`, async (t) => {
     const content = Buffer.alloc(10e6, "0123456");
     const [store, file, requested] = [storeOf(), describe(content), serve(t, content, { step: 300_000, cutAt: 1_500_000, ranges })];

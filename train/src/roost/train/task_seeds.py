@@ -100,11 +100,10 @@ class TaskSeeds:
                 _create_private(file, given or secrets.token_hex(32))
             return file.read_bytes().decode(errors="replace") or given or secrets.token_hex(32)
         except OSError as error:
-            # Compatibility: 0.4.0
-            if not given:  # Earlier proplets provide none.
+            if not given:
                 warn(
                     f"cannot store {file} ({error.strerror}), so a random held-out split changes "
-                    "in every round; upgrade this device's proplet"
+                    "in every round; make its folder writable"
                 )
             return given or secrets.token_hex(32)
 

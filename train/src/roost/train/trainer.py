@@ -583,18 +583,14 @@ class Trainer:
         return original if os.path.exists(original) else Path(alone)  # noqa: PTH110 - never raises
 
     def _check_single_fallback(self, fallback: Path) -> None:
-        """Report folders that differ in a simulation, but are the same dataset on a device."""
+        """Reject folders that differ in a simulation, but are the same dataset on a device."""
         first = self._first_fallback = self._first_fallback or fallback
         if first.absolute() == fallback.absolute():
             return
-        problem = (
+        raise UsageError(
             f"on a device, fl.data_folder returns the same folder for '{first}' and '{fallback}'; "
             'name their parent and append the subfolder, as in fl.data_folder("data") / "test"'
         )
-        if PROJECT_VARIABLE in self._environ or ORIGIN_VARIABLE in self._environ:
-            raise UsageError(problem)
-        # Compatibility: 0.2.0
-        warn(problem)  # Earlier releases accepted such scripts.
 
     def version(self) -> int:
         """Return the version number of the round's base model; 0 when run standalone.

@@ -20,7 +20,7 @@ export const populationKey = ({ result, order }) => JSON.stringify([result?.best
 
 /** Return the best score, or null. An earlier release's experiment has no `result`. @param {Experiment} experiment */
 function bestScore({ result, best_accuracy: accuracy, best_loss: loss }) {
-  // Compatibility: 0.3.0
+  // Stored: 0.3.0
   const [objective, value] = result ? [result.objective, result.best?.value] : accuracy === null ? ["min:loss", loss] : ["max:accuracy", accuracy];
   return objective && typeof value === "number" ? { objective, value } : null;
 }

@@ -16,9 +16,6 @@ export const MAX_BYTES = 100 * 2 ** 20;
 export const MOUNT_NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/;
 const KIND = "phone data";
 const VERSION = 3;
-const TABLE_VERSION = 2; // format version without photos and texts
-// Compatibility: 0.1.0
-const LEGACY_VERSION = 1; // format version that the first release of the page can also read
 const MAX_PIXEL = 16;
 const MAX_LABEL = 100_000;
 const CHOICES = ["demo", "draw", "csv", ...MEDIA_CHOICES];
@@ -76,12 +73,10 @@ const digestOf = (data, digest) => digest(new TextEncoder().encode(JSON.stringif
  */
 export function serializeExport({ choice, drawings, csv, media }, digest) {
   const { x = new Float32Array(), ...rest } = csv?.samples ?? {};
-  // Compatibility: 0.1.0, for `x` beside `exact`.
-  const exact = x instanceof Float64Array && { exact: encodeFloat64(x) }; // older pages read only x
+  const exact = x instanceof Float64Array && { exact: encodeFloat64(x) };
   const table = csv && { file: csv.file, mount: csv.mount, label: csv.label, ...rest, x: encodeFloat32(x), ...exact };
   const data = { choice, drawings: drawings.map(({ label, pixels }) => ({ label, pixels })), table, media };
-  const version = media !== undefined || MEDIA_CHOICES.includes(choice) ? VERSION : csv?.samples.columns ? TABLE_VERSION : LEGACY_VERSION;
-  return JSON.stringify({ roost: KIND, v: version, sha256: digestOf(data, digest), data });
+  return JSON.stringify({ roost: KIND, v: VERSION, sha256: digestOf(data, digest), data });
 }
 
 /**

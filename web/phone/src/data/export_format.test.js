@@ -43,7 +43,7 @@ test("a version 1 export, which has no column names, can be imported (PHONE-049)
 test("a version 2 export with categories, missing values and a regression target can be imported (PHONE-049)", () => {
   const stored = readFileSync(new URL("../../../../tests/upgrade/phone/copy-2.json", import.meta.url), "utf8");
   const mixed = { choice: "csv", drawings: [], csv: table("colour,weight,k\nred,,0.5\ngreen,3,1.5\n") };
-  assert.equal(serializeExport(mixed, digest), stored.trim());
+  assert.deepEqual(JSON.parse(serializeExport(mixed, digest)), { ...JSON.parse(stored), v: 3 });
   assert.deepEqual(parseExport(stored, digest), mixed);
 });
 
@@ -80,7 +80,7 @@ for (const [what, text, why] of BAD) {
   });
 }
 
-test("an export preserves timestamps one second apart and stays readable by older pages", () => {
+test("an export preserves timestamps one second apart", () => {
   const times = table("t,k\n2026-03-14 10:00:00,0\n2026-03-14 10:00:01,1\n");
   assert.ok(times.samples.x instanceof Float64Array);
   const text = serializeExport({ ...own, csv: times }, digest);

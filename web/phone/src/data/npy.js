@@ -73,7 +73,7 @@ export function schemaFiles({ x, y, features, names, columns = names?.map(numeri
 /** @param {string} name */
 const numeric = (name) => ({ name, kind: "number" });
 
-// Compatibility: 0.1.0
+// Stored: 0.1.0
 /** Describe the target of a table stored before tables had an `output`. @param {number[]} y @param {string} name @returns {Output} */
 function legacyTarget(y, name) {
   const numbers = [...new Set(y)].sort((a, b) => a - b);

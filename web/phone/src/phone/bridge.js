@@ -90,16 +90,8 @@ export class Bridge {
   }
 
   /** @param {string} sha256 @param {string | null} range null for the whole file @param {AbortSignal} signal */
-  async requestRange(sha256, range, signal) {
-    const get = (headers = {}) => request(`${this.url}/images/${sha256}`, { headers: { ...this.headers, ...headers }, cache: "no-store", signal });
-    if (range === null) return get();
-    return get({ range }).catch(async (error) => {
-      if (new URL(this.url).origin === globalThis.origin) throw error;
-      // Compatibility: 0.3.0
-      // Older browsers ask before they send a range to another origin, and earlier bridges refuse.
-      await this.isEnrolled(); // throws if the network is the cause
-      return get({ range }).catch(() => get());
-    });
+  requestRange(sha256, range, signal) {
+    return request(`${this.url}/images/${sha256}`, { headers: { ...this.headers, ...(range && { range }) }, cache: "no-store", signal });
   }
 
   /**

@@ -127,7 +127,7 @@ export class ChunkStore {
     for (const sha256 of filesToEvict(records.map(({ sha256, size, parts }) => [sha256, parts ? 0 : size]))) await this.delete(sha256);
   }
 
-  // Compatibility: 0.3.0, for `legacyFile` and the splitting of such files.
+  // Stored: 0.3.0, for `legacyFile` and the splitting of such files.
   /**
    * Return a file of an earlier release in the current form.
    * @param {string} sha256

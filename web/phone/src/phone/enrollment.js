@@ -30,7 +30,7 @@ export class Enrollment {
   async load() {
     const stored = await this.store.get("who");
     if (stored === undefined) return;
-    // Compatibility: 0.2.0
+    // Stored: 0.2.0
     // Earlier pages stored no URL, and offered the demo data by default. Their phones continue to offer it.
     if (stored.url === undefined && (await this.store.get("choice")) === undefined) await this.store.set("choice", "demo");
     this.credentials = { ...stored, url: this.fixedUrl ?? stored.url };

@@ -28,7 +28,7 @@ export function costText(entries) {
 /** State whether the last result was sent with differential privacy. @param {HistoryEntry[]} entries newest first */
 export function privacyText(entries) {
   const last = entries.find(({ outcome }) => outcome === "sent");
-  // Compatibility: 0.2.0
+  // Stored: 0.2.0
   if (last?.isPrivate === undefined) return ""; // earlier pages did not record it
   return last.isPrivate ? "The last round requested differential privacy. This page cannot check the noise." : "The last round did not request differential privacy.";
 }

@@ -47,8 +47,8 @@ from roost.coordinator.core.planning.client_sampling import (
     sampling_id,
     seed_of,
 )
+from roost.coordinator.core.round.failure_phrases import mentions_signal
 from roost.coordinator.core.round.fit.effects import SumTaskChanged
-from roost.coordinator.core.round.legacy_messages import mentions_signal
 from roost.coordinator.core.states import RoundBindings
 from roost.protocol.round.fit_sums import CONTINUES
 from roost.protocol.round.formats.update import (

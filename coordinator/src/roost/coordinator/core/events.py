@@ -400,7 +400,7 @@ class RoundStartsRejected(Event):
     reasons: Mapping[str, str]
     unbound: bool = False
     limits: Mapping[str, Limits] = field(default_factory=dict)
-    # Compatibility: 0.2.0
+    # Stored: 0.2.0, for a binding that the site has edited.
     lacks_client_hyperparams: bool = False
     bindings: RoundBindings | None = None
     lacks_fit_binding: bool = False

@@ -49,7 +49,7 @@ class PropletCapabilities:
         readers: The images that may read each guarded mount, where the proplet announces them.
         task_prefixes: The id prefixes of its unfinished tasks, such as the id of their experiment.
         limits: Its memory and output limits.
-        needs_retained_chunks: Whether it predates on-demand transfers and cannot request a model.
+        needs_retained_chunks: Whether it announces no `transfer`, and so cannot request a model.
         caches_stable_parts: Whether it downloads a model's frozen part only once.
         projects: The projects that it has received.
         budget_details: The size and spend of each privacy budget, by mount.
@@ -68,7 +68,6 @@ class PropletCapabilities:
     readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     task_prefixes: frozenset[str] = frozenset()
     limits: DeviceLimits = field(default_factory=DeviceLimits)
-    # Compatibility: 0.2.0
     needs_retained_chunks: bool = False
     caches_stable_parts: bool = False
     projects: tuple[ProjectStatus, ...] = ()

@@ -12,9 +12,6 @@ from starlette.responses import PlainTextResponse, Response
 
 FOLDER: Final = Path(__file__).parents[1] / "page"
 """Output directory of the ``web/phone`` build."""
-# Compatibility: 0.5.0
-_RELEASED: Final = FOLDER.with_name("released_pages")
-"""The Workers and tokenizer library that earlier pages fetch if left open during an upgrade."""
 
 TYPES: Final[Mapping[str, str]] = {
     ".css": "text/css; charset=utf-8",
@@ -78,8 +75,7 @@ class StaticApp:
     files: Mapping[str, PageFile] = field(init=False)
 
     def __post_init__(self) -> None:
-        files = _read(self.folder)
-        object.__setattr__(self, "files", files and _read(_RELEASED) | files)
+        object.__setattr__(self, "files", _read(self.folder))
 
     async def serve(self, request: Request) -> Response:
         """Respond with the requested file, or with 404 if there is none."""

@@ -104,7 +104,7 @@ class HeartbeatSender(PeriodicTask):
         )
         with self._lock:  # No heartbeat may follow the removal.
             if not self._ended.is_set():
-                # Compatibility: 0.5.0
+                # Stored: 0.5.0
                 # The callback keeps a denial by an older ACL out of the log. The doctor reports it.
                 self._context.session.publish(self._message(heartbeat), lambda _problem: None)
 

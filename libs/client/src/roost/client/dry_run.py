@@ -100,7 +100,7 @@ def plan_experiment(
         planned = plan_request(context, fields, may_submit=True)
         request = build_request(ExperimentStart, planned.assume_success())
         check_coordinator_accepts(wire, without_epsilon(request))
-    report_experiment_notes(note, wire, request, given)
+    report_experiment_notes(note, request, given)
     if given.get("participants") and (offline := _list_offline(wire, request)):
         note(f"offline now: {offline}. A round waits for the participants that it needs")
     base = _classify_base(model_index(wire) or ModelIndex(), request, given)

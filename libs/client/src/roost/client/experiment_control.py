@@ -27,7 +27,6 @@ from roost.client.state.service_faults import Notify
 from roost.client.tabular.dictionary_check import warn_missing_categories
 from roost.client.tabular.model_extension import check_categories
 from roost.protocol.round.messages import (
-    CoordinatorState,
     ExperimentStart,
     ExperimentState,
     ExperimentStatus,
@@ -45,7 +44,6 @@ from roost.protocol.round.planning.resume import (
     restrict_to_fit,
 )
 from roost.protocol.round.topics import (
-    COORDINATOR_STATE,
     EXPERIMENT_RESUME,
     EXPERIMENT_STATE,
     EXPERIMENT_STOP,
@@ -55,7 +53,6 @@ from roost.protocol.round.topics import (
 from roost.protocol.task.presence import Presence
 from roost.tables import TableError
 from roost.wire.ids import DERIVED_SEPARATOR
-from roost.wire.refusal import NEWER_VERSION
 
 _CATEGORY_CHECK_TIMEOUT_S: Final = 5.0
 """The timeout for each query of a resume's category check, for which the caller waits."""
@@ -129,28 +126,17 @@ def resume_experiment(
             raise RoostError(f"cannot send a project for '{name}', which lists too many devices")
         added = list_added_devices(started, request, before.removed_devices or ())
         deliver_for_resume(wire, apply_resume(started, request), project, added, tell)
-    earlier = _count_version_refusals(get_retained(wire, COORDINATOR_STATE, CoordinatorState))
 
     def is_response(received: ReceivedMessage) -> bool:
-        coordinator = decode_received(COORDINATOR_STATE, received, CoordinatorState)
-        # Compatibility: 0.5.0
-        if request.selection and _count_version_refusals(coordinator) > earlier:
-            raise RoostError(
-                f"cannot resume experiment '{name}' with other devices or another quorum, because "
-                "the coordinator runs Roost 0.5.0 or earlier; upgrade the coordinator first"
-            )
         state = decode_received(EXPERIMENT_STATE, received, ExperimentState)
         outcome = state.last_resume if state else None
         return outcome is not None and outcome.request_id == request.request_id
 
-    wire.subscribe(EXPERIMENT_STATE.format(experiment_id=name), COORDINATOR_STATE.template)
+    wire.subscribe(EXPERIMENT_STATE.format(experiment_id=name))
     wire.publish(EXPERIMENT_RESUME.format(experiment_id=name), request)
     if before is not None:
         wire.raise_unless_owner(before.requested_by, f"resume experiment '{name}'")
-    problem = (
-        f"experiment {name} has not been resumed; check that the coordinator is running and has "
-        "this release of Roost"
-    )
+    problem = f"experiment {name} has not been resumed; check that the coordinator is running"
     state = ExperimentState.decode(wire.await_message(is_response, timeout_s, problem).payload)
     if state.last_resume and state.last_resume.problem:
         raise RoostError(state.last_resume.problem)
@@ -188,10 +174,6 @@ def _warn_of_new_categories(context: QueryContext, request: ExperimentStart) -> 
         and (schema := model_schema(context.wire, version.topic))
     ):
         warn_missing_categories(context, tagged, dataset, schema)
-
-
-def _count_version_refusals(state: CoordinatorState | None) -> int:
-    return state.refusals.get(NEWER_VERSION.name, 0) if state else 0
 
 
 def describe_affected_experiments(wire: BrokerConnection, device: str) -> list[str]:

@@ -48,7 +48,7 @@ def delete_model(
     Raises:
         UsageError: If the name or a version number is invalid.
         NotFound: If there is no such model or version.
-        RoostError: If a version is in use, or the model server predates this request.
+        RoostError: If a version is in use.
         WaitTimeoutError: If no model server responds.
     """
     numbers = None if versions is None else tuple(versions)
@@ -113,14 +113,7 @@ def protect_model(
     connection: BrokerConnection, name: str, timeout_s: float, *, is_enabled: bool
 ) -> None:
     """Protect a model, or end its protection. See `delete_model` for errors."""
-    index = model_index(connection)
     action = ModelAction.PROTECT if is_enabled else ModelAction.UNPROTECT
-    # Compatibility: 0.5.0
-    if index is not None and index.protection_requests is None:
-        raise RoostError(
-            f"cannot {action} {name}: the model server runs Roost 0.5.0 or earlier; upgrade Roost "
-            "on the server"
-        )
     _request(connection, timeout_s, action=action, name=name)
 
 
@@ -149,13 +142,6 @@ def promote_version(
     connection: BrokerConnection, version: ModelVersion, reason: str | None, timeout_s: float
 ) -> None:
     """Move a model's production alias to a version. See `delete_model` for errors."""
-    index = model_index(connection)
-    # Compatibility: 0.3.0
-    if index is not None and index.promotion_requests is None:
-        raise RoostError(
-            f"cannot promote {version.topic}: the model server runs an earlier release; upgrade "
-            "Roost on the server"
-        )
     _request(
         connection,
         timeout_s,
@@ -174,13 +160,6 @@ def _request(
         request = ModelRequest.model_validate({"request_id": generate_id("model"), **fields})
     except ValidationError as error:
         raise UsageError(summarize_validation_error(error)) from None
-    index = model_index(connection)
-    # Compatibility: 0.2.0
-    if index is not None and not index.on_demand:
-        raise RoostError(
-            f"cannot {request.action} {request.name}: the model server runs an earlier release, "
-            "which retains all versions and cannot delete them; upgrade Roost on the server"
-        )
     connection.subscribe(MODEL_INDEX.template, FAULT_TOPICS)
     connection.publish(MODEL_PUBLISH.template, request, expiry_s=max(1.0, timeout_s))
     outcome = _await_outcome(connection, request, timeout_s)

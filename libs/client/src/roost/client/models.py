@@ -18,7 +18,6 @@ from roost.client.mqtt.connection import (
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.version_selection import model_versions, select_version
 from roost.modeling.architectures import init_linear, init_mlp
-from roost.protocol.round.formats.floats import BF16
 from roost.protocol.round.formats.model import Model, ModelFormat, digest
 from roost.protocol.round.formats.model_label import ModelLabel, read_label
 from roost.protocol.round.formats.tensorfile import Array
@@ -88,13 +87,6 @@ def publish_initial_version(
         raise RoostError(
             f"{first.topic} already exists with different weights, and versions are never "
             "overwritten: choose another --model, or a new --state"
-        )
-    has_bf16 = any(array.dtype == BF16 for array in model.tensors.values())
-    # Compatibility: 0.2.0
-    if has_bf16 and index is not None and not index.on_demand:
-        raise RoostError(
-            f"cannot publish {name}: it has BF16 tensors, and the model server runs an earlier "
-            "release that cannot store them; upgrade Roost on the server, or use float32"
         )
     # With a fixed id, a repeated command sends the same file, so that its upload resumes.
     is_large = tensor_bytes(model) > INLINE_LIMIT

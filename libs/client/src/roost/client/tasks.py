@@ -276,8 +276,8 @@ def _topic_of_output(state: TaskState, wanted: str | None) -> str:
         raise UsageError(f"task {state.task_id} has several outputs: {', '.join(topics)}")
     if has_wildcard(wanted) or find_topic_error(wanted):
         raise UsageError(f"{wanted!r} is not a valid MQTT topic for a task output")
-    # Compatibility: 0.1.0
-    if topics and wanted not in topics:  # Older managers do not report outputs.
+    # Stored: 0.1.0, whose retained states list no outputs.
+    if topics and wanted not in topics:
         raise UsageError(f"task {state.task_id} published on {', '.join(topics)}, not on {wanted}")
     return wanted
 

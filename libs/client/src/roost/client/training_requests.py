@@ -39,7 +39,6 @@ from roost.client.requests.initial_model_creation import (
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.readiness_rule import save_device_selector
-from roost.client.requests.sum_plan_version import report_outdated_sum_devices
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
 from roost.client.state.queries import model_index
@@ -75,13 +74,7 @@ from roost.protocol.round.preparation import Preparation
 from roost.protocol.round.promotion import PRODUCTION
 from roost.protocol.round.request_notices import encode_notices
 from roost.protocol.round.submission import ExperimentSubmission
-from roost.protocol.round.topics import (
-    EXPERIMENT_START,
-    INITIAL_MODEL_CREATOR,
-    MODEL,
-    ROUND_EVALUATE,
-    ROUND_START,
-)
+from roost.protocol.round.topics import EXPERIMENT_START, MODEL, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.cron import find_misleading_steps
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.tables.model_extension import SurveyScope
@@ -255,8 +248,7 @@ def plan_request(
         if draft.dataset is not None:
             warn_unknown_dataset(note, wire, draft.dataset)
     preparation = None
-    must_wait = may_submit and (delivery is not None or draft.is_new)
-    if must_wait and wire.retained(INITIAL_MODEL_CREATOR.template) is not None:
+    if may_submit and (delivery is not None or draft.is_new):
         preparation = plan_submission(draft, given, delivery)
     base = preparation.base if preparation else "new" if draft.is_new else "exact"
     facts = PlanRequest.of(
@@ -315,7 +307,6 @@ def prepare_round(
     note = NoticeReporter(tell)
     request = build_request(kind, complete_fields(wire, given, timeout_s, note))
     report_secure_sum_requirements(note, request, given)
-    report_outdated_sum_devices(note, wire, request)
     return request.with_notices(note.notices)
 
 
@@ -330,12 +321,12 @@ def prepare_experiment(
             request = build_request(ExperimentStart, planned.run())
         else:
             request = submit(wire, planned.assume_success(), planned.preparation, planned.delivery)
-    report_experiment_notes(note, wire, request, given)
+    report_experiment_notes(note, request, given)
     return request.with_notices(note.notices)
 
 
 def report_experiment_notes(
-    note: NoticeReporter, wire: BrokerConnection, request: ExperimentStart, given: RequestFields
+    note: NoticeReporter, request: ExperimentStart, given: RequestFields
 ) -> None:
     """Report the warnings about a completed experiment request."""
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
@@ -344,7 +335,6 @@ def report_experiment_notes(
     # A fit needs all of its devices, and has its own notice.
     if not find_model_type(request.architecture).is_fitted:
         report_secure_sum_requirements(note, request, given)
-    report_outdated_sum_devices(note, wire, request)
 
 
 def find_accuracy_error(fields: RequestFields) -> str | None:

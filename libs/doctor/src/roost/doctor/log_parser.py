@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 from roost.chassis.log_causes import LogCause
 from roost.client.state.table_queries import is_table_query
-from roost.doctor.legacy_messages import infer_log_event_cause
 from roost.protocol.task.report import FailureReason
 from roost.supervisor.processes.log_sink import PROCESS_ENDED_EVENT
 
@@ -183,7 +182,7 @@ def find_duplicate_client(entries: Sequence[LogEntry]) -> LogEntry | None:
 
 
 def _is_taken_over(event: LogEntry) -> bool:
-    cause = infer_log_event_cause(event.fields, event.why)
+    cause = event.fields.get("cause")
     return cause == LogCause.CLIENT_ID_TAKEN or _TAKEN_OVER in event.why.lower()
 
 
@@ -236,7 +235,7 @@ def unwritable_since(entries: Iterable[LogEntry]) -> datetime | None:
     """Return when a service became unable to write, or None if its log shows no such problem."""
     since = None
     for entry in entries:
-        if infer_log_event_cause(entry.fields, entry.why) == LogCause.UNWRITABLE:
+        if entry.fields.get("cause") == LogCause.UNWRITABLE:
             since = since or entry.at
         elif entry.event in _WRITABLE_EVENTS:
             since = None

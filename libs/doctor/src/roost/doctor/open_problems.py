@@ -6,7 +6,6 @@ from typing import Final
 from roost.client.formatting.timestamps import unix_seconds
 from roost.client.state.read_model import ReadModel
 from roost.doctor.finding import PROBLEM, WARNING, Finding, fault_finding
-from roost.doctor.legacy_messages import offline_reason_code
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.proplet_state import PropletState
@@ -61,7 +60,7 @@ def _summarize_outage(problems: Iterable[Problem], site: ReadModel) -> Iterator[
         for problem in problems
         if problem.code == ProblemCode.DEVICE_OFFLINE
         and (state := site.read(PROPLET_STATE, PropletState, problem.subject))
-        and offline_reason_code(state) == OfflineCode.LOST
+        and state.why_code == OfflineCode.LOST
     ]
     last = max((unix_seconds(problem.since) for problem in lost), default=0.0)
     together = [

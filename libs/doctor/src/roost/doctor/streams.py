@@ -16,7 +16,7 @@ def check_streams(
         return
     problems = {}
     for task in tasks:
-        counts, stream = task.progress or {}, task.stream or task.extended_stream
+        counts, stream = task.progress or {}, task.stream
         if stream is None or task.proplet is None:
             continue
         if counts.get("read" if stream.topics else "printed") and not counts.get("dropped"):

@@ -189,7 +189,7 @@ SERVICE_PROBLEMS: Final = Topic(
     about="The open problems that a server other than the manager tracks outside its store.",
 )
 TOPICS: Final = (LOG_LEVEL, LOG_LEVEL_NOW, TROUBLE, HEARTBEAT, SERVICE_PROBLEMS)
-# Compatibility: 0.5.0
+# Stored: 0.5.0
 OPTIONAL_TOPICS: Final = (HEARTBEAT, SERVICE_PROBLEMS)
 """The topics that an earlier release's ACL denies. A site works without them."""
 

@@ -1,11 +1,9 @@
 """Finding the user's Python interpreter for a training script, which may differ from Roost's."""
 
-import atexit
 import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
@@ -17,8 +15,7 @@ _DEPENDENCIES = ("msgpack", "numpy", "safetensors")
 _MISSING_DEPENDENCY = {f"ModuleNotFoundError: No module named {name!r}" for name in _DEPENDENCIES}
 # Run in the script's interpreter to check that `roost.train` and its dependencies import.
 _PROBE = f"import {', '.join(_DEPENDENCIES)}, roost.train"
-# Compatibility: 0.3.0
-# Earlier releases lack this module, and cannot run on the pool of workers.
+# A `roost.train` without this module cannot run on the pool of workers.
 _CURRENT_PROBE = f"{_PROBE}.simulated.layer_mounts"
 _PROBE_S = 60.0
 
@@ -39,11 +36,10 @@ class ScriptInterpreter:
 def find_python(requested: str | None) -> ScriptInterpreter:
     """Return the `--python` interpreter, else the `python` on PATH, else the current one.
 
-    In a source checkout, `roost.train` need not be installed in that interpreter. If the
-    interpreter has an earlier release of it, the script imports this release's instead.
+    In a source checkout, `roost.train` need not be installed in that interpreter.
 
     Raises:
-        UsageError: If the interpreter does not exist or cannot import `roost.train`.
+        UsageError: If the interpreter does not exist, or its `roost.train` is missing or outdated.
     """
     path = shutil.which(requested or "python")
     if path is None and requested:
@@ -64,7 +60,10 @@ def find_python(requested: str | None) -> ScriptInterpreter:
                 break  # The remaining probes would fail in the same way.
         else:
             if _import_error(python, {}, _PROBE) is None:
-                return ScriptInterpreter(python, _prepend_to_path(_link_train_package()))
+                raise UsageError(
+                    f"{python} has an outdated roost.train: upgrade Roost in its environment, or "
+                    "choose another interpreter with --python"
+                )
     python, problem = problems[0]
     raise UsageError(
         f"{python} cannot import roost.train: {problem}. Install its dependencies with `{python} "
@@ -87,15 +86,6 @@ def _prepend_to_path(folder: Path) -> dict[str, str]:
     """Return the variable that makes Python search a folder first."""
     paths = [str(folder), os.environ.get("PYTHONPATH", "")]
     return {"PYTHONPATH": os.pathsep.join(filter(None, paths))}
-
-
-def _link_train_package() -> Path:
-    """Return a temporary folder that provides this release's `roost.train` and nothing else."""
-    folder = Path(tempfile.mkdtemp(prefix="roost-train-"))
-    atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    (folder / "roost").mkdir()
-    (folder / "roost" / "train").symlink_to(Path(roost.train.__file__).parent)
-    return folder
 
 
 def _import_error(path: str, env: Mapping[str, str], probe: str) -> str | None:

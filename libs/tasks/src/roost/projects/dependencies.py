@@ -1,10 +1,8 @@
 """A project's requirements, constraints and private packages, as its manifest stores them.
 
-Earlier devices refuse unknown fields. So constraints and private packages are stored as
-requirements of a reserved extra, which those devices skip; the pins that they install honor both.
+Constraints and private packages are stored as requirements of a reserved extra. The manifest's
+digest identifies an approval, so this form must not change.
 """
-
-# Compatibility: 0.3.0, for the reserved extra.
 
 from collections.abc import Iterable
 from dataclasses import dataclass

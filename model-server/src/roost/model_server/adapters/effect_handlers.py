@@ -424,7 +424,7 @@ class EffectHandlers:
         self._server.withdraw(manifest)
         self._blobs.remove(manifest)
 
-    # Compatibility: 0.3.0, for an ACL that denies the alias.
+    # Stored: 0.3.0, for an ACL on the site's own broker that denies the alias.
     def _send(self, messages: Iterable[Publish]) -> None:
         """Publish messages. An ACL from before production aliases must not block the others."""
         for alias, batch in groupby(

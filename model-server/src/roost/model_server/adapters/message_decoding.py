@@ -32,7 +32,6 @@ from roost.protocol.round.topics import (
     MODEL_PUBLISH,
     ROUND_START,
     ROUND_STATE,
-    quantized_topic,
     unquantized_topic,
 )
 from roost.wire.blob import BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest, chunk_size
@@ -159,10 +158,7 @@ def _round_state(round_id: str, received: ReceivedMessage, at: float) -> RoundSt
     state = RoundState.decode(received.payload)
     if state.state.final:
         return RoundStateReceived(at, round_id, None)
-    retained = state.retain_models
-    # Compatibility: 0.2.0
-    if retained is None:  # An earlier coordinator, which cannot request the model either.
-        retained = (state.model_uri, quantized_topic(state.model_uri))
+    retained = state.retain_models or ()
     return RoundStateReceived(
         at, round_id, state.model_uri, state.measure_on, state.evaluation, retained
     )

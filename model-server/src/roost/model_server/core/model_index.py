@@ -64,8 +64,6 @@ def current_index_json(view: TypedChanges) -> str:
     lines: dict[str, list[Version]] = {}
     for version in sorted(released_versions(view), key=lambda v: (v.name, v.version)):
         lines.setdefault(version.name, []).append(version)
-    # Compatibility: 0.5.0
-    # Earlier releases cannot parse an index whose `requests` has an unknown action.
     outcomes = [entry.outcome for entry in answered_requests(view)]
     promotions = tuple(o for o in outcomes if o.action is ModelAction.PROMOTE)
     protections = tuple(o for o in outcomes if o.action in PROTECTION_ACTIONS)
@@ -85,6 +83,7 @@ def current_index_json(view: TypedChanges) -> str:
         accepts_scores=True,
         retains_all=retains_all(view) or None,
         requests=others[-_OUTCOMES_SHOWN:] or None,
+        # Peer: 0.6.0, whose clients promote and protect only if the list is present, even if empty.
         promotion_requests=promotions[-_OUTCOMES_SHOWN:],
         protection_requests=protections[-_OUTCOMES_SHOWN:],
     )

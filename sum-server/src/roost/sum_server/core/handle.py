@@ -87,7 +87,7 @@ that long anyway, because a sum may close at its deadline.
 REQUIRED_KEYS_TIMEOUT_S: Final = 35.0
 """The wait for keys that a sum cannot do without. It covers a device's reconnection backoff."""
 KEYS_TIMEOUT_S: Final = 2.0
-"""How long a request waits for unknown device keys. A device without keys runs an older Roost."""
+"""How long a request waits for unknown device keys. A device without keys cannot take part."""
 PLAN_RETENTION_S: Final = 3_600.0
 """How long the plan is retained after the deadline, for members that restart in the meantime."""
 TOTAL_RETENTION_S: Final = 3_600.0

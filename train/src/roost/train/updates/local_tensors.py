@@ -12,7 +12,7 @@ from roost.train.errors import NonFiniteError, UsageError
 from roost.train.output.progress_output import warn
 from roost.train.tasks import experiment_of
 from roost.train.weights.ancestry import Ancestry
-from roost.train.weights.dtypes import BF16, widen
+from roost.train.weights.dtypes import widen
 from roost.train.weights.model_files import open_model, read_metadata, write_model
 from roost.train.weights.tensors import (
     AnyTensors,
@@ -183,17 +183,10 @@ class LocalTensors:
                     "so no update is submitted; lower the learning rate, or check the data for NaN"
                 )
 
-    # Compatibility: 0.2.0, for BF16 as float32.
     def write(self, own: AnyTensors, objects: Views | None = None) -> None:
-        """Store the local tensors, and the encoded state of the script's objects.
-
-        BF16 is stored as float32, so that an earlier release can read the file after a rollback.
-        """
+        """Store the local tensors, and the encoded state of the script's objects."""
         views = {name: tensor for name, tensor in as_views(own).items() if self.has(name)}
-        local = {
-            name: tensor.astype(np.dtype(np.float32)) if tensor.dtype == BF16 else tensor
-            for name, tensor in {**views, **(objects or {})}.items()
-        }
+        local = {**views, **(objects or {})}
         if local:
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
             metadata = {_EXPERIMENT: self._experiment, **self._stamp}

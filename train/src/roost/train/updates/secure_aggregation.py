@@ -158,8 +158,7 @@ def write_contribution(
                 "Roost and federated-learning.toml on the server, or leave the tensor on the "
                 f"device with keep=[{name!r}]"
             )
-        # Compatibility: 0.2.0
-        share = 1 / change  # Only rounds with older devices use it, and they report this limit.
+        share = 1 / change  # Only a total without the extension uses it, and reports this limit.
     with file.open("wb") as out:
         _write_compact(out, result, share, compact_weight(result.base_samples, environ))
         if devices:

@@ -97,8 +97,8 @@ def _check_spelling(
     """
     fields, bound = read_object(payload), admission.round_bindings(changes).fields
     known = (EvaluationStart if topic == ROUND_EVALUATE.template else RoundStart).known_fields()
-    # Compatibility: 0.3.0
-    if bound is None:  # An older manager has launched it already, and may read any field.
+    # Stored: 0.3.0, for a request that was queued when the site was upgraded.
+    if bound is None:  # That release's manager has launched it already, and may read any field.
         return list_unknown_fields(fields, known), None
     known = {**flat_fields(bound.get(topic, ())), **known}
     try:

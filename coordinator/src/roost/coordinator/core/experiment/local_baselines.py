@@ -50,8 +50,7 @@ KIND: Final[Kind["RoundWork"]] = Kind("work")
 _FEDERATED_ONLY: Final = ("proximal_mu", "scaffold")
 """Corrections for client drift, which would only handicap a device that trains alone."""
 _UNSUPPORTED: Final = (
-    "its program did not train alone; upgrade Roost on the device, in the program's environment "
-    "and on the manager"
+    "its program did not train alone; upgrade Roost on the device and in the program's environment"
 )
 
 
@@ -166,8 +165,7 @@ def _find_problem(
         return "it has no held-out samples"
     if samples and (now := score.get(LOCAL_BASELINE, samples)) != samples:
         return f"its training data changed from {samples} to {now:.0f} samples"
-    # Compatibility: 0.3.0
-    # An earlier release ignores the request, and scores the initial version in every step.
+    # A program that ignores the request scores the initial version in every step.
     return _UNSUPPORTED if state.step and LOCAL_BASELINE not in score else None
 
 

@@ -16,8 +16,8 @@ from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
+from roost.coordinator.core.round.failure_phrases import mentions_divergence
 from roost.coordinator.core.round.feature_state import TaskRetry
-from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.round.objective import experiment_of
 from roost.coordinator.core.round.participants import Participant
 from roost.coordinator.core.round.reports import count_needed_updates
@@ -84,7 +84,7 @@ def _on_failure_held(
     if not may_retry:
         _give_up(context, [proplet_id])
         return
-    retry = TaskRetry(attempt, add_upgrade_hint(task.failure_text), earlier.count if earlier else 0)
+    retry = TaskRetry(attempt, task.failure_text, earlier.count if earlier else 0)
     context.update_participant(proplet_id, retry=retry)
     is_slow_crash = (
         earlier is None and task.reason in _CRASHES and (task.run_time_s or 0.0) > SLOW_CRASH_S

@@ -9,7 +9,7 @@ from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.coordinator.core.round import admission
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.legacy_messages import add_upgrade_hint, mentions_divergence
+from roost.coordinator.core.round.failure_phrases import mentions_divergence
 from roost.coordinator.core.round.participants import Participant
 from roost.coordinator.core.round.state import Round
 from roost.protocol.round.messages import RoundStatus
@@ -86,7 +86,7 @@ def record_task_failure(context: RoundContext, proplet_id: str, task: TaskInfo) 
     reason = (
         task.failure_text if context.round.tally.failures < MAX_DETAILED_FAILURES else task.name
     )
-    record_failure(context, proplet_id, add_upgrade_hint(reason))
+    record_failure(context, proplet_id, reason)
     context.update_participant(proplet_id, failed_by_numbers=mentions_divergence(task.failure_text))
 
 

@@ -92,9 +92,8 @@ class SessionBase:
         """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""
         self._held.clear()
         if self.is_command:
-            # Compatibility: 0.2.0
-            # That release's embedded broker, which runs until `roost up` restarts, sends
-            # retained messages only for a new subscription. It announces no Receive Maximum.
+            # Lingering needs retained messages for a repeated subscription. It is limited to
+            # brokers that announce a Receive Maximum, as Mosquitto and the embedded broker do.
             self._subscriptions.use_for_commands(lingers=hasattr(connack, "ReceiveMaximum"))
         return self._subscriptions.opened()
 

@@ -273,15 +273,6 @@ class BrokerConnection:
         problem = self._try_publish(
             replace(effect, topic=own_topic, properties=(*label, *properties))
         )
-        is_operator = requester is not None and requester.role is RequesterRole.OPERATOR
-        if (
-            is_operator
-            and own_topic != topic
-            and problem is not None
-            and _NOT_AUTHORIZED in problem
-        ):
-            # Compatibility: 0.2.0
-            problem = self._try_publish(effect)  # The ACL may predate attributed requests.
         if problem is not None and _NOT_AUTHORIZED in problem:
             raise ForbiddenError(f"{problem}: {self._permission_hint(topic)}")
         if problem is not None:

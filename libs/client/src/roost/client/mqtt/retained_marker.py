@@ -168,8 +168,7 @@ class RetainedMarker:
 
     def _request(self, payload: bytes, take: Handler) -> None:
         """Retain a marker and subscribe to it, without waiting in between."""
-        # Compatibility: 0.2.0
-        self._unsubscribe()  # That release's embedded broker ignores a repeated subscription.
+        self._unsubscribe()  # A broker may send retained messages only for a new subscription.
         self._session.publish(Publish(self.topic, payload, retain=True, expiry_s=_EXPIRY_S))
         self._session.subscribe(self.topic, take)
         self._is_subscribed = True

@@ -159,12 +159,6 @@ def _record(
 
 def require_possible(project: PackedProject, progress: ApprovalProgress) -> None:
     """Raise `RoostError` if too few devices can become ready."""
-    for name, device in progress.devices.items():
-        if (project.arguments or project.attachments) and (device.release or "").startswith("0.3."):
-            progress.failures[name] = (
-                "a project's arguments, models and large files need Roost 0.4.0; upgrade the "
-                "device with `roost device update`"
-            )
     with raise_client_errors():
         summary = f"project {project}: {progress.describe()}"
         progress.quorum.require_possible(progress.states, summary)

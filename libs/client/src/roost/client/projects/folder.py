@@ -33,10 +33,6 @@ _IMPORTS_TRAIN: Final = re.compile(
     re.MULTILINE,
 )
 _IMPORT: Final = re.compile(rb"^[ \t]*(?:import|from) ([^#\n]*)", re.MULTILINE)
-_DECLARES_OBJECTIVE: Final = re.compile(rb"""(?m)^[^#\n]*\bobjective *= *["'](max|min):""")
-_USES_STATE_OR_POOLING: Final = re.compile(
-    rb"(?m)^[^#\n]*(\bfl\.metrics\.|\bkeep *= *\[([^]\n]*, *)?[A-Za-z_][\w.]* *[],])"
-)
 _CALLS_DATA_FOLDER: Final = re.compile(rb"^[^#\n]*\bdata_folder\(", re.MULTILINE)
 _NO_ENTRY: Final = re.compile(r"(.*/)?(setup|conftest|__init__|test_[^/]*)\.py|tests?/.*")
 _MAX_NAMES_SHOWN: Final = 20
@@ -93,18 +89,6 @@ class ProjectFolder:
     def uses_data_folder(self) -> bool:
         """Whether a script appears to call `fl.data_folder`. The call may never run."""
         return calls_data_folder(self.files)
-
-    @property
-    def declares_objective(self) -> bool:
-        """Whether a script appears to pass an objective to `fl.evaluate`."""
-        scripts = (content for name, content in self.files.items() if name.endswith(".py"))
-        return any(map(_DECLARES_OBJECTIVE.search, scripts))
-
-    @property
-    def uses_state_or_pooling(self) -> bool:
-        """Whether a script appears to use `fl.metrics`, or to pass objects to `keep`."""
-        scripts = (content for name, content in self.files.items() if name.endswith(".py"))
-        return any(map(_USES_STATE_OR_POOLING.search, scripts))
 
     # Stored: 0.3.0
     @property

@@ -61,12 +61,10 @@ class PackedProject:
         signature: Its signature in DER, or None.
         approval_timeout_s: How long to wait for the owners.
         uses_data_folder: Whether its code appears to call `fl.data_folder`.
-        declares_objective: Whether its code appears to pass an objective to `fl.evaluate`.
         arguments: The arguments that an approval covers, or None.
         values: The request's hyperparameters, including the values of variable arguments.
         attachments: Its base models and large files, or None.
         left_out_warning: The warning about files that may be missing from it, or None.
-        uses_state_or_pooling: Whether it appears to use `fl.metrics`, or objects in `keep`.
     """
 
     name: str
@@ -75,12 +73,10 @@ class PackedProject:
     signature: bytes | None
     approval_timeout_s: float
     uses_data_folder: bool
-    declares_objective: bool = False
     arguments: "Arguments | None" = None
     values: Mapping[str, object] = field(default_factory=dict)
     attachments: "LocalAttachments | None" = None
     left_out_warning: str | None = None
-    uses_state_or_pooling: bool = False
 
     @property
     def image(self) -> str:
@@ -192,12 +188,10 @@ def pack_project(
         signed,
         project.approval_timeout_s,
         folder.uses_data_folder,
-        folder.declares_objective,
         arguments,
         values,
         attachments,
         folder.left_out_warning,
-        folder.uses_state_or_pooling,
     )
     note(f"project {packed}: runs {folder.entry}")
     note(f"  image: {packed.image}")

@@ -190,13 +190,6 @@ def plan_training_delivery(
             fields = {**fields, "labels": None, "participants": names}
     if packed.uses_data_folder:
         _warn_missing_dataset(note, str(dataset), devices)
-    if packed.declares_objective:
-        _warn_older_devices(note, devices)
-    if packed.uses_state_or_pooling and (older := _list_releases(devices, "0.3.", "0.4.")):
-        note.warn(
-            f"`fl.metrics` and objects in `keep` will fail on {abbreviate_names(older)}: they "
-            "need Roost 0.5.0. Upgrade with `roost device update`"
-        )
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     require_possible(packed, progress)
     fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
@@ -272,20 +265,6 @@ def _warn_missing_dataset(
         "--dataset (in Python, `participants` and `data`)"
         + (f"; available: {abbreviate_names(offered)}" if offered else "")
     )
-
-
-def _list_releases(devices: Mapping[str, Presence], *series: str) -> list[str]:
-    return sorted(name for name, d in devices.items() if (d.release or "").startswith(series))
-
-
-def _warn_older_devices(note: NoticeReporter, devices: Mapping[str, Presence]) -> None:
-    """Warn before the review. It is not an error yet, because they can be upgraded meanwhile."""
-    if older := _list_releases(devices, "0.3."):
-        note.warn(
-            f"fl.evaluate(objective=…) will fail on {abbreviate_names(older)}: "
-            "it needs Roost 0.4.0. Upgrade with `roost device update`, or remove the argument and "
-            "pass --objective"
-        )
 
 
 def _prefer_online(devices: dict[str, Presence], needed: int) -> dict[str, Presence]:

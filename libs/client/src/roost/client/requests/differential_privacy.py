@@ -188,8 +188,6 @@ def count_rows(wire: BrokerConnection, count: RowCount, tell: Notify | None) -> 
     wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
     assert isinstance(outcome, RoundComplete)
     has_completed = outcome.outcome is RoundStatus.COMPLETED
-    if has_completed and outcome.privacy is None:
-        raise RoostError("the coordinator runs an earlier release without privacy accounting")
     failures = () if has_completed else describe_failures(wire, outcome)
     with raise_client_errors():
         calibration = count.calibrate(start, outcome, failures)
@@ -205,12 +203,11 @@ def _check_binding(wire: BrokerConnection) -> None:
     """Reject a DP request if the manager's outdated workload binding would omit the noise."""
     state = get_retained(wire, WORKLOADS_STATE, WorkloadsState)
     for binding in state.bindings if state else ():
-        # Compatibility: 0.1.0
+        # Stored: 0.1.0, for a binding that the site has edited.
         if ROUND_START.template in binding.launches and _INPUT not in binding.defaults:
             raise UsageError(
-                f"the manager or its {binding.file} is from an earlier release and would let "
-                "devices train without noise: upgrade the manager, copy the current file there, "
-                "then run `roost workload reload`"
+                f"the manager's {binding.file} is from an earlier release and would let devices "
+                "train without noise: copy the current file there, then run `roost workload reload`"
             )
 
 

@@ -115,8 +115,7 @@ def _task_states(
     wire: BrokerConnection, report: RoundComplete | RoundState, names: Iterable[str]
 ) -> dict[str, TaskState]:
     """Return the states of these participants' tasks that ended unsuccessfully."""
-    # Compatibility: 0.3.0
-    # Earlier coordinators do not name the tasks.
+    # A report names only its first failures' tasks.
     named = {failure.device: failure.task_id for failure in report.device_failures}
     ids = {
         device: named.get(device) or participant_task_id(report, device)

@@ -132,8 +132,7 @@ def fetch_model_catalog(
     Raises:
         WaitTimeoutError: If neither arrives in time.
     """
-    # Compatibility: 0.4.0, for a server without a catalog.
-    # A device is denied the index; an older server, or one without logins, has no catalog.
+    # A device is denied the index; a server without logins has no catalog.
     deadline, wait_s = time.monotonic() + timeout_s, min(1.0, timeout_s)
     while True:
         for topic in topics:

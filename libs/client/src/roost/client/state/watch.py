@@ -4,8 +4,6 @@ import math
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from roost.client._legacy_messages import NO_PARTICIPANTS
-from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
 from roost.client.state.service_faults import (
     FAULT_TOPICS,
@@ -108,7 +106,7 @@ def subscribe_experiment(wire: BrokerConnection, experiment_id: str) -> None:
     )
 
 
-def experiment_changes(  # noqa: C901 - one branch per message
+def experiment_changes(
     wire: BrokerConnection,
     experiment_id: str,
     answer_s: float,
@@ -162,8 +160,6 @@ def experiment_changes(  # noqa: C901 - one branch per message
             if order is not None and received.retain and state.failed_while and not news.answered:
                 continue  # An earlier try, whose id the request takes over.
             news.answered = True
-            if order is not None:
-                _check_rule_supported(wire, state)
             invited = (state.order or {}).get("participants")
             news.troubles.track(map(str, invited) if isinstance(invited, list) else ())
             if state.measuring:
@@ -218,25 +214,6 @@ def _follow_transfers(
             on_transfers(transfers)
 
     return report
-
-
-# Compatibility: 0.1.0
-def _check_rule_supported(wire: BrokerConnection, state: ExperimentState) -> None:
-    """Stop an experiment if an older coordinator ignored its readiness rule.
-
-    Raises:
-        RoostError: If the coordinator ignored the rule.
-    """
-    if (state.order or {}).get("at_least") is None or state.waits is not None:
-        return
-    if not state.state.final:
-        wire.publish(rounds.EXPERIMENT_STOP.format(experiment_id=state.experiment_id), b"")
-    elif state.message != NO_PARTICIPANTS or "among" not in (state.order or {}):
-        return
-    raise RoostError(
-        "the coordinator runs an earlier release that supports neither readiness checks nor "
-        "scheduled rounds: upgrade it, then start the experiment with a new id"
-    )
 
 
 def subscribe_task(wire: BrokerConnection, task_id: str, *, retained: bool = True) -> None:

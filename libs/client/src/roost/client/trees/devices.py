@@ -70,7 +70,7 @@ def _find_limitation(presence: Presence) -> str | None:
     if SITE_PROGRAM in presence.programs:
         return "it is a whole site, which cannot train boosted trees"
     if not presence.supports_int32_sums:
-        return "boosted trees need Roost 0.5.0 or later there, with secure sums"
+        return "boosted trees need secure sums of type int32, which it does not announce"
     return None
 
 

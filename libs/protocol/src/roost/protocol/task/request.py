@@ -196,10 +196,9 @@ class TaskStream(MessagePart):
         """Whether the stream reads or publishes on the device's local broker."""
         return bool(self.local_topics) or is_local(self.to)
 
-    # Compatibility: 0.3.0
     @property
     def is_extended(self) -> bool:
-        """Whether the stream uses a feature that older releases reject (STREAM-011)."""
+        """Whether the stream uses a feature that needs the runtime `streams-2` (STREAM-011)."""
         return (
             not self.topics
             or self.uses_local_broker

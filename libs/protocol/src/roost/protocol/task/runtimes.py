@@ -39,7 +39,6 @@ DELIVERY_IMAGE: Final = f"{PROGRAM_SCHEME}roost-delivery"
 _WASM_RUNTIMES: Final = frozenset({WASM, "wasi-preview1"})
 
 
-# Compatibility: 0.1.0, for agents that list neither `wasm` nor `program`.
 def can_run_image(
     image: str, runtimes: Collection[str] = (), programs: Collection[str] = ()
 ) -> bool:
@@ -48,7 +47,7 @@ def can_run_image(
     Args:
         image: One image reference.
         runtimes: The runtimes in the proplet's presence. An agent that lists neither ``wasm`` nor
-            ``program`` predates those names, and runs WebAssembly guests.
+            ``program`` is taken to run WebAssembly guests.
         programs: The programs in the proplet's presence.
     """
     if image == DELIVERY_IMAGE:

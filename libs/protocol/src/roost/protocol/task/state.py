@@ -150,10 +150,6 @@ class TaskState(Message):
         description="published outputs and their topics; absent until the task succeeds",
     )
     stream: TaskStream | None = Field(default=None, description="its stream, until the task ends")
-    # Compatibility: 0.3.0
-    extended_stream: TaskStream | None = Field(
-        default=None, description="replaces `stream` if older clients cannot parse it (STREAM-011)"
-    )
     followed_inputs: tuple[TaskInput, ...] | None = Field(
         default=None, description="inputs that a service follows, with the digests of its version"
     )
@@ -163,11 +159,8 @@ class TaskState(Message):
 
     @property
     def is_service(self) -> bool:
-        """Whether the task is a service or a member of one, even if its program never started.
-
-        An earlier manager omits `restart`.
-        """
-        # Compatibility: 0.4.0
+        """Whether the task is a service or a member of one, even if its program never started."""
+        # Stored: 0.4.0, whose retained states lack `restart`.
         return self.restart is Restart.ALWAYS or bool(self.service or self.deployment)
 
     @property

@@ -221,7 +221,7 @@ class RoundPolicy(MessagePart):
     sum_encoding: Literal["wide", "compatible"] | None = Field(
         default=None,
         description="encoding for secure aggregation: wide takes 12 bytes per parameter and omits "
-        "frozen tensors, but needs Roost 0.3.0 in every participant's program; compatible takes "
+        "frozen tensors, but every participant's program must support it; compatible takes "
         "16. By default, wide is used once all participants are known to support it",
     )
     epsilon: float | None = Field(
@@ -435,7 +435,7 @@ class RoundState(Message):
     retain_models: tuple[str, ...] | None = Field(
         default=None,
         description="model topics whose chunks must be retained, because a participant cannot "
-        "request them; if omitted, as by earlier releases, the base model and its quantized copy",
+        "request them",
     )
     notices: tuple[Notice, ...] = Field(
         default=(), description="notes and warnings, including those that arrive after the outcome"
@@ -789,13 +789,10 @@ class ModelIndex(Message):
         default=None, description="outcomes of the latest requests to delete or retain versions"
     )
     promotion_requests: tuple[ModelRequestOutcome, ...] | None = Field(
-        default=None,
-        description="outcomes of the latest requests to promote; omitted by earlier releases",
+        default=None, description="outcomes of the latest requests to promote"
     )
     protection_requests: tuple[ModelRequestOutcome, ...] | None = Field(
-        default=None,
-        description="outcomes of the latest requests to protect or unprotect a model; omitted "
-        "before 0.6.0",
+        default=None, description="outcomes of the latest requests to protect or unprotect a model"
     )
 
     def find_outcome(self, request_id: str) -> ModelRequestOutcome | None:
@@ -993,8 +990,7 @@ class ExperimentStop(Message):
 class ExperimentResume(Message):
     """Request to continue an experiment that has failed, stopped or completed.
 
-    The fields from `participants` on replace those of the experiment's request. They need `v` 2, so
-    that an earlier coordinator rejects the request instead of ignoring them.
+    The fields from `participants` on replace those of the experiment's request. They need `v` 2.
     """
 
     VERSION: ClassVar[int] = 2

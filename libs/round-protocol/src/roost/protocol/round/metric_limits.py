@@ -9,9 +9,8 @@ MAX_METRICS: Final = 256
 """The most training metrics, and the most evaluation metrics, that a round publishes."""
 MAX_PARSED_METRICS: Final = 4 * MAX_METRICS
 """The most that are read from one update, before the objective is known."""
-# Compatibility: 0.4.0
 MAX_LABEL_METRICS: Final = 64
-"""The most in a model's label. Earlier releases reject a label with more."""
+"""The most in a model's label, which the retained model index repeats for every version."""
 _NUM_SAMPLES: Final = "num_samples"
 _Value = TypeVar("_Value")
 

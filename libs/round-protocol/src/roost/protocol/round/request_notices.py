@@ -1,7 +1,7 @@
 """The MQTT user property that carries a request's preparation notices (NOTICE-002).
 
 The notes of a repeated request can differ, so they must not be part of the payload that identifies
-it. Earlier coordinators ignore the property.
+it.
 """
 
 import json

@@ -228,6 +228,7 @@ INITIAL_MODEL: Final = Topic(
     (OPERATOR, COORDINATOR),
     about="A program's initial model, or its manifest.",
 )
+# Peer: 0.6.0, whose clients submit an unprepared experiment only if this is retained.
 INITIAL_MODEL_CREATOR: Final = Topic(
     "fl/first/creator",
     None,

@@ -63,11 +63,8 @@ class CollectionDeclaration(BaseModel):
         return ProposalRequest(**self.model_dump(include=names), publish=publish)
 
     def to_file(self) -> bytes:
-        """Return the stored form, which has no unused option that earlier releases would refuse."""
-        # Compatibility: 0.5.0
-        optional = ("interval_s", "forecast", "horizon", "anomalies", "window", "inputs")
-        unused = {name for name in optional if not getattr(self, name)}
-        return self.model_dump_json(indent=2, exclude=unused).encode()
+        """Return the stored form."""
+        return self.model_dump_json(indent=2).encode()
 
 
 class CollectionStatus(BaseModel):

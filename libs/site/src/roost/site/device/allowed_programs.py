@@ -49,8 +49,7 @@ import json, site, sys
 users = site.getuserbase() if site.ENABLE_USER_SITE else None
 print(json.dumps([sys.path, [sys.prefix, sys.base_prefix], users]))
 """
-# Compatibility: 0.4.0
-# Prints whether an interpreter has an outdated `roost.train`, without importing it.
+# Prints whether an interpreter has a `roost.train` that lacks secret seeds, without importing it.
 _OUTDATED_PROBE = """
 import importlib.util, os
 folder = importlib.util.find_spec("roost.train").submodule_search_locations[0]

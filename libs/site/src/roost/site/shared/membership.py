@@ -72,8 +72,4 @@ class Membership:
 
     def write(self, root: Path) -> None:
         """Store the membership in a broker directory."""
-        fields = asdict(self)
-        # Compatibility: 0.2.0
-        if not self.passphrase:  # Earlier releases reject unknown fields.
-            del fields["passphrase"]
-        write_private(root / FILE_NAME, json.dumps(fields, indent=1) + "\n")
+        write_private(root / FILE_NAME, json.dumps(asdict(self), indent=1) + "\n")

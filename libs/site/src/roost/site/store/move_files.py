@@ -102,9 +102,8 @@ def local_files_recorded(state: StateDir, patterns: Mapping[str, Sequence[str]])
         raise
 
 
-# Compatibility: 0.2.0
 def forget_local_files(state: StateDir) -> None:
-    """Remove the record of local files from SQLite states. Earlier releases cannot read it."""
+    """Remove the record of local files from SQLite states, which it would tie to one folder."""
     services = [service for service in _in_sqlite(state) if (service.folder / FOLDER_ID).exists()]
     with stopped_folders(services):
         for service in services:

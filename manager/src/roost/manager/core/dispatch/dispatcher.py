@@ -24,7 +24,6 @@ from roost.manager.core.dispatch.images import (
 from roost.manager.core.dispatch.input_pinning import input_wait_reason
 from roost.manager.core.events import Heartbeat, PresenceArrived, ReportArrived
 from roost.manager.core.fleet import eviction, offline_task_status, pacing, proplet_records
-from roost.manager.core.legacy_messages import is_component_refusal
 from roost.manager.core.placement import capacity, task_queues, wait_reasons
 from roost.manager.core.placement.capacity import TELEMETRY_INTERVAL_S
 from roost.manager.core.placement.outdated_devices import NO_GUEST_OPTIONS
@@ -355,7 +354,8 @@ def on_report(changes: ManagerChanges, event: ReportArrived) -> None:
 def _is_misplaced_component(changes: ManagerChanges, task: Task, event: ReportArrived) -> bool:
     """Return whether a device found an unpinned task's unreadable image to be a component."""
     return (
-        is_component_refusal(event.report)
+        event.report.reason is FailureReason.IMAGE_REFUSED
+        and event.report.message_code == MessageCode.COMPONENT_UNSUPPORTED
         and not (task.pinned or task.status.final)
         and is_current_attempt(task, event.proplet, event.report.attempt)
         and not image_inspection.was_read(changes, task.image or "")
@@ -393,7 +393,7 @@ def on_presence(changes: ManagerChanges, event: PresenceArrived) -> None:
         changes.emit(note("presence.ignored", "info", "earlier_process", proplet=known.id))
         return
     if not alive and known.presence is not None:
-        # Last wills omit the drain state, and those of older proplets also omit their programs.
+        # Last wills omit the drain state, and may also omit the programs.
         carried_over = ("draining", "mounts", "programs", "runtimes")
         presence = presence.model_copy(
             update={name: getattr(known.presence, name) for name in carried_over}

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from roost.manager.core.changes import ManagerChanges
-from roost.manager.core.legacy_messages import is_marked_offline
 from roost.manager.core.placement.proplet import Proplet
+from roost.manager.core.stored_messages import is_marked_offline
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.state import TaskStatus

@@ -12,7 +12,6 @@ from roost.chassis.pending_changes import Kind
 from roost.chassis.wall_time import ClockSteps
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import IndexLabels
-from roost.manager.core.legacy_messages import offline_code
 from roost.manager.core.placement.proplet import (
     NO_TASKS,
     Proplet,
@@ -20,6 +19,7 @@ from roost.manager.core.placement.proplet import (
     quiet_since,
 )
 from roost.manager.core.states import HEARD, KNOWN_PROPLET, SINGLETON_ID, UPDATE, KnownProplet
+from roost.manager.core.stored_messages import offline_code
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.input_faults import InputFault
 from roost.protocol.task.labels import OperatorLabels
@@ -295,9 +295,8 @@ def _past_offline_reason(known: KnownProplet, card: Presence) -> str:
     before = known.card
     if card.boot_id == before.boot_id:
         cause = "it had no connection"
-    # Compatibility: 0.1.0, for devices without `device_boot_id`.
     elif None in (card.device_boot_id, before.device_boot_id) or (
-        card.device_boot_id == before.device_boot_id  # older releases do not report it
+        card.device_boot_id == before.device_boot_id
     ):
         cause = "its proplet was stopped" if before.stopped else "its proplet exited and restarted"
         if offline_code(known) == OfflineCode.UPDATING:

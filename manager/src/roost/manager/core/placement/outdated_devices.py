@@ -1,6 +1,4 @@
-"""Devices that have a task's labels, but whose release lacks a feature that it uses."""
-
-# Compatibility: 0.3.0
+"""Devices that have a task's labels, but do not announce a capability that it uses."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -11,7 +9,7 @@ from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import GUEST_OPTIONS
 from roost.wire.name_lists import abbreviate_names
 
-NO_GUEST_OPTIONS: Final = "invoke and writable_root need a proplet of Roost 0.4.0 or later"
+NO_GUEST_OPTIONS: Final = "invoke and writable_root need a device that announces `guest-options`"
 _MAX_NAMES_SHOWN: Final = 20
 
 
@@ -22,7 +20,7 @@ def missing_feature(request: TaskRequest, presence: Presence) -> str | None:
     if request.stream is not None and stream_runtime(request.stream) not in presence.runtimes:
         return describe_missing_support(request.stream)
     lacks_options = request.has_guest_options and GUEST_OPTIONS not in presence.runtimes
-    return f"{NO_GUEST_OPTIONS}: update Roost there" if lacks_options else None
+    return NO_GUEST_OPTIONS if lacks_options else None
 
 
 def describe_outdated(request: TaskRequest, presences: Iterable[Presence]) -> list[str]:

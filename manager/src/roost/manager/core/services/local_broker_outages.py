@@ -41,14 +41,13 @@ def has_exited_for_outage(task: Task, *, is_reported: bool) -> bool:
 def is_waiting_for_broker(task: Task, heard_at: float) -> bool:
     """Return whether a service has found no local broker, and has not started since.
 
-    An earlier device does not state that. Its service has started if the device, last heard at
+    A report may omit `restarting`. The service has then started if the device, last heard at
     `heard_at`, has outlived the next retry without reporting another exit.
     """
     if not (task.service and task.ends and has_exited_for_outage(task, is_reported=False)):
         return False
     if task.service.restarting is not None:
         return task.service.restarting
-    # Compatibility: 0.4.0
     return heard_at < task.ends[1] + (task.service.pause_s or 0.0) + _RETRY_DELAY_S
 
 

@@ -20,7 +20,6 @@ from roost.protocol.task.outcome import MAX_TEXT_CHARS
 from roost.protocol.task.proplet_requests import FollowUp, StartTask, StopReason, StopTask
 from roost.protocol.task.reason_codes import MessageCode
 from roost.protocol.task.report import Report
-from roost.protocol.task.request import TaskStream
 from roost.protocol.task.state import Durations, TaskState, TaskStatus
 from roost.protocol.task.topics import RESEND_OUTPUTS, START, STATE, STOP
 
@@ -246,8 +245,7 @@ def _state_message(task: Task, at: float, steps: ClockSteps) -> TaskState:
         group=task.group,
         tally=task.tally,
         outputs=(task.outputs or None) if task.status is TaskStatus.SUCCEEDED else None,
-        stream=_stream(task, extended=False),
-        extended_stream=_stream(task, extended=True),
+        stream=None if task.status.final else task.stream,
         followed_inputs=task.request.followed_inputs or None,
         replaced_inputs=(task.replaced_inputs or None) if is_starting else None,
     )
@@ -286,9 +284,3 @@ def _log_event(task: Task, trigger: TransitionTrigger) -> Note:
         dispatched_s=round(task.dispatched_s, 3),
         running_s=round(task.running_s, 3),
     )
-
-
-def _stream(task: Task, *, extended: bool) -> TaskStream | None:
-    """Return an unfinished task's stream if it belongs in the given field of the state."""
-    stream = None if task.status.final else task.stream
-    return stream if stream is not None and stream.is_extended == extended else None

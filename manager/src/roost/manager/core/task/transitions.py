@@ -252,11 +252,10 @@ def _crash_loop_times(task: Task, event: AttemptReported) -> tuple[float, float]
     return task.ends[0] if task.ends is not None and is_next else event.at, event.at
 
 
-# Compatibility: 0.4.0, for reports without `restarting`.
 def _service_status(task: Task, event: AttemptReported) -> ServiceStatus | None:
     """Return a service's status after a report.
 
-    An earlier device omits `restarting`, but repeats its report when the restart succeeds.
+    A device that omits `restarting` repeats its report when the restart succeeds.
     """
     before, now = task.service, event.report.service
     if before is None or now is None or task.ends is None or now.restarting is not None:

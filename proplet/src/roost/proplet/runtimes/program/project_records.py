@@ -219,8 +219,7 @@ class Decisions(_Stored):
         """Return a project's state."""
         if (approval := self.approval_of(digest, record)) is None:
             return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
-        # Compatibility: 0.4.0
-        # An earlier proplet records the approval without `public_seeds`.
+        # Stored: 0.4.0, which recorded the approval without `public_seeds`.
         legacy = approval.model_copy(update={"public_seeds": False})
         if record.attempted not in (approval, legacy):
             return ProjectState.INSTALLING

@@ -108,13 +108,9 @@ class OrderSum(Message):
     on_demand: bool | None = Field(
         default=None, description="true if the receiver of the total can request a large blob"
     )
-    thresholds: SumThresholds | None = Field(
-        default=None, description="sent with `v` 2, which an earlier sum server rejects"
-    )
+    thresholds: SumThresholds | None = Field(default=None, description="sent with `v` 2")
     await_committee: bool | None = None
-    type: ValueType | None = Field(
-        default=None, description="sent with `v` 3, which an earlier sum server rejects"
-    )
+    type: ValueType | None = Field(default=None, description="sent with `v` 3")
     transient: bool | None = Field(
         default=None, description="true if clearing this request deletes the sum, once it has ended"
     )

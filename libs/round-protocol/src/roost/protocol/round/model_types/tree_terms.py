@@ -72,7 +72,7 @@ def _consent_objections(
     presence: Presence, dataset: str, statistics_image: str, training_image: str
 ) -> Iterator[str]:
     if not presence.supports_int32_sums:
-        yield "it is a phone, or runs a Roost before 0.5.0; upgrade it, or leave it out with --on"
+        yield "it is a phone, or announces no secure sums of type int32; leave it out with --on"
     if dataset in presence.budgets:
         yield f"{dataset!r} has a privacy budget, and histograms have no noise; train an MLP"
     policies = presence.policies_for(dataset, statistics_image)

@@ -33,7 +33,6 @@ Earlier guests and scripts write only this encoding, as do all under a binding w
 `SUM_DEVICES`. Neither a request nor a presence shows whether a device will write a larger one.
 """
 _FLOAT64_BYTES: Final = 8
-_UPGRADE: Final = "upgrade Roost there with `roost device update`"
 _AUTO: Final = "add `auto = true` to `limits` in your copy of federated-learning.toml"
 _USE_SCRIPT: Final = "train it with a script (--program)"
 _COMPRESS: Final = "compress updates with --update-type"
@@ -48,14 +47,12 @@ class DeviceLimits:
         has_gpu: Whether it has a GPU, whose memory may hold a program's model.
         program_memory_mb: The memory limits that its owner set, by program.
         output_mb: The output limit of a phone's bridge.
-        scales_limits: Whether its limits follow from a task's inputs, unlike in earlier releases.
     """
 
     memory_mb: int | None = None
     has_gpu: bool = False
     program_memory_mb: Mapping[str, int] = field(default_factory=dict)
     output_mb: int | None = None
-    scales_limits: bool = False
 
     @classmethod
     def of(cls, presence: Presence) -> "DeviceLimits":
@@ -65,7 +62,6 @@ class DeviceLimits:
             presence.has_gpu,
             presence.program_memory_mb or {},
             presence.max_output_mb,
-            presence.supports_on_demand,
         )
 
 
@@ -185,7 +181,7 @@ def _memory_limits(needs: ModelNeeds, image: str, device: DeviceLimits) -> list[
     hardware = _Limit(device.memory_mb, "the device has only", "train a smaller model")
     if not image.startswith(PROGRAM_SCHEME):
         wasm = _Limit(MAX_GUEST_MB, "a WebAssembly guest can address only", _USE_SCRIPT)
-        return [wasm, hardware, *_task_limit(needs, device, "memory_mb", "a guest is limited to")]
+        return [wasm, hardware, *_task_limit(needs, "memory_mb", "a guest is limited to")]
     if device.has_gpu or image == SITE_IMAGE:
         return []  # The model need not be in main memory.
     name = image.removeprefix(PROGRAM_SCHEME)
@@ -198,16 +194,12 @@ def _output_limits(needs: ModelNeeds, image: str, device: DeviceLimits) -> list[
     shrink = "train a smaller model" if needs.is_summed else _COMPRESS
     fix = f"raise ROOST_OUTPUT_MAX_MB of the phone bridge, or {shrink}"
     bridge = _Limit(device.output_mb, "a phone's output is limited to", fix)
-    limits = [bridge, *_task_limit(needs, device, "out_mb", "a task's output is limited to")]
+    limits = [bridge, *_task_limit(needs, "out_mb", "a task's output is limited to")]
     guest = _Limit(MAX_GUEST_MB, "a WebAssembly guest's output is limited to", _USE_SCRIPT)
     return limits if image.startswith(PROGRAM_SCHEME) else [*limits, guest]
 
 
-def _task_limit(needs: ModelNeeds, device: DeviceLimits, name: str, source: str) -> list[_Limit]:
+def _task_limit(needs: ModelNeeds, name: str, source: str) -> list[_Limit]:
     """Return the workload binding's limit of this name, unless it grows with the model."""
     limits = needs.task_limits
-    limit_mb = MAX_GUEST_MB if limits is None else getattr(limits, name)
-    # Compatibility: 0.2.0
-    if not device.scales_limits:
-        return [_Limit(limit_mb, f"with the device's earlier release of Roost, {source}", _UPGRADE)]
-    return [] if limits is None or limits.auto else [_Limit(limit_mb, source, _AUTO)]
+    return [] if limits is None or limits.auto else [_Limit(getattr(limits, name), source, _AUTO)]

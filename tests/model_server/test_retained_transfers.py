@@ -1,4 +1,4 @@
-"""A proplet of the last release trains a model that is otherwise only served on demand."""
+"""A device that announces no `transfer` trains a model that is otherwise only served on demand."""
 
 import json
 import os
@@ -23,7 +23,6 @@ from roost.wire.topic import Topic
 from tests.support.cli import Roost, roost, up
 from tests.support.ports import free_port
 from tests.support.processes import Process
-from tests.support.releases import export_release
 from tests.support.waiting import DEADLINE_S
 
 __all__ = ["roost"]
@@ -32,13 +31,18 @@ pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is missing"),
 ]
 MANIFESTS = "blobs/model-server/+/manifest"
+WITHOUT_TRANSFER = """
+import runpy
+from roost.protocol.task import protocol_versions as versions
+versions.supported_protocols = lambda: {versions.NAME: versions.VERSION}
+runpy.run_module("roost.proplet", run_name="__main__")
+"""
 
 
 @contextmanager
-def released_proplet(url: str, state: StateDir, path: str) -> Iterator[None]:
+def proplet_without_transfer(url: str, state: StateDir) -> Iterator[None]:
     env = {
         **os.environ,
-        "PYTHONPATH": path,
         "ROOST_BROKER": url,
         "ROOST_PROPLET_ID": "old",
         "ROOST_STATE_DIR": str(state.root / "old-state"),
@@ -46,7 +50,7 @@ def released_proplet(url: str, state: StateDir, path: str) -> Iterator[None]:
     }
     with BrokerConnection.connect(url) as connection:
         connection.subscribe("proplets/old/presence")
-        with Process([sys.executable, "-m", "roost.proplet"], env=env) as process:
+        with Process([sys.executable, "-c", WITHOUT_TRANSFER], env=env) as process:
             try:
                 message = connection.await_message(lambda _: True, DEADLINE_S, "no presence")
                 presence = Presence.decode(message.payload)
@@ -98,11 +102,10 @@ def run_plain_round(url: str, start: Topic, model_uri: str) -> str:
     return RoundComplete.decode(outcome.payload).outcome
 
 
-def test_a_released_proplet_trains_and_the_model_can_be_deleted(
+def test_a_device_without_transfer_trains_and_the_model_can_be_deleted(
     roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Chunks exist only while they are needed (MODEL-062, MODEL-063, MODEL-071, MODEL-073)."""
-    released_path = export_release(tmp_path, "protocol", "chassis", "proplet")
     monkeypatch.setenv("ROOST_RETAINED_MB", "0")
     state, devices = StateDir.at(tmp_path / "site"), StateDir.at(tmp_path / "devices")
     partition_digits(state, ["proplet-1"], 0)
@@ -121,7 +124,7 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         run(*init)
         assert retained_topics(url) == []
         connection.subscribe(MANIFESTS)
-        with released_proplet(url, devices, released_path):
+        with proplet_without_transfer(url, devices):
             both = ["--participants", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
             run("experiment", "start", "--rounds", 2, *both)
             assert peak_retained(connection, blobs=2) == 1

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 import pytest
-from roost.manager.core.legacy_messages import offline_code
 from roost.manager.core.states import KNOWN_PROPLET, TASK
+from roost.manager.core.stored_messages import offline_code
 
 from tests.manager.world import World
 

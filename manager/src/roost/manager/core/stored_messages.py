@@ -1,16 +1,15 @@
-"""Reason codes for stored state and reports from releases that had no codes.
+"""Reason codes for the state that a release without codes stored.
 
-The sentences are those of released managers and proplets. Never reword them.
+The sentences are those of released managers. Never reword them.
 """
 
-# Compatibility: 0.2.0
+# Stored: 0.2.0
 
 from typing import Final
 
 from roost.manager.core.states import KnownProplet
 from roost.manager.core.task.model import Task
 from roost.protocol.task.reason_codes import MessageCode, OfflineCode
-from roost.protocol.task.report import FailureReason, Report
 
 _OFFLINE_CODES: Final[dict[str | None, OfflineCode]] = {
     "it was stopped, or its device was shut down": OfflineCode.STOPPED,
@@ -22,15 +21,6 @@ _OFFLINE_CODES: Final[dict[str | None, OfflineCode]] = {
 def offline_code(known: KnownProplet) -> str | None:
     """Return the code for why a proplet is offline; None if it is not, or the cause is unknown."""
     return known.why_code or _OFFLINE_CODES.get(known.why)
-
-
-def is_component_refusal(report: Report) -> bool:
-    """Return whether a device refused an image because it cannot run components."""
-    if report.reason is not FailureReason.IMAGE_REFUSED:
-        return False
-    if report.message_code is not None:
-        return report.message_code == MessageCode.COMPONENT_UNSUPPORTED
-    return (report.message or "").startswith("the image was refused: it is a component;")
 
 
 def is_marked_offline(task: Task, proplet_id: str) -> bool:
