@@ -2,6 +2,7 @@
 
 import json
 import sqlite3
+import sys
 from collections import Counter
 from contextlib import closing
 from dataclasses import dataclass
@@ -10,9 +11,10 @@ import pytest
 from roost.chassis.core import migrations_of
 from roost.chassis.storage.schema import read_versions
 
-from tests.support.releases import LAST_RELEASE
+from tests.support.releases import LAST_RELEASE, call_in_release
 
 from . import stored_fields
+from .record_release import missing_recordings
 from .shapes import cores
 from .stored_fields import (
     COMMAND,
@@ -95,7 +97,9 @@ def test_every_stored_field_has_a_recording():
     assert not missing, f"no recording holds these fields; run `{COMMAND}`:{missing}"
 
 
-def test_the_last_release_has_a_recording_of_every_service():
+def test_the_last_release_has_all_its_recordings():
+    """To fix a failure, run `python -m tests.upgrade.record_release COMMIT`."""
+    assert missing_recordings(LAST_RELEASE) == []
     assert {file.stem for file in (FOLDER / LAST_RELEASE).iterdir()} == set(cores())
 
 
@@ -122,3 +126,7 @@ def test_a_migration_may_move_a_value_but_not_drop_it():
     before, moved, dropped = '{"a": 1, "b": 2}', '{"c": {"a": 1}, "b": 2}', '{"b": 2}'
     assert lost_paths(before, moved, may_move=True) == []
     assert lost_paths(before, moved) == lost_paths(before, dropped, may_move=True) == [".a"]
+
+
+if __name__ == "__main__":
+    call_in_release(sys.argv[1], stored_fields.__name__, "write_recording")
