@@ -16,7 +16,7 @@ from roost.train.frameworks.model_detection import as_model
 from roost.train.frameworks.torch_tensors import TorchTensor
 from roost.train.trainer import Trainer
 from roost.train.weights.dtypes import BF16, cast, widen
-from roost.train.weights.model_files import open_model, read_metadata
+from roost.train.weights.model_files import open_model, read_metadata, write_model
 from roost.train.weights.tensors import BLOCK_SIZE, ArrayTensor
 
 from .device import ScriptTask, environment
@@ -170,12 +170,18 @@ def test_a_module_may_have_a_sparse_buffer(torch: Any, tmp_path: Path) -> None:
     assert sent["weight"].to_array().tolist() == (VALUES + 1).tolist()
 
 
-def test_local_bf16_tensors_are_stored_as_float32(torch: Any, tmp_path: Path) -> None:
-    """An earlier release, to which a device may roll back, cannot read BF16."""
-    module = torch.nn.Linear(3, 1).bfloat16()
-    add_in_round(ScriptTask(tmp_path / "t", {"weight": VALUES}), module, 1, keep="bias")
-    stored = open_model(tmp_path / "device-1/m.safetensors")["bias"]
-    assert (stored.dtype, stored.to_array().tolist()) == (np.float32, module.bias.tolist())
+@pytest.mark.parametrize("is_widened", [False, True])
+def test_a_local_bf16_tensor_is_restored(torch: Any, tmp_path: Path, is_widened: bool) -> None:
+    """Releases up to 0.6.0 stored such a tensor as float32."""
+    first, second = (torch.nn.Linear(3, 1).bfloat16() for _ in range(2))
+    first.bias.data.fill_(0.5)
+    add_in_round(ScriptTask(tmp_path / "t1", {"weight": VALUES}), first, 1, keep="bias")
+    file = tmp_path / "device-1/m.safetensors"
+    assert open_model(file)["bias"].dtype == BF16
+    if is_widened:
+        write_model(file, {"bias": np.array([1.5], np.float32)}, read_metadata(file))
+    add_in_round(ScriptTask(tmp_path / "t2", {"weight": VALUES}, 2), second, 1, keep="bias")
+    assert (second.bias.dtype, second.bias.tolist()) == (torch.bfloat16, [2.5])
 
 
 def test_a_checkpoint_restores_large_optimizer_state(torch: Any, tmp_path: Path) -> None:
