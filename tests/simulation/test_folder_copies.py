@@ -160,14 +160,14 @@ def test_excessive_copies_are_refused_with_the_fix(
 
 
 def test_shared_writes_are_reported_once_and_changed_data_stops_the_run(tmp_path: Path) -> None:
-    data, report, notes = create(tmp_path / "data", "x.csv"), tmp_path / "writes", list[str]()
+    data, report, notes = create(tmp_path / "data", "x.csv"), tmp_path / "writes", []
     watch = ChangeWatch(report, [data], [tmp_path / "native.h5"], notes.append)
     for _ in range(2):
         WriteGuard({}, str(report)).check("/elsewhere/best.pt")
         (tmp_path / "native.h5").write_text("x")
         watch.check()
     assert len(notes) == 2
-    assert notes[0].startswith("warning: the script writes /elsewhere/best.pt, which all devices")
+    assert str(notes[0]).startswith("warning: the script writes /elsewhere/best.pt, which all")
     with pytest.raises(PermissionError, match="since all devices share this data"):
         WriteGuard({"/": "allow", f"{data}/": "data"}, str(report)).check(f"{data}/x.csv")
     (data / "x.csv").write_text("")
@@ -253,11 +253,11 @@ def test_a_large_neighbor_is_not_data(tmp_path: Path) -> None:
 
 
 def test_a_changed_original_is_reported_until_the_last_check(tmp_path: Path) -> None:
-    project, notes = create(tmp_path / "project", "best.h5", "data/x.csv"), list[str]()
+    project, notes = create(tmp_path / "project", "best.h5", "data/x.csv"), []
     originals = [project / "best.h5"]
     watch = ChangeWatch(tmp_path / "writes", [project / "data"], (), notes.append, originals)
     (project / "best.h5").write_text("")
     watch.check(is_last=True)
-    assert [note.split(",")[0] for note in notes] == [f"warning: your {originals[0]} changed"]
+    assert [str(note).split(",")[0] for note in notes] == [f"warning: your {originals[0]} changed"]
     create(project, "data/model.safetensors")
     watch.check(is_last=True)

@@ -30,4 +30,4 @@ def test_node_is_compared_again_if_its_worker_is_lost_during_the_comparison(monk
     with pytest.raises(WorkerLostError):
         workers.run(task, control)
     workers.run(task, control)
-    assert "nodes a and b gave different tensors" in notes[-1]
+    assert "nodes a and b gave different tensors" in notes[-1].text

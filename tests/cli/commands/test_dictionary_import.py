@@ -14,6 +14,7 @@ from roost.client.tabular.dictionaries import describe_conformance
 from roost.proplet.adapters.data.mounts import find_mounts, read_tags
 from roost.protocol.task.presence import Presence
 from roost.site.device.mount_rules import read_rules
+from roost.wire.notes import WARNING
 
 DATA, RULES = Path("data"), Path("data/mounts.toml")
 COMMAND = ("data", "import", "export.csv", "--dictionary", "trial.json", "--data-dir", "data")
@@ -144,8 +145,8 @@ def test_a_plain_import_from_standard_input_ends_conformance(load, roost, monkey
     assert stored() == [5, 7]
     assert describe_conformance([presence("b")], "trial") == []
     [note] = describe_conformance([conforming, presence("b")], "trial")
-    assert note.startswith("Warning")
-    assert "on a; none on b" in note
+    assert note.level == WARNING
+    assert "on a; none on b" in note.text
 
 
 def test_a_tag_is_ignored_after_an_earlier_release_replaces_the_table(load):

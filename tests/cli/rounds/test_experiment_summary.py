@@ -22,9 +22,10 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
-from roost.protocol.round.notices import INFO, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.privacy import DpSgd, format_epsilon
 from roost.train import UsageError, class_shares
+from roost.wire.notes import INFO
 
 from tests.support.model_versions import version
 

@@ -9,7 +9,6 @@ from roost.coordinator.core.events import EvaluationArrived, TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
 from roost.protocol.round.messages import EvaluationStart, RoundStart
 from roost.protocol.round.notices import (
-    INFO,
     MAX_DEVICES,
     MAX_PER_CODE,
     MAX_TEXT_CHARS,
@@ -21,6 +20,7 @@ from roost.protocol.round.request_notices import decode_notices, encode_notices
 from roost.protocol.round.topics import EXPERIMENT_STATE, ROUND_COMPLETE, ROUND_STATE
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.warnings import warning_codes_in
+from roost.wire.notes import INFO
 from roost.wire.redaction import redact_payload
 
 from tests.coordinator.core.test_experiments import (

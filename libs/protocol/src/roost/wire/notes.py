@@ -38,3 +38,14 @@ NoteLike: TypeAlias = Note | str
 """A note, or only the text of a plain note."""
 NoteCallback: TypeAlias = Callable[[NoteLike], None]
 """A receiver of notes, which displays or collects them."""
+
+
+def is_warning(note: NoteLike) -> bool:
+    """Return whether a note has the level `WARNING`."""
+    return isinstance(note, Note) and note.level == WARNING
+
+
+def format_sentence(note: NoteLike) -> str:
+    """Return a note for display among whole sentences, where a warning's level is capitalized."""
+    line = str(note)
+    return line[:1].upper() + line[1:] if is_warning(note) else line

@@ -18,13 +18,14 @@ from roost.protocol.round.improvement import (
     find_recent_gain,
     find_setback,
 )
-from roost.protocol.round.notices import INFO, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.objective import sign_of
 from roost.simulation.config import SimulationConfig
 from roost.simulation.pooled_baseline import train_pooled
 from roost.simulation.runs.record import RunJournal, write_results
 from roost.simulation.runs.results import read_run
 from roost.site.reporting import Reporter
+from roost.wire.notes import INFO
 
 _MIN_JUDGED_ROUNDS: Final = 3
 """The fewest rounds in which a model can count as still improving."""

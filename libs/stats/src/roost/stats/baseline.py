@@ -16,6 +16,7 @@ from roost.stats.labels import with_unit
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
 from roost.stats.text import Fields, format_number_as, group_label, split_groups
+from roost.wire.notes import Note, NoteLike, format_sentence
 
 Summary = TypeVar("Summary")
 _WITHHELD: Final = "*"
@@ -56,22 +57,27 @@ def baseline(study: Study, names: Sequence[str], medians: Collection[str]) -> Re
             shown = "" if index else "-" if smd is None else f"{smd:.3f}"
             table.append(line | ({"SMD": shown} if has_groups else {}))
     tables = {"baseline": table, "differences": differences, **result.tables}
-    notes = [note for note in result.notes if "`error`" not in note]
+    notes: list[NoteLike] = [note for note in result.notes if "`error`" not in note]
     notes += [_NOTE if has_groups else _NOTE.partition(" SMD")[0], *_median_notes(columns, overall)]
     if (cohort := result.cohort).people != cohort.rows:
         people = f"{cohort.people:,} people" if size == cohort.rows else "necessarily people"
         notes.append(
-            f"Warning: this table counts {size:,} rows, not {people}. "
-            "Select one row per person with --where, such as the first visit."
+            Note.warning(
+                f"this table counts {size:,} rows, not {people}. "
+                "Select one row per person with --where, such as the first visit."
+            )
         )
     title = f"Baseline characteristics of {study.options.data}"
-    return replace(result, analysis="baseline", title=title, tables=tables, notes=tuple(notes))
+    sentences = tuple(map(format_sentence, notes))
+    return replace(result, analysis="baseline", title=title, tables=tables, notes=sentences)
 
 
-def _median_notes(columns: Mapping[str, list[Row]], overall: Mapping[str, Row]) -> Iterator[str]:
+def _median_notes(
+    columns: Mapping[str, list[Row]], overall: Mapping[str, Row]
+) -> Iterator[NoteLike]:
     for name, pooled in overall.items():
         if "50%" not in columns[name][0]:
-            yield f"Warning: {name!r} is shown as a mean, because quantiles are not allowed."
+            yield Note.warning(f"{name!r} is shown as a mean, because quantiles are not allowed.")
         elif error := _largest_error([*columns[name], pooled]):
             yield f"The quartiles of {name!r} are within {error:.3g} of the exact ones."
 

@@ -17,6 +17,7 @@ from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals, single_cell
 from roost.tables import Schema, TableError, schema_from_json
 from roost.tables.decision_rule import DecisionRule
+from roost.wire.notes import format_sentence
 
 _MAX_BINS: Final = 9_000
 _DEFAULT_THRESHOLD: Final = 0.5
@@ -125,7 +126,9 @@ def roc(
             tables[name] += [{**block.labels, **row} for row in rows]
     if not tables["summary"]:
         fix = "Use --all-rows, or lower --min-count" if not all_rows else "Lower --min-count"
-        raise RoostError(" ".join([f"cannot evaluate {model.topic}.", *study.notes, fix]))
+        raise RoostError(
+            " ".join([f"cannot evaluate {model.topic}.", *map(format_sentence, study.notes), fix])
+        )
     study.note(
         f"Scores are counted in {bins:,} bins; `auc_error` bounds the AUC's distance from that of "
         "the exact scores."

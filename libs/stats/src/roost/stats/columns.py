@@ -12,6 +12,7 @@ from typing import Any, Final
 from roost.client.errors import UsageError
 from roost.tables.parsing.categories import CategoryLookup, canonical_spellings
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note
 
 OTHER: Final = "(other)"
 """The label of the categories that have no name in an analysis."""
@@ -83,14 +84,14 @@ class Column:
         is_extension = set(levels) > set(self.levels or ())
         return replace(self, levels=_sort_levels(levels)) if is_extension else self
 
-    def misspelling_warning(self, listed: Sequence[str]) -> str:
-        """Return a warning if a list both adds and omits categories; otherwise an empty string."""
+    def misspelling_warning(self, listed: Sequence[str]) -> Note | None:
+        """Return a warning if a list both adds and omits categories; otherwise None."""
         named = self.levels or ()
         added, omitted = _quote_absent(listed, named), _quote_absent(named, listed)
         if not (self.kind == WORDS and added and omitted):
-            return ""
-        return (
-            f"Warning: the levels of {self.name!r} include {added}, which no device named, but "
+            return None
+        return Note.warning(
+            f"the levels of {self.name!r} include {added}, which no device named, but "
             f"omit {omitted}. Check the spelling; in --levels, quote a category that has a comma."
         )
 

@@ -17,6 +17,7 @@ from roost.stats.quantiles import NumericSummary, estimate_quantiles
 from roost.stats.results import Result, Row
 from roost.stats.study import Study
 from roost.stats.totals import Section
+from roost.wire.notes import format_sentence
 
 QUARTILES: Final = (0.25, 0.5, 0.75)
 _MAX_QUANTILES: Final = 20
@@ -105,7 +106,8 @@ def _usable_columns(study: Study, names: Sequence[str]) -> list[Column]:
                     f"count as missing{study.spelling_hint(name)}."
                 )
     if not usable:
-        fix = "give --bounds, --levels or --sample" if study.is_noisy else " ".join(study.notes)
+        caveats = " ".join(map(format_sentence, study.notes))
+        fix = "give --bounds, --levels or --sample" if study.is_noisy else caveats
         raise UsageError(f"there is no column to describe{': ' if fix else ''}{fix}")
     return usable
 

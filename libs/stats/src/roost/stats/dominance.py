@@ -8,6 +8,7 @@ from roost.stats.moments import MOMENTS_SECTION, Moments
 from roost.stats.policies import list_devices
 from roost.stats.study import Study
 from roost.stats.totals import Section
+from roost.wire.notes import Note
 
 
 def find_dominated(
@@ -26,10 +27,12 @@ def find_dominated(
     # Stored: 0.4.0
     if policies.requiring_earlier_guest:
         study.note(
-            "Warning: the check that no single person dominates a mean and standard deviation was "
-            "skipped, because only an earlier statistics guest is allowed on "
-            f"{list_devices(policies.requiring_earlier_guest)}. After upgrading, an owner can run "
-            f"`roost stats allow --dataset {policies.mount}`."
+            Note.warning(
+                "the check that no single person dominates a mean and standard deviation was "
+                "skipped, because only an earlier statistics guest is allowed on "
+                f"{list_devices(policies.requiring_earlier_guest)}. After upgrading, an owner can "
+                f"run `roost stats allow --dataset {policies.mount}`."
+            )
         )
         return set()
     dominated = set()

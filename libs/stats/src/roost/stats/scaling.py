@@ -25,7 +25,7 @@ from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
 from roost.wire.name_lists import quote_names
-from roost.wire.notes import Note, NoteCallback
+from roost.wire.notes import Note, NoteCallback, format_sentence, is_warning
 from roost.wire.requester import name_of
 
 ColumnT = TypeVar("ColumnT", InputColumn, OutputColumn)
@@ -170,9 +170,8 @@ def scale_schema(
     )
     scales: dict[str, tuple[float, float]] = {}
     for analysis, result in _describe(names, columns, start):
-        for note in result.notes:
-            if note.startswith("Warning"):
-                tell(note)
+        for warning in filter(is_warning, analysis.notes):
+            tell(format_sentence(warning))
         scales |= _read_scales(analysis, result, columns, tell)
     if unmeasured := [name for name in columns if name not in scales]:
         tell(

@@ -13,6 +13,7 @@ from roost.stats.errors import AnalysisRefusedError
 from roost.stats.policies import Policies, list_devices
 from roost.stats.totals import Cell, Copy, Section, single_cell
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note, NoteLike
 
 Pooled: TypeAlias = Mapping[str, Sequence[float]]
 """The values with which devices compare themselves, by column (STAT-039)."""
@@ -41,11 +42,11 @@ class _SkippedError(Exception):
     """A comparison cannot be made. The message is the reason."""
 
 
-def schema_warnings(column: Column, devices: int) -> Iterator[str]:
+def schema_warnings(column: Column, devices: int) -> Iterator[Note]:
     """Yield the warnings that follow from the types, units and categories that devices named."""
     if column.read_as_boolean:
-        yield (
-            f"Warning: the devices may code {column.name!r} differently, so one category may be "
+        yield Note.warning(
+            f"the devices may code {column.name!r} differently, so one category may be "
             f"split in two: {_list_categories(column)}. {column.name!r} is yes/no on "
             f"{column.read_as_boolean} of {devices} devices, which is how a column of only y or n "
             f"is read. To keep the letters, the owners must import it with --words {column.name!r}."
@@ -53,14 +54,14 @@ def schema_warnings(column: Column, devices: int) -> Iterator[str]:
     elif column.mixed_codings:
         yield describe_codings(column)
     if column.unitless:
-        yield (
-            f"Warning: {column.name!r} has no unit on {column.unitless} of {devices} devices, and "
+        yield Note.warning(
+            f"{column.name!r} has no unit on {column.unitless} of {devices} devices, and "
             f"is in {column.stated_unit} on the others. The values were pooled without conversion; "
             "ask the owners whether they use the same unit."
         )
     if 0 < column.empty < devices - column.absent:
-        yield (
-            f"Warning: {column.name!r} is empty on {column.empty} of {devices} devices, so results "
+        yield Note.warning(
+            f"{column.name!r} is empty on {column.empty} of {devices} devices, so results "
             f"that need its values cover only {devices - column.absent - column.empty} of them."
         )
 
@@ -74,7 +75,7 @@ class SiteComparison:
 
     def check_magnitudes(
         self, columns: Sequence[Column], known: Pooled, obstacle: str = ""
-    ) -> Iterator[str]:
+    ) -> Iterator[NoteLike]:
         """Yield notes on numeric columns.
 
         Args:
@@ -97,7 +98,7 @@ class SiteComparison:
 
     def check_codes(
         self, columns: Sequence[Column], counted: Collection[str] | None
-    ) -> Iterator[str]:
+    ) -> Iterator[NoteLike]:
         """Yield notes on columns with categories that may be synonyms.
 
         Args:
@@ -125,7 +126,7 @@ class SiteComparison:
                     f"categories, shown with the number of devices that named each: {names}."
                 )
 
-    def refuted_warnings(self, columns: Sequence[Column]) -> list[str]:
+    def refuted_warnings(self, columns: Sequence[Column]) -> list[Note]:
         """Return the schema warnings about categories that were merely too rare to be named."""
         devices = len(self._policies.devices)
         suspects = [
@@ -175,7 +176,7 @@ class SiteComparison:
             raise _SkippedError("some values are too large to add up")
         return [[c for group in copy.groups for c in group[at]] for at in range(len(sections))]
 
-    def _compare_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[str]:
+    def _compare_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[NoteLike]:
         pooled = dict(known)
         if unknown := [column for column in columns if column.name not in known]:
             sections = [single_cell(2 + 2 * WIDE_DIGITS)] * len(unknown)
@@ -189,8 +190,8 @@ class SiteComparison:
         for column, cell in zip(columns, cells, strict=True):
             counts = zip(("smaller", "larger"), cell.values or (), strict=True)
             if sides := [f"much {side} on {count}" for side, count in counts if count]:
-                yield (
-                    f"Warning: the magnitude of {column.name!r} differs between devices: compared "
+                yield Note.warning(
+                    f"the magnitude of {column.name!r} differs between devices: compared "
                     f"with the rest, its values are {' and '.join(sides)} of "
                     f"{len(self._policies.devices)} devices. Unless their populations differ that "
                     "much, the owners must import it with the same unit and missing-value codes."
@@ -290,7 +291,7 @@ def _list_categories(column: Column) -> str:
     return abbreviate_names([f"{level} ({count})" for level, count in column.named], _NAMES_SHOWN)
 
 
-def describe_codings(column: Column) -> str:
+def describe_codings(column: Column) -> Note:
     """Return the warning about a column that the devices seem to code differently."""
     fix = (
         "If one number has different meanings, the owners must import it with the same codes."
@@ -298,7 +299,7 @@ def describe_codings(column: Column) -> str:
         else f"In a formula, combine synonyms with I({column.name} in ('A', 'B')); for tables and "
         "--by, the owners must import the column with the same names."
     )
-    return (
-        f"Warning: the devices may code {column.name!r} differently. Its categories, with the "
+    return Note.warning(
+        f"the devices may code {column.name!r} differently. Its categories, with the "
         f"number of devices that have each: {_list_categories(column)}. {fix}"
     )

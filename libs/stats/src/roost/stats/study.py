@@ -36,6 +36,7 @@ from roost.stats.site_comparison import SiteComparison, schema_warnings
 from roost.stats.totals import Cell, Copy, Layout, Section
 from roost.tables.public_columns import DataDictionary
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note, NoteLike, format_sentence, is_warning
 
 Item = TypeVar("Item")
 
@@ -149,7 +150,7 @@ class Study:
         try:
             dictionary = self._fetch_dictionary()
         except RoostError as error:
-            self.note(f"Warning: cannot use the data dictionary: {error}.")
+            self.note(Note.warning(f"cannot use the data dictionary: {error}."))
             return Labels(None)
         if dictionary and dictionary.eligibility:
             self.note(f"The devices imported only the eligible rows: {dictionary.eligibility}.")
@@ -181,10 +182,10 @@ class Study:
             return ["the selection"]
         return [f"the selection on {device}" for device in self.policies.devices]
 
-    def note(self, text: str) -> None:
+    def note(self, caveat: NoteLike) -> None:
         """Add a caveat to the result, unless it already has it."""
-        if text not in self.notes:
-            self.notes.append(text)
+        if caveat not in self.notes:
+            self.notes.append(caveat)
 
     def open(self, names: Iterable[str], *, everything: bool = False) -> None:
         """Check the owners' policies, then look up the columns and determine the groups.
@@ -411,7 +412,7 @@ class Study:
         )
         if titles := {n: title for n, title in self.labels.titles.items() if n in self.columns}:
             details["titles"] = titles
-        notes = tuple(sorted(self.notes, key=lambda note: not note.startswith("Warning")))
+        notes = tuple(map(format_sentence, sorted(self.notes, key=is_warning, reverse=True)))
         return Result(self.analysis, title, cohort, to_json_types(tables), notes, details)
 
     def _apply_listed_levels(self) -> None:
@@ -511,8 +512,8 @@ class Study:
         hidden = [c for c in analysed if self._has_withheld and c.name in self.options.levels]
         summable = [c for c in analysed if c not in hidden]
         refuted = tables.refuted_warnings([*analysed, *filter_only])
-        self.notes = [text for text in self.notes if text not in refuted]
-        for text in (
+        self.notes = [note for note in self.notes if note not in refuted]
+        for note in (
             *selection.check_codes(counted, self._counted - self.options.levels.keys()),
             *tables.check_codes([c for c in analysed if c not in counted], None),
             *tables.check_codes(filter_only, ()),
@@ -520,7 +521,7 @@ class Study:
             *selection.check_magnitudes(hidden, {}, "its sum could reveal a withheld count"),
             *tables.check_magnitudes(filter_only, {}),
         ):
-            self.note(text)
+            self.note(note)
         for column in analysed:
             if column.name in filtered and column.kind == NUMBER and not column.levels:
                 self.note(
@@ -564,7 +565,7 @@ class Study:
             raise UsageError(
                 f"cannot pool the column {name!r}: {column.conflict}. Its owners must import it "
                 "alike; `roost data import` prints each column's type and unit"
-                + "".join(f". {note}" for note in versions)
+                + "".join(f". {format_sentence(note)}" for note in versions)
             )
         if column.absent and on_every_device:
             devices = len(self.policies.devices)
@@ -623,7 +624,11 @@ class Study:
                 "the number of selected rows changed during the analysis; run it again", devices=[]
             )
         if not size[1]:
-            raise RoostError(" ".join(["the selection has no rows; check --where.", *self.notes]))
+            raise RoostError(
+                " ".join(
+                    ["the selection has no rows; check --where.", *map(format_sentence, self.notes)]
+                )
+            )
         self._size = size
         return copies
 
@@ -650,7 +655,9 @@ class Study:
             )
         except RoostError as error:
             if error.details.get("reason") == BELOW_THRESHOLD and self.notes:
-                raise RoostError(" ".join([f"{error}.", *self.notes]), **error.details) from error
+                raise RoostError(
+                    " ".join([f"{error}.", *map(format_sentence, self.notes)]), **error.details
+                ) from error
             raise
         copies = layout.decode(total)
         self._has_withheld |= WITHHELD in total.split()

@@ -19,7 +19,7 @@ from roost.protocol.round.majority_baseline import (
     rare_class,
 )
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStatus, RoundStatus
-from roost.protocol.round.notices import INFO, MAX_DEVICES, Notice, NoticeCode, merge_notices
+from roost.protocol.round.notices import MAX_DEVICES, Notice, NoticeCode, merge_notices
 from roost.protocol.round.pooled_metrics import AUC
 from roost.protocol.round.promotion import PromotionOutcome
 from roost.protocol.round.refusals import LATE
@@ -27,6 +27,7 @@ from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.round.unread_settings import describe_unread
 from roost.protocol.task.state import TaskStatus
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import INFO
 
 _MIN_THRESHOLD: Final = 0.001
 _NOT_FAILURES: Final = (TaskStatus.EXPIRED, TaskStatus.CANCELLED, LATE.name)

@@ -18,7 +18,7 @@ from roost.coordinator.core.planning.device_readiness import (
     unmet_requirements,
 )
 from roost.protocol.round.messages import ExperimentResume, ExperimentStart
-from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.resume import (
     apply_resume,
@@ -29,6 +29,7 @@ from roost.protocol.round.planning.resume import (
     list_added_devices,
 )
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import INFO, WARNING
 
 _QUORUM_FIELDS: Final = {
     "k_of_n",

@@ -11,7 +11,7 @@ from roost.coordinator.core.experiment.state import Experiment
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ExperimentStart, ModelVersion
-from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.planning import dp_planning
 from roost.protocol.round.planning.budget_limits import BudgetLimits, OverBudgetError
 from roost.protocol.round.planning.dp_calibration import BudgetExhaustedError, PrivacyTarget
@@ -26,6 +26,7 @@ from roost.protocol.round.privacy import (
     format_epsilon,
     subtract_mechanisms,
 )
+from roost.wire.notes import INFO, WARNING
 
 _MUCH_NOISIER: Final = 1.5
 """The growth of the noise multiplier above which the resumed rounds may harm the model."""

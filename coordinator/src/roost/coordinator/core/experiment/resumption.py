@@ -31,7 +31,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.model_types.registry import find_model_type
-from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.planning.request_validation import find_experiment_error
 from roost.protocol.round.planning.resume import (
     NEVER_STARTED,
@@ -44,6 +44,7 @@ from roost.protocol.round.promotion import PromotionOutcome
 from roost.protocol.round.protection import find_protection_error
 from roost.protocol.round.refusals import NOT_RESUMABLE
 from roost.protocol.round.topics import model_name
+from roost.wire.notes import INFO, WARNING
 from roost.wire.refusal import RejectedError
 from roost.wire.requester import name_of, require_owner
 

@@ -14,7 +14,8 @@ from roost.protocol.round.improvement import (
     find_recent_gain,
 )
 from roost.protocol.round.messages import ExperimentStatus
-from roost.protocol.round.notices import INFO, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
+from roost.wire.notes import INFO
 
 
 def update_advice(changes: StateChanges, experiment: Experiment) -> Experiment:

@@ -33,7 +33,7 @@ from roost.protocol.round.initial_model import build_creation_request
 from roost.protocol.round.messages import ModelIndex, ModelVersion, RefitPart
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.model_types.survey import CATEGORIES_HYPERPARAM, select_surveying_images
-from roost.protocol.round.notices import INFO, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.planning.base_version import follow_extensions
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.planning.steps import Occasion, PlanRequest, Step, plan_steps
@@ -45,6 +45,7 @@ from roost.protocol.round.published_dictionaries import (
 )
 from roost.protocol.round.topics import INITIAL_MODEL_START, model_name
 from roost.protocol.task.runtimes import can_run_image
+from roost.wire.notes import INFO
 from roost.wire.requester import analyst_name, attributed_topic, sender_properties
 
 STEP_TIMEOUT_S: Final = 120.0

@@ -7,12 +7,13 @@ from typing import Final
 from roost.chassis.effects import note
 from roost.coordinator.core.round.context import RoundContext
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, MODEL_URI_PATTERN, ModelIndex
-from roost.protocol.round.notices import INFO, Notice, NoticeCode, merge_notices
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
 from roost.protocol.round.planning.base_version import select_base_topic
 from roost.protocol.round.topics import EXPERIMENT_START, model_name
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import INFO
 
 _ALIAS: Final = re.compile(r"(fl/models/)?(?P<name>.*?)[_@:/]?v?(latest|newest|last|current)?")
 _MAX_EXAMPLE_CHARS: Final = 600

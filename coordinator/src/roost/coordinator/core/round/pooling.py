@@ -11,7 +11,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.objective import experiment_of
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.metric_limits import MAX_METRICS, limit_metrics, main_metrics
-from roost.protocol.round.notices import INFO, Notice, NoticeCode, merge_notices
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.planning.evaluation_rounds import is_local_baseline
 from roost.protocol.round.pooled_metrics import (
@@ -24,6 +24,7 @@ from roost.protocol.round.pooled_metrics import (
     is_auc_uncertain,
 )
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import INFO
 
 _Values: TypeAlias = Mapping[str, PooledValues]
 _MIN_DEVICES: Final = 2

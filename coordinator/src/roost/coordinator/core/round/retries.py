@@ -30,13 +30,14 @@ from roost.coordinator.core.round.task_tracking import (
     schedule_missing_data_check_by,
 )
 from roost.protocol.round.messages import RoundStart, RoundStatus
-from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode, merge_notices
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
 from roost.protocol.round.planning.dp_calibration import privacy_cost
 from roost.protocol.round.planning.dp_planning import count_remaining_releases
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import RetryTask
 from roost.protocol.task.topics import RESEND
+from roost.wire.notes import INFO, WARNING
 
 SLOW_CRASH_S: Final = 15.0
 """The run time above which two more runs and their pauses would take over a minute."""

@@ -13,8 +13,9 @@ from roost.coordinator.core.experiment.state import Experiment, Preparing
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.messages import ModelIndex
-from roost.protocol.round.notices import WARNING, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.preparation import MAX_WAITING_DEVICES, WaitReason
+from roost.wire.notes import WARNING
 from roost.wire.requester import attributed_topic, sender_properties
 
 TASK: Final[Kind[PreparationTaskChanged]] = Kind("submission_task")

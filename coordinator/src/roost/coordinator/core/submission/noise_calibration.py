@@ -7,7 +7,6 @@ from roost.coordinator.core import kinds
 from roost.coordinator.core.status import STATUS
 from roost.coordinator.core.submission.context import SubmissionContext
 from roost.protocol.round.messages import EvaluationStart, RoundComplete
-from roost.protocol.round.notices import WARNING
 from roost.protocol.round.planning.base_version import restarts_accounting
 from roost.protocol.round.planning.budget_limits import BudgetLimits
 from roost.protocol.round.planning.dp_planning import TOO_FEW_ROWS
@@ -19,6 +18,7 @@ from roost.protocol.round.privacy import DP_SGD, dp_sgd_of
 from roost.protocol.round.topics import ROUND_EVALUATE
 from roost.protocol.task.privacy_budgets import Budget
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import WARNING
 
 
 def start_row_count(context: SubmissionContext) -> None:

@@ -4,8 +4,9 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
 from roost.protocol.round.messages import ExperimentState, RoundComplete
-from roost.protocol.round.notices import INFO, DeviceFailure, Notice, NoticeCode
+from roost.protocol.round.notices import DeviceFailure, Notice, NoticeCode
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import INFO, format_note
 
 _MAX_NAMES_SHOWN: Final = 3
 _PER_DEVICE: Final = (NoticeCode.SCRIPT, NoticeCode.LR_SCHEDULE, NoticeCode.RETRY)
@@ -20,10 +21,9 @@ _REMINDERS: Final = (
 
 def format_notice(notice: Notice, participants: Collection[str] = ()) -> str:
     """Format a notice. Script and retry warnings name their devices, unless all `participants`."""
-    if notice.level == INFO:
-        return notice.text
-    if notice.code not in _PER_DEVICE or set(notice.devices) in (set(), set(participants)):
-        return f"{notice.level}: {notice.text}"
+    is_general = notice.code not in _PER_DEVICE or set(notice.devices) in (set(), set(participants))
+    if notice.level == INFO or is_general:
+        return format_note(notice.level, notice.text)
     names = abbreviate_names(notice.devices, _MAX_NAMES_SHOWN)
     where = f"more than {len(notice.devices)} devices" if notice.more_devices else names
     return f"{notice.level} on {where}: {notice.text}"

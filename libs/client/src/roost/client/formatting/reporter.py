@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-from roost.protocol.round.notices import INFO, Notice, NoticeCode, merge_notices
-from roost.wire.notes import NoteLike
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
+from roost.wire.notes import INFO, NoteLike, format_note
 
 
 def log_notice(note: NoteLike) -> None:
@@ -47,8 +47,7 @@ class NoticeReporter:
         if self.records_info or notice.level != INFO:
             self._recorded.append(notice)
         if (show := self.tell or self.fallback) is not None:
-            has_label = shows_level and notice.level != INFO
-            show(f"{notice.level}: {notice.text}" if has_label else notice.text)
+            show(format_note(notice.level, notice.text) if shows_level else notice.text)
 
     def __call__(self, text: str) -> None:
         """Report a plain note."""

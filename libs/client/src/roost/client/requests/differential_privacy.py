@@ -26,7 +26,6 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStatus,
 )
-from roost.protocol.round.notices import WARNING
 from roost.protocol.round.planning import dp_planning
 from roost.protocol.round.planning.budget_limits import BudgetLimits
 from roost.protocol.round.planning.quorum import dataset_name
@@ -48,6 +47,7 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE, WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
 from roost.tables import Schema, schema_from_json
+from roost.wire.notes import WARNING
 
 MIN_EPSILON: Final = dp_planning.MIN_EPSILON
 MAX_EPSILON: Final = 100.0

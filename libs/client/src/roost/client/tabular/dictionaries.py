@@ -21,6 +21,7 @@ from roost.tables.dictionary.table_schema import format_table_schema, parse_tabl
 from roost.tables.mappings.stored_mapping import TableMapping, load_mapping
 from roost.tables.public_columns import DataDictionary
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import Note, NoteLike
 
 _NAME: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}"
 REFERENCE: Final = re.compile(rf"({_NAME})(?:@([0-9]{{1,9}}))?")
@@ -113,7 +114,7 @@ def fetch_dictionary(wire: BrokerConnection, reference: str, timeout_s: float) -
     return replace(parse_table_schema(schema), reference=f"{name}@{versions[-1].version}")
 
 
-def describe_conformance(presences: Iterable[Presence], mount: str) -> list[str]:
+def describe_conformance(presences: Iterable[Presence], mount: str) -> list[NoteLike]:
     """Return a note on the dictionary of each device's table; none if no table has one."""
     devices: dict[str, list[str]] = {}
     for presence in sorted(presences, key=lambda presence: presence.proplet_id):
@@ -131,7 +132,7 @@ def describe_conformance(presences: Iterable[Presence], mount: str) -> list[str]
     fix = "Ask the owners to import again with --dictionary."
     if len({tag.partition("@")[0] for tag in devices if "@" in tag}) == 1 and all(devices):
         fix += " If a version only adds categories, they can use it with --append."
-    return [f"Warning: {problem}: {groups}. {fix}"]
+    return [Note.warning(f"{problem}: {groups}. {fix}")]
 
 
 # Stored: 0.3.0, for mappings without a stored dictionary.

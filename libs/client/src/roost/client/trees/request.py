@@ -65,6 +65,7 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
 from roost.tables import Schema
+from roost.wire.notes import format_sentence
 
 _ONE_FIT: Final = "one round fits all the trees, and stops early by itself"
 
@@ -223,7 +224,7 @@ def draft_fit(context: QueryContext, given: RequestFields, extra: Features) -> F
     if (schema := draft.read_schema()) is not None:
         presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in capable]
         for note in describe_conformance(presences, dataset):
-            context.tell(note)
+            context.tell(format_sentence(note))
         check_model_columns(context, presences, dataset, schema, gains_categories=True)
         # An owner who requires secure sums would refuse the unmasked check, and log the refusal.
         draft.unchecked = {p.proplet_id for p in presences if needs_secure_sum(p, dataset)}

@@ -8,9 +8,8 @@ from typing import Final, Self
 
 from pydantic import Field
 from roost.wire.message import MessagePart
+from roost.wire.notes import INFO, WARNING
 
-INFO: Final = "info"
-WARNING: Final = "warning"
 MAX_TEXT_CHARS: Final = 1000
 MAX_DEVICES: Final = 20
 MAX_PER_CODE: Final = 16

@@ -8,15 +8,9 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from roost.protocol.round.notices import (
-    INFO,
-    WARNING,
-    Notice,
-    NoticeCode,
-    merge_notices,
-    omission_notice,
-)
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices, omission_notice
 from roost.wire.message import Message
+from roost.wire.notes import INFO, WARNING
 from roost.wire.refusal import RejectedError
 
 NOTICES_PROPERTY: Final = "notices"

@@ -5,6 +5,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from roost.wire.notes import Note
+
 _LOAD_ERROR: Final = "Couldn't open database"
 """Mosquitto's only sign of an unreadable store: it exits with 1 after every startup error."""
 
@@ -15,7 +17,7 @@ def find_store(config: Path) -> Path | None:
     return None if location is None else Path(location[1], "mosquitto.db")
 
 
-def set_aside_damaged_store(config: Path, output: Iterable[str]) -> str | None:
+def set_aside_damaged_store(config: Path, output: Iterable[str]) -> Note | None:
     """Rename a store that Mosquitto failed to load, replacing any earlier damaged one.
 
     Args:
@@ -32,7 +34,7 @@ def set_aside_damaged_store(config: Path, output: Iterable[str]) -> str | None:
     if store is None or not store.exists():
         return None
     damaged = store.replace(store.with_suffix(".db.damaged"))
-    return (
-        f"Warning: cannot read the broker's store; moved it to {damaged} and starting without it. "
+    return Note.warning(
+        f"cannot read the broker's store; moved it to {damaged} and starting without it. "
         "The services republish their states and models. Repeat any request that was still queued"
     )

@@ -19,6 +19,7 @@ from roost.stats.results import Row
 from roost.stats.site_comparison import describe_codings
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals
+from roost.wire.notes import format_sentence
 
 _MAX_EXPONENT: Final = 700.0
 _MAX_REFUSED_STEPS: Final = 4
@@ -221,7 +222,8 @@ def _blame_codings(study: Study, error: FitError) -> FitError:
     terms = cast("list[str]", error.details["terms"])
     for column in study.mixed_codings:
         if any(re.search(rf"(?<!\w){re.escape(column.name)}(?!\w)", term) for term in terms):
-            message = f"the terms {list_terms(terms)} are collinear. {describe_codings(column)}"
+            codings = format_sentence(describe_codings(column))
+            message = f"the terms {list_terms(terms)} are collinear. {codings}"
             return FitError(message, **error.details)
     return error
 

@@ -13,6 +13,7 @@ from roost.stats.regressions.fitting import GroupFit
 from roost.stats.regressions.regularization import Regularization
 from roost.stats.study import Study
 from roost.stats.totals import Section
+from roost.wire.notes import Note
 
 MODEL, ROBUST, CLUSTER = STANDARD_ERRORS = ("model", "robust", "cluster")
 _UNITS: Final = {ROBUST: "rows", CLUSTER: "people"}
@@ -100,16 +101,22 @@ class Variance:
                 fitting.note_repeated_rows(study, people, rows)
             elif people == rows and study.has_repeated_people:
                 study.note(
-                    f"Warning: {group.block.prefix}the model uses only one row per person. The "
-                    "other rows are not selected, or have a missing value."
+                    Note.warning(
+                        f"{group.block.prefix}the model uses only one row per person. The "
+                        "other rows are not selected, or have a missing value."
+                    )
                 )
             elif people == rows:
                 study.note(
-                    f"Warning: {group.block.prefix}every row is its own cluster. If people have "
-                    "several rows, the owners must import the table with --id COLUMN."
+                    Note.warning(
+                        f"{group.block.prefix}every row is its own cluster. If people have "
+                        "several rows, the owners must import the table with --id COLUMN."
+                    )
                 )
             elif people < _FEW_CLUSTERS:
                 study.note(
-                    f"Warning: {group.block.prefix}with only {people} people, clustered standard "
-                    "errors tend to be too small."
+                    Note.warning(
+                        f"{group.block.prefix}with only {people} people, clustered standard "
+                        "errors tend to be too small."
+                    )
                 )

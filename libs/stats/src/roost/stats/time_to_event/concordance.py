@@ -11,6 +11,7 @@ from roost.stats.regressions.fitting import GroupFit
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import decode_reals, single_cell
+from roost.wire.notes import Note
 
 _HOLDOUT_RANGE: Final = (0.05, MAX_HOLDOUT)
 _PAIRS: Final = ("concordant", "discordant", "tied")
@@ -75,7 +76,7 @@ def _summarize(study: Study, block: Block, holdout: float) -> Row:
             else f"fewer than {study.options.min_count} held-out people had an event with a pair"
         )
         fix = "; raise --holdout" * (holdout < MAX_HOLDOUT)
-        study.note(f"Warning: {block.prefix}no concordance, because {cause}{fix}.")
+        study.note(Note.warning(f"{block.prefix}no concordance, because {cause}{fix}."))
         return row
     pairs = dict(zip(_PAIRS, map(round, decode_reals(digits)), strict=True))
     concordance = (pairs["concordant"] + pairs["tied"] / 2) / sum(pairs.values())

@@ -43,6 +43,7 @@ from roost.stats.time_to_event.survival_intervals import (
     undefined_event_message,
 )
 from roost.stats.totals import Section, decode_reals, single_cell
+from roost.wire.notes import Note
 
 _MAX_AXES: Final = 3
 _MAX_STRATA: Final = 10_000
@@ -312,7 +313,7 @@ def _test_hazards(
             tests = [*_score_tests(study, fitted, terms, query, sections)]
             study.note(f"Proportional hazards were tested against log(time + 1): {cause}.")
             return "log(time + 1)", tests
-    study.note(f"Warning: proportional hazards were not tested: {cause}.")
+    study.note(Note.warning(f"proportional hazards were not tested: {cause}."))
     return None, []
 
 

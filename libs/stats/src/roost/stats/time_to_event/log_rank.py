@@ -11,6 +11,7 @@ from roost.stats.errors import AnalysisRefusedError
 from roost.stats.results import Row
 from roost.stats.study import Block, Study
 from roost.stats.totals import Section, decode_reals
+from roost.wire.notes import Note
 
 _TOLERANCE: Final = 1e-10
 
@@ -56,8 +57,10 @@ def _test(study: Study, block: Block) -> LogRankTest | None:
         return None
     if freedom < study.populated_groups - 1 and not study.options.per_device:
         study.note(
-            "Warning: the log-rank test compares only groups that share a device, so it has "
-            f"{freedom} instead of {study.populated_groups - 1} degrees of freedom."
+            Note.warning(
+                "the log-rank test compares only groups that share a device, so it has "
+                f"{freedom} instead of {study.populated_groups - 1} degrees of freedom."
+            )
         )
     statistic = float(excess @ np.linalg.pinv(covariance, rcond=_TOLERANCE) @ excess)
     test = {"statistic": statistic, "df": freedom, "p": inference.chi2_p(statistic, freedom)}

@@ -21,6 +21,7 @@ from roost.stats.time_to_event.survival_intervals import (
     kaplan_meier,
     undefined_event_message,
 )
+from roost.wire.notes import Note
 
 __all__ = ["check_duration", "check_time_column", "kaplan_meier", "km", "undefined_event_message"]
 
@@ -44,8 +45,11 @@ def check_time_column(study: Study, time: str) -> None:
     column.require_numeric()
     if column.kind == "date":
         study.note(
-            f"Warning: {time!r} holds calendar dates, not durations, so everyone counts as at risk "
-            "since 1970-01-01. Subtract the start of follow-up, as in --time-column 'end - start'."
+            Note.warning(
+                f"{time!r} holds calendar dates, not durations, so everyone counts as at risk "
+                "since 1970-01-01. Subtract the start of follow-up, as in --time-column 'end - "
+                "start'."
+            )
         )
 
 

@@ -21,6 +21,7 @@ from roost.stats.time_to_event.survival_bounds import (
 )
 from roost.stats.time_to_event.survival_intervals import MEDIAN, check_follow_up, withheld_message
 from roost.stats.totals import Cell, Section, single_cell
+from roost.wire.notes import Note
 
 _TALLY: Final = 2
 """The people and the rows."""
@@ -76,7 +77,7 @@ def estimate_curves(
     if withheld and not tables["curve"]:
         raise RoostError(withheld[0])
     for message in withheld:
-        study.note(f"Warning: {message}.")
+        study.note(Note.warning(f"{message}."))
     return tables
 
 

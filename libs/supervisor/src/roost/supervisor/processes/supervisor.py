@@ -29,6 +29,7 @@ from roost.site.broker_config.mosquitto_store import set_aside_damaged_store
 from roost.site.process_info import StartupTimeout
 from roost.supervisor.processes.child_process import ChildProcess, ProcessSpec
 from roost.supervisor.processes.log_sink import LogSink, ignore_full_disk
+from roost.wire.notes import format_sentence
 
 _LAST_READS = 8
 _TICK_S = 0.02
@@ -114,7 +115,7 @@ class Supervisor:
             if not self._broker.alive:
                 config = Path(self._broker.program.argv[-1])
                 if warning := set_aside_damaged_store(config, self._broker.tail):
-                    self._sink.write(self._broker.program.name, warning)
+                    self._sink.write(self._broker.program.name, format_sentence(warning))
                     self._broker.tail.clear()
                     self._start(self._broker)
             if not self._broker.alive or timeout.has_expired():

@@ -35,13 +35,14 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.fit_progress import FitStatus
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.model_types.tree_terms import describe_missing_consent
-from roost.protocol.round.notices import INFO, WARNING, Notice, NoticeCode, merge_notices
+from roost.protocol.round.notices import Notice, NoticeCode, merge_notices
 from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.secure_sum.sums import ABANDON_SUM
 from roost.protocol.task.state import TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.notes import INFO, WARNING
 from roost.wire.quantities import format_count
 
 MAX_RESTARTS: Final = 3

@@ -18,10 +18,11 @@ from roost.protocol.round.model_types.survey import (
     may_survey,
     select_surveying_images,
 )
-from roost.protocol.round.notices import INFO, Notice, NoticeCode
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.protocol.round.preparation import BaseRule
 from roost.protocol.round.privacy import dp_sgd_of
 from roost.protocol.round.topics import model_name, unquantized_topic
+from roost.wire.notes import INFO
 
 # Stored: 0.4.0
 _OLD_GUEST: Final = (
