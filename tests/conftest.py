@@ -13,6 +13,7 @@ import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 from roost.chassis.logs import set_level
 
+from tests.support.entropy import ENTROPY
 from tests.support.environment import CPU_SETTINGS
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port, is_open
@@ -77,6 +78,18 @@ def pytest_collection() -> Generator[None, object, object]:
     """Collect without garbage collection, because tests live as long as the process."""
     with gc_paused_for_imports():
         return (yield)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Seed the fixtures' noise by the file, because any of its tests may set up a shared one."""
+    ENTROPY.seed(item.path.name)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Seed a test's noise by its name, so that the noise does not depend on earlier tests."""
+    ENTROPY.seed(item.name)
 
 
 @pytest.fixture(scope="session", autouse=True)

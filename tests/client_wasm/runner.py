@@ -18,6 +18,8 @@ import wasmtime
 from roost.client_wasm import guest_path
 from roost.client_wasm.reference import Layer
 
+from tests.support.entropy import ENTROPY
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
@@ -84,7 +86,12 @@ def _compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
 
 
 def run(job: Job, random_get: Callable[[int, int], int] | None = None) -> Run:
-    """Run the guest once in fresh folders; a trap is an error of the test."""
+    """Run the guest once in fresh folders; a trap is an error of the test.
+
+    Args:
+        job: The inputs.
+        random_get: The host's WASI function for entropy; None supplies the test's seeded bytes.
+    """
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)
         for folder in ("in", "data", "out"):
@@ -101,6 +108,31 @@ def run(job: Job, random_get: Callable[[int, int], int] | None = None) -> Run:
             (root / "stderr").read_text(),
             {path.name: path.read_bytes() for path in (root / "out").iterdir()},
         )
+
+
+def _write_seeded_bytes(caller: wasmtime.Caller, address: int, size: int) -> int:
+    memory = caller["memory"]
+    assert isinstance(memory, wasmtime.Memory)
+    memory.write(caller, ENTROPY.randbytes(size), address)
+    return 0
+
+
+@functools.cache
+def _linker(
+    engine: wasmtime.Engine, random_get: Callable[[int, int], int] | None
+) -> wasmtime.Linker:
+    linker = wasmtime.Linker(engine)
+    linker.define_wasi()
+    linker.allow_shadowing = True
+    number = wasmtime.ValType.i32()
+    linker.define_func(
+        "wasi_snapshot_preview1",
+        "random_get",
+        wasmtime.FuncType([number, number], [number]),
+        random_get or _write_seeded_bytes,
+        access_caller=random_get is None,
+    )
+    return linker
 
 
 def _start(root: Path, job: Job, random_get: Callable[[int, int], int] | None) -> int:
@@ -129,13 +161,7 @@ def _start(root: Path, job: Job, random_get: Callable[[int, int], int] | None) -
     if job.cache is not None:
         wasi.preopen_dir(str(job.cache), "/cache", True)  # noqa: FBT003
     store.set_wasi(wasi)
-    linker = wasmtime.Linker(engine)
-    linker.define_wasi()
-    if random_get is not None:
-        linker.allow_shadowing = True
-        number = wasmtime.ValType.i32()
-        kind = wasmtime.FuncType([number, number], [number])
-        linker.define_func("wasi_snapshot_preview1", "random_get", kind, random_get)
+    linker = _linker(engine, random_get)
     start = linker.instantiate(store, module).exports(store)["_start"]
     assert isinstance(start, wasmtime.Func)
     try:

@@ -1,4 +1,4 @@
-"""Training with noise. The guest draws it from the system, so each bound is six deviations wide."""
+"""Training with noise. The runner seeds it, and each bound is six deviations wide for any seed."""
 
 import json
 import math

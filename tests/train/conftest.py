@@ -1,11 +1,18 @@
 """Fixtures for the tests of training scripts."""
 
 import importlib.util
+import random
 import sys
 import warnings
 from typing import Any
 
+import numpy as np
 import pytest
+from roost.train import privacy, trainer
+from roost.train.datasets import people
+from roost.train.dp import dp_probe_rows, dp_probe_steps, private_round
+
+from tests.support.entropy import ENTROPY, SEEDED_OS, SEEDED_SECRETS
 
 
 @pytest.fixture(autouse=True)
@@ -16,6 +23,19 @@ def no_script_file(monkeypatch: pytest.MonkeyPatch) -> None:
     cache, so its change time moves whenever another environment installs or removes pytest.
     """
     monkeypatch.delattr(sys.modules["__main__"], "__file__", raising=False)
+
+
+@pytest.fixture(autouse=True)
+def seeded_randomness(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Seed the secret noise of a trainer in this process, and the data that tests draw."""
+    monkeypatch.setattr(privacy, "os", SEEDED_OS)
+    for module in (people, dp_probe_rows, dp_probe_steps, private_round, trainer):
+        monkeypatch.setattr(module, "secrets", SEEDED_SECRETS)
+    seed = ENTROPY.getrandbits(31)
+    random.seed(seed)
+    np.random.seed(seed)  # noqa: NPY002 - scripts draw from there
+    if loaded_torch := sys.modules.get("torch"):
+        loaded_torch.default_generator.manual_seed(seed)
 
 
 @pytest.fixture(scope="session")
