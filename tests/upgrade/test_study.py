@@ -38,7 +38,7 @@ from tests.support.releases import activated, install_release
 
 FOLDER = Path(__file__).with_name("study")
 DEVICE = ".roost/proplets/proplet-1"
-IMPORT = "data import export.csv --dictionary trial --proplet proplet-1 --replace"
+IMPORT = "data import export.csv --dictionary trial --on proplet-1 --replace"
 KEY_FILE, KEY = "authority/ca-key.pem", b"placeholder for a key"
 PASSPHRASE = "correct horse battery staple"
 FIELDS = [
@@ -90,7 +90,7 @@ def write_state() -> None:
                 assert task.wait() == 0
     simulate("train.py", devices=2, rounds=2, name="a")
     subprocess.check_call(roost("broker setup --listen 127.0.0.1 --host 127.0.0.1"))
-    invited = subprocess.check_output(roost("proplet invite --name attic --label room=top --json"))
+    invited = subprocess.check_output(roost("device invite attic --device-label room=top --json"))
     Path("invitation").write_text(json.loads(invited)["line"])
     Path("key").write_bytes(key_encryption._encrypt(PASSPHRASE, KEY_FILE, KEY))
 

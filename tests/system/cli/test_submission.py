@@ -121,9 +121,9 @@ def site(tmp_path_factory):
         stack.callback(site.kill)
         for name, number in SITES.items():
             with redirect_stdout(io.StringIO()) as output:
-                main(["proplet", "invite", "--json", "--name", name, *map(str, site.at)])
+                main(["device", "invite", "--json", name, *map(str, site.at)])
             invitation = json.loads(output.getvalue())["line"]
-            assert main(["proplet", "join", invitation, "--dir", str(site.root / name)]) == 0
+            assert main(["device", "join", invitation, "--dir", str(site.root / name)]) == 0
             write_files(site.root / name, {"data/scans/site.txt": str(number)})
             stack.enter_context(site.devices[name])
             site.start_device(name)

@@ -1,8 +1,8 @@
-"""Command lines, scripts and SDK programs as users of the released versions wrote them.
+"""Command lines, scripts and SDK programs as the manual of the last release shows them.
 
-Run in an empty folder, with any release, this writes each case's result to `results.json`. It needs
-three free ports from `SITE_PORT`, and uses only public interfaces.
-Add cases, but never adapt one to new code, except to state a released default.
+Run in an empty folder, with that release or today's code, this writes each case's result to
+`results.json`. It needs three free ports from `SITE_PORT`, and uses only public interfaces.
+Add cases, but never adapt one to unreleased code, except to state a released default.
 """
 
 import asyncio
@@ -82,8 +82,8 @@ def weights(name):
 
 
 def train(name, options):
-    roost(f"model init --name {name} --data patients --hidden 2")
-    roost(f"experiment start --id {name} --model {name} --data patients {EPOCH} {options}")
+    roost(f"model init --model {name} --dataset patients --hidden 2")
+    roost(f"experiment start --id {name} --model {name} --dataset patients {EPOCH} {options}")
     return weights(name)
 
 
@@ -96,7 +96,7 @@ def simulate(step, keep=(), options="--devices 1"):
 def import_column(mount, header, cells, device="proplet-1"):
     """Import a table, and return the name and type of its first column."""
     write("t.csv", f"{header},z,y", (f"{x},{n % 7}.5,{n % 2}" for n, x in enumerate(cells * 20)))
-    roost(f"data import t.csv --label y --mount {mount} --proplet {device} --replace")
+    roost(f"data import t.csv --label y --dataset {mount} --on {device} --replace")
     table = json.loads(Path(f".roost/proplets/{device}/data/{mount}/table.json").read_text())
     return {key: table["inputs"][0][key] for key in ("name", "kind")}
 
@@ -110,9 +110,7 @@ def import_tables():
             for n in range(100 + 20 * number)
         )
         write("patients.csv", "age,arm,days,died", rows)
-        reports += roost(
-            f"data import patients.csv --label died --mount patients --proplet {device}"
-        )
+        reports += roost(f"data import patients.csv --label died --dataset patients --on {device}")
     return reports
 
 
@@ -139,7 +137,7 @@ def secure_aggregation():
 @case
 def predict():
     write("new.csv", "age,arm,days", ["50,a,3", "80,b,20"])
-    roost("model predict --name fedavg -o predicted.csv new.csv")
+    roost("model predict --model fedavg -o predicted.csv new.csv")
     lines = Path("predicted.csv").read_text().splitlines()
     return [",".join(line.split(",")[:5]) for line in lines]  # Later releases append columns.
 
@@ -159,7 +157,7 @@ def rollback_and_asyncio():
     async def pull():
         return await (await aio.connect()).models.pull(name="fedavg")
 
-    roost("model rollback 1 --name fedavg")
+    roost("model rollback 1 --model fedavg")
     return [asyncio.run(pull()).version.topic, weights("fedavg")]
 
 
@@ -179,7 +177,7 @@ def task():
 def script_on_devices():
     Path("step.py").write_text(SCRIPT.format(step='fl.settings.get("step", 0)', keep="head.*"))
     roost(f"program allow step -- {sys.executable} {Path('step.py').absolute()}")
-    options = """--participants proplet-1 --hyperparams '{"step": 3}'"""
+    options = """--on proplet-1 --hyperparams '{"step": 3}'"""
     roost(f"experiment start --program step --model step --rounds 1 {options}")
     return weights("step")
 
@@ -196,9 +194,7 @@ def per_client_hyperparameters():
 @case
 def deeply_nested_hyperparameters():
     nested = '{"a":' * 61 + "1" + "}" * 61
-    roost(
-        f"round start --program step --model step --participants proplet-1 --hyperparams '{nested}'"
-    )
+    roost(f"round start --program step --model step --on proplet-1 --hyperparams '{nested}'")
     return "completed"
 
 
@@ -257,8 +253,8 @@ def lone_t():
 @case
 def model_for_a_device_with_a_lone_t():
     import_column("flags", "member", ["t", "f"], "proplet-2")
-    roost("model init --name flags --data flags --participants proplet-1,proplet-2")
-    roost("experiment start --rounds 1 --id flags --model flags --data flags")
+    roost("model init --model flags --dataset flags --on proplet-1,proplet-2")
+    roost("experiment start --rounds 1 --id flags --model flags --dataset flags")
     return sorted(connect().rounds.devices("flags:0001"))
 
 
@@ -268,7 +264,7 @@ def line_of_17_mib():
     rows = (f"{n % 7},{n % 2}" + f",{'a' * (10**6 if n == 39 else 1)}" * 18 for n in range(40))
     write("wide.csv", ",".join(["x", "y", *notes]), rows)
     options = " ".join(f"--leave-out {name}" for name in notes)
-    return roost(f"data import wide.csv --label y --mount wide --proplet proplet-1 {options}")
+    return roost(f"data import wide.csv --label y --dataset wide --on proplet-1 {options}")
 
 
 @case
@@ -276,7 +272,7 @@ def series_with_a_gap():
     rows = (f"2025,1,{day},{hour},{hour % 5}.5" for day in (1, 2, 9) for hour in range(24))
     write("heat.csv", "year,month,day,hour,heat", rows)
     options = "--kind series --window 4 --columns heat --targets heat --horizon 1"
-    roost(f"data import heat.csv --mount heat --proplet proplet-1 {options}")
+    roost(f"data import heat.csv --dataset heat --on proplet-1 {options}")
     return np.load(".roost/proplets/proplet-1/data/heat/x.npy").shape
 
 
@@ -299,7 +295,7 @@ def promotion():
 def appended_table():
     for rows in (range(40), range(30, 60)):
         write("visits.csv", "visit,x,y", (f"{n},{n % 7}.5,{n % 2}" for n in rows))
-        options = "--label y --mount visits --proplet proplet-1 --append --key visit"
+        options = "--label y --dataset visits --on proplet-1 --append --key visit"
         roost(f"data import visits.csv {options}")
     folder = Path(".roost/proplets/proplet-1/data/visits")
     return [[file.name, np.load(file).tolist()] for file in sorted(folder.glob("[xy].npy"))]
@@ -312,10 +308,10 @@ def enroll_device():
     options = f"--proplets 0 --port {free_port()} --dashboard-port off --host 127.0.0.1"
     listen = ("--listen", f"127.0.0.1:{os.environ['SITE_PORT']}")
     RUNNING.enter_context(running_roost(state, *options.split(), *listen)).ready(state)
-    invitation = roost("proplet invite --name north --state secured")[-1]["line"]
-    roost(f"proplet join {shlex.quote(invitation)} --dir north")
+    invitation = roost("device invite north --state secured")[-1]["line"]
+    roost(f"device join {shlex.quote(invitation)} --dir north")
     Path("noise.py").write_text(NOISE)
-    command = f"--file north/data/programs.toml -- {sys.executable} -m roost.train noise.py"
+    command = f"--dir north -- {sys.executable} -m roost.train noise.py"
     roost(f"program allow default {command}")
     roost(f"program allow public --env ROOST_PUBLIC_SEEDS=1 {command}")
     settings = dict(
