@@ -20,6 +20,8 @@ LOCATIONS = {
     "README.md": r"This is version ",
 }
 """For each file, a pattern for the text that precedes the version."""
+WINDOW = "libs/protocol/src/roost/wire/releases.py"
+"""The file with the two supported series. A new series displaces the older one."""
 
 
 def set_version(root: Path, version: str) -> None:
@@ -28,6 +30,10 @@ def set_version(root: Path, version: str) -> None:
         file = root / name
         text = re.sub(f"({prefix}){NUMBER}", rf"\g<1>{version}", file.read_text(encoding="utf-8"))
         file.write_text(text, encoding="utf-8", newline="\n")
+    series, file = version.rpartition(".")[0], root / WINDOW
+    window = rf'(SUPPORTED_RELEASES: Final = )\("[\d.]+", ("(?!{re.escape(series)}")[\d.]+")\)'
+    text = re.sub(window, rf'\1(\2, "{series}")', file.read_text(encoding="utf-8"))
+    file.write_text(text, encoding="utf-8", newline="\n")
 
 
 def main() -> None:

@@ -6,8 +6,10 @@ import tomllib
 
 import pytest
 from roost.chassis.version import VERSION
+from roost.wire.releases import SUPPORTED_RELEASES
 
-from scripts.set_version import LOCATIONS, NUMBER, ROOT, set_version
+from scripts.set_version import LOCATIONS, NUMBER, ROOT, WINDOW, set_version
+from tests.support.releases import RELEASES
 
 WORKSPACE = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["uv"]["workspace"]
 
@@ -31,10 +33,26 @@ def test_copy_of_the_version_is_current(name):
     assert versions_in(ROOT, name) == {VERSION}
 
 
+def copy_versioned_files(folder):
+    for name in (*LOCATIONS, WINDOW):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, folder / name)
+
+
+def test_server_supports_its_own_series_and_the_one_before():
+    series = dict.fromkeys(number.rpartition(".")[0] for number in (*RELEASES.values(), VERSION))
+    assert tuple(series)[-2:] == SUPPORTED_RELEASES
+
+
+def test_set_version_moves_the_supported_series_only_for_a_new_series(tmp_path):
+    copy_versioned_files(tmp_path)
+    for version in ("98.76.0", "98.76.1"):
+        set_version(tmp_path, version)
+        assert f'= ("{SUPPORTED_RELEASES[-1]}", "98.76")' in (tmp_path / WINDOW).read_text("utf-8")
+
+
 def test_set_version_changes_every_copy_and_nothing_else(tmp_path):
-    for name in LOCATIONS:
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / name, tmp_path / name)
+    copy_versioned_files(tmp_path)
     set_version(tmp_path, "98.76.54")
     for name in LOCATIONS:
         assert versions_in(tmp_path, name) == {"98.76.54"}

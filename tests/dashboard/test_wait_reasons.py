@@ -12,12 +12,13 @@ from roost.proplet.errors import DataRefusedError
 from roost.protocol.phone.messages import PhoneLine, PhonesState, Wakefulness
 from roost.protocol.phone.topics import PHONES
 from roost.protocol.round.messages import MeasureOn
-from roost.protocol.task import protocol_versions
+from roost.protocol.task.compatibility import Incompatibility
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
 from roost.protocol.task.privacy_budgets import Budget, Cost, Gaussian
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.state import Durations
 from roost.protocol.task.topics import PROPLET_STATE
+from roost.wire.releases import Skew
 
 from .conftest import DashboardHarness
 from .messages import open_round_state, presence, retained_message, round_task, task, telemetry
@@ -39,6 +40,12 @@ def known(status: str, **more: Any) -> ReceivedMessage:
     card = Presence(proplet_id="p", status=PresenceStatus(status), boot_id="b")
     state = PropletState(proplet_id="p", status=card.status, card=card, since=THEN, **more)
     return retained_message(PROPLET_STATE, state, proplet_id="p")
+
+
+def incompatible(skew: Skew, cause: str) -> list[ReceivedMessage]:
+    """The presence of `p`, and the manager's verdict on its release."""
+    verdict = Incompatibility(skew=skew, cause=cause, fix="Update it")
+    return [presence("p"), known("online", incompatibility=verdict)]
 
 
 def holding(*names: str) -> tuple[RunningTask, ...]:
@@ -73,23 +80,14 @@ def of_round(who: str, status: str, **more: object) -> ReceivedMessage:
             "is not accepting tasks",
             None,
         ),
-        ([presence("p", protocols={"task": 1})], "has a version of Roost that is too old", None),
-        ([presence("p", protocols={"task": 5})], "has a version of Roost that is too new", None),
+        (incompatible(Skew.TOO_OLD, "runs Roost 0.1.0"), "runs Roost 0.1.0", None),
+        (incompatible(Skew.TOO_NEW, "runs Roost 9.0.0"), "runs Roost 9.0.0", None),
     ],
 )
 def test_wait_reason_is_consistent_across_views(
-    harness: DashboardHarness,
-    monkeypatch: pytest.MonkeyPatch,
-    messages: list[ReceivedMessage],
-    text: str,
-    since: Any,
+    harness: DashboardHarness, messages: list[ReceivedMessage], text: str, since: Any
 ) -> None:
-    monkeypatch.setattr(protocol_versions, "VERSION", 3 if "version" in text else 1)
-    harness.publish(
-        presence("q", protocols=protocol_versions.supported_protocols()),
-        of_round("q", "running"),
-        *messages,
-    )
+    harness.publish(presence("q"), of_round("q", "running"), *messages)
     harness.publish(open_round_state("r", k_of_n=2, participants=2), of_round("p", "queued"))
     waits, now = harness.get("proplets/p")["waits"], harness.get("now")
     assert (waits["text"], waits["since"]) == (text, since)

@@ -198,7 +198,7 @@ def told(*messages: tuple[str, Message]) -> Callable[[Site], None]:
 
 def board(name: str, status: PresenceStatus = ONLINE, **more: Any) -> Callable[[Site], None]:
     """What is known of a board: its card and its manager's word."""
-    protocols, drain = {"task": more.pop("speaks", 1)}, more.pop("drain", False)
+    protocols, drain = {"task": 1}, more.pop("drain", False)
     card = Presence(
         proplet_id=name,
         status=status,
@@ -356,7 +356,11 @@ def site_faults() -> dict[str, Fault]:
             older_passwords, "broker", "and locks out newest", "roost broker setup"
         ),
         "a board's Roost is too new": Fault(
-            board("future", speaks=9), "proplet future", "uses version 9", "roost up"
+            problem(
+                "proplet", "future", "device_incompatible", cause="it runs Roost 9.0.0",
+                fix="Upgrade the server",
+            ),
+            "proplet future", "runs Roost 9.0.0", "Upgrade the server",
         ),
         "a new version of a service failed": Fault(
             problem(

@@ -80,11 +80,9 @@ def proplet(settings: Path) -> Iterator[Process[bytes]]:
 
 
 @contextmanager
-def supervised_proplet(settings: Path) -> Iterator[Path]:
+def supervised_proplet(settings: Path, python: str = sys.executable) -> Iterator[Path]:
     """Run a device's proplet and restart it when it exits, as systemd does. Yield its log."""
-    loop = (
-        f"set -a; . {settings}; while true; do {sys.executable} -m roost.proplet; sleep 0.2; done"
-    )
+    loop = f"set -a; . {settings}; while true; do {python} -m roost.proplet; sleep 0.2; done"
     log = settings.with_name("log")
     with log.open("wb") as out:
         process = Process(["/bin/sh", "-c", loop], stdout=out, stderr=out, start_new_session=True)

@@ -1,4 +1,4 @@
-"""Manager and proplets of different versions: one step apart they work together, further not."""
+"""An agent that states no Roost release is judged by its version of the task protocol."""
 
 import pytest
 from roost.protocol.task import protocol_versions
@@ -18,16 +18,17 @@ def ours(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def why(theirs: int) -> str:
     """Return what the state of a task says that waits for ``p``."""
+    fix = "Upgrade the agent on that device" if theirs < MANAGER_VERSION else "Upgrade the server"
     return (
         f"protocol_version (210): proplet 'p' uses version {theirs} of the task protocol, but "
-        f"this manager uses version {MANAGER_VERSION}. {PROTOCOL_VERSION.cure}"
+        f"the server uses version {MANAGER_VERSION}. {fix}"
     )
 
 
 @pytest.mark.parametrize("theirs", [MANAGER_VERSION - 1, MANAGER_VERSION, MANAGER_VERSION + 1])
 @pytest.mark.parametrize("retain", [False, True])
 def test_adjacent_protocol_versions_are_compatible(world: World, theirs: int, retain: bool) -> None:
-    """This lets a site be upgraded one machine at a time, in any order (TASK-101)."""
+    """TASK-101."""
     world.presence("p", protocols={"task": theirs}, retain=retain)
     world.launch("t", proplet="p")
     assert starts(world) == [("p", 1)]

@@ -204,7 +204,7 @@ def test_offline_device_is_reported_with_its_disconnect_time(fleet: Fleet) -> No
 
 def test_outdated_protocol_version_is_reported(fleet: Fleet) -> None:
     fleet.start("old", version=0)
-    fleet.waits_for("old", "has a version of Roost that is too old")
+    fleet.waits_for("old", "uses version 0 of the task protocol, but the server uses version 2")
     fleet.until(lambda known: "protocol_version" in (known.task("with-old:old").message or ""))
 
 

@@ -101,6 +101,15 @@ def cloned_device(site):
     site.manager.run(1200)
 
 
+@scenario("device_incompatible", "b ")
+def device_two_releases_behind(site):
+    announce(site.manager, "b", release="0.5.0", mounts=["train"])
+    site.manager.run(130)
+    yield
+    announce(site.manager, "b", mounts=["train"])
+    site.manager.run(70)
+
+
 @scenario("dataset_missing", " a ")
 def lost_dataset(site):
     announce(site.manager, "a", mounts=[])

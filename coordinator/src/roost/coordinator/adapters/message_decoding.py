@@ -96,6 +96,7 @@ from roost.protocol.round.topics import (
     ROUND_TOTAL,
     ROUND_UPDATE,
 )
+from roost.protocol.task.compatibility import find_incompatibility
 from roost.protocol.task.labels import OperatorLabels
 from roost.protocol.task.owner_policy import PROVENANCE
 from roost.protocol.task.presence import CLEANUP_PROPERTY, Presence, PresenceStatus, Telemetry
@@ -332,6 +333,7 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
     return PropletCapabilities(
         asleep=presence.status is PresenceStatus.ASLEEP,
         draining=presence.draining,
+        incompatibility=find_incompatibility(presence),
         labels=presence.effective_labels,
         runtimes=presence.runtimes,
         programs=presence.programs,

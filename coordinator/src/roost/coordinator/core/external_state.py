@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from roost.protocol.round.planning.model_fit import DeviceLimits
 from roost.protocol.round.provenance import Provenance
+from roost.protocol.task.compatibility import Incompatibility
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus
@@ -38,6 +39,7 @@ class PropletCapabilities:
     Attributes:
         asleep: Whether it is a sleeping phone.
         draining: Whether it is draining and accepts no new tasks.
+        incompatibility: Why this server gives it no work, or None.
         labels: Its owner's labels, and its architecture.
         runtimes: The runtimes that it supports.
         programs: The programs that the device owner has allowed.
@@ -58,6 +60,7 @@ class PropletCapabilities:
 
     asleep: bool = False
     draining: bool = False
+    incompatibility: Incompatibility | None = None
     labels: Mapping[str, str] = field(default_factory=dict)
     runtimes: tuple[str, ...] = ()
     programs: tuple[str, ...] = ()

@@ -18,6 +18,7 @@ from roost.chassis.service import ServiceContext, publish_final_message
 from roost.chassis.storage.disk_status import read_disk_status
 from roost.wire.problems import DISK_FULL, SERVER_DOWN
 from roost.wire.refusal import RejectedError
+from roost.wire.releases import SUPPORTED_RELEASES
 from roost.wire.service_messages import (
     HEARTBEAT,
     HEARTBEAT_INTERVAL_S,
@@ -97,6 +98,7 @@ class HeartbeatSender(PeriodicTask):
         folder = self._state_dir
         disk = None if folder is None else read_disk_status(folder, self._context.trouble())
         heartbeat = Heartbeat(
+            releases=SUPPORTED_RELEASES,
             disk=disk,
             site_services=self._site_services,
             failing_channels=self._failing_channels() or None,

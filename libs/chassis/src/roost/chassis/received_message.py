@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, field, replace
 
-from roost.wire.refusal import BAD_TOPIC, RejectedError
+from roost.wire.refusal import BAD_TOPIC, UNSUPPORTED_RELEASE, RejectedError
+from roost.wire.releases import RELEASE_PROPERTY, describe_skew, find_skew
 from roost.wire.requester import (
     ATTRIBUTED_PREFIX,
     COPY_PROPERTY,
@@ -72,6 +73,16 @@ def resolve_requester(received: ReceivedMessage) -> ReceivedMessage | None:
     if parts is None:
         raise RejectedError(BAD_TOPIC, f"{topic} does not name a role and a user")
     return replace(received, requester=parts[0], topic=parts[1])
+
+
+def require_supported_release(received: ReceivedMessage) -> None:
+    """Reject a request whose client states a release that this server does not support (WIRE-131).
+
+    Raises:
+        RejectedError: If the release is too old or too new (unsupported_release).
+    """
+    if (release := received.property(RELEASE_PROPERTY)) and find_skew(release):
+        raise RejectedError(UNSUPPORTED_RELEASE, f"the client {describe_skew(release)}")
 
 
 def _resolve_ordinary(received: ReceivedMessage) -> ReceivedMessage | None:

@@ -316,6 +316,7 @@ class _Process:
         if wiring.auditor is not None:
             store.open_audit_trail(self._settings.audit_days, clock)
             runner.intake.auditor = wiring.auditor
+        runner.intake.serves_clients = bool(wiring.user_requests)
         attributed = attributed_filters(wiring.user_requests)
         runner.subscribe(
             [*wiring.subscriptions, *attributed], [*wiring.request_filters, *attributed]

@@ -1,12 +1,10 @@
-"""Checks for the presence, machines and releases of a site's devices."""
+"""Checks for the presence and machines of a site's devices."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
 from roost.client.state.device_rows import Row, format_limitations
 from roost.doctor import success_messages
 from roost.doctor.finding import WARNING, Finding, fault_finding, passed_finding
-from roost.protocol.task import protocol_versions
-from roost.site.supervision import restart_site_advice
 
 
 def summarize_presence(online: Sequence[Row], others: Sequence[Row]) -> Finding:
@@ -26,25 +24,6 @@ def check_limitations(proplets: Iterable[Row]) -> Iterator[Finding]:
     """Report the features that the devices' machines lack, as their presence describes them."""
     for text in format_limitations(proplets):
         yield Finding("devices", WARNING, text)
-
-
-def check_protocol_versions(proplets: Iterable[Row]) -> Iterator[Finding]:
-    """Report proplets that get no tasks because their protocol version is incompatible."""
-    for row in proplets:
-        device_version = int(str(row["protocol"]))
-        if protocol_versions.are_compatible(protocol_versions.VERSION, device_version):
-            continue
-        remedy = f"Upgrade the manager and this command. {restart_site_advice()}"
-        if device_version < protocol_versions.VERSION:
-            remedy = f"On the broker's machine, run `roost device update {row['proplet']}`"
-        yield fault_finding(
-            f"proplet {row['proplet']}",
-            "gets no tasks",
-            remedy,
-            since=_optional_text(row, "since"),
-            why=f"it uses version {device_version} of the task protocol, "
-            f"not {protocol_versions.VERSION}",
-        )
 
 
 def list_drained_devices(proplets: Iterable[Row]) -> Iterator[Finding]:

@@ -20,6 +20,7 @@ _SEVERE: Final = frozenset(
         ProblemCode.DATASET_MISSING,
         ProblemCode.DEVICE_DUPLICATE,
         ProblemCode.DEVICE_FAULT,
+        ProblemCode.DEVICE_INCOMPATIBLE,
         ProblemCode.SCHEDULE_INVALID,
         ProblemCode.SERVICE_CRASHING,
         "publishing_stuck",

@@ -19,13 +19,12 @@ _MAX_FINDINGS: Final = 20
 
 
 def check_site(site: ReadModel) -> Iterator[Finding]:
-    """Check the devices' connections, machines and releases, and list what was left paused."""
+    """Check the devices' connections and machines, and list what was left paused."""
     rows = proplet_rows(site)
     online = [row for row in rows if row["status"] == PresenceStatus.ONLINE]
     others = [row for row in rows if row["status"] != PresenceStatus.ONLINE]
     yield fleet.summarize_presence(online, others)
     yield from fleet.check_limitations(online)
-    yield from fleet.check_protocol_versions(online)
     lossy = (
         finding
         for name in (str(row["proplet"]) for row in online)

@@ -77,5 +77,8 @@ SET_ASIDE: Final = Refusal(
     "This is a bug in Roost; report it with the service's log. Other messages are still processed.",
 )
 FORBIDDEN: Final = Refusal(107, "forbidden", "Ask an administrator to do it.")
+UNSUPPORTED_RELEASE: Final = Refusal(
+    108, "unsupported_release", "Install the server's release of Roost on the client."
+)
 
 WIRE_REFUSALS: Final = collect_refusals(globals())

@@ -15,6 +15,7 @@ from pydantic import Field
 from roost.wire.ids import Id
 from roost.wire.message import Message, MessagePart
 from roost.wire.problems import ProblemList
+from roost.wire.releases import Series
 from roost.wire.topic import MAX_TOPIC_BYTES, OBSERVER, Topic
 
 DEFAULT_LOG_LEVEL_DURATION_S: Final = 600.0
@@ -131,6 +132,12 @@ class EarlyExits(MessagePart):
 class Heartbeat(Message):
     """Evidence that a server is running, unless it is the broker's retained copy."""
 
+    releases: tuple[Series, ...] | None = Field(
+        default=None,
+        min_length=1,
+        max_length=8,
+        description="series of Roost that devices and clients may run, ending with the server's",
+    )
     disk: DiskStatus | None = Field(
         default=None, description="disk of the server's state; the manager reports its faults"
     )

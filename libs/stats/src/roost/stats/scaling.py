@@ -11,7 +11,8 @@ from roost.client.mqtt.connection import image_reference, list_retained
 from roost.client.rounds import ConnectionFactory
 from roost.client.tabular.dictionary_model import MIDPOINTS_NOTICE
 from roost.client_wasm import stats_guest_digest
-from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.protocol.task.compatibility import takes_work
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
 from roost.stats.description import describe
@@ -26,6 +27,7 @@ from roost.tables.public_columns import DataDictionary
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
 from roost.wire.name_lists import quote_names
 from roost.wire.notes import Note, NoteCallback, format_sentence, is_warning
+from roost.wire.releases import SUPPORTED_RELEASES
 from roost.wire.requester import name_of
 
 ColumnT = TypeVar("ColumnT", InputColumn, OutputColumn)
@@ -71,6 +73,7 @@ def measure_scaling(
             dataset,
             user,
             tell,
+            wire.releases,
         )
         with ExitStack() as stack:
 
@@ -98,6 +101,7 @@ def select_tables(
     dataset: str | None,
     user: str | None,
     tell: NoteCallback,
+    releases: Sequence[str] = SUPPORTED_RELEASES,
 ) -> Options:
     """Select the online, conforming tables whose terms allow `describe` without noise.
 
@@ -107,7 +111,7 @@ def select_tables(
     holders: dict[str, list[Presence]] = {}
     name, digest = dictionary.reference.partition("@")[0], conformance_tag(dictionary).split()[-1]
     for presence in presences:
-        is_available = presence.status is PresenceStatus.ONLINE and not presence.draining
+        is_available = takes_work(presence, releases)
         for mount, tag in (presence.mount_tags or {}).items() if is_available else ():
             if tag.endswith(digest) or tag.startswith(f"{name}@"):
                 holders.setdefault(mount, []).append(presence)
@@ -116,7 +120,7 @@ def select_tables(
     chosen = holders[dataset]
     while True:  # A smaller sum can break another owner's minimum number of devices.
         policies = choose_guest(
-            Policies.select(chosen, options, image_reference(stats_guest_digest()))
+            Policies.select(chosen, options, image_reference(stats_guest_digest()), releases)
         )
         try:
             policies.check_requester(user)

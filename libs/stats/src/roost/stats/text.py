@@ -69,7 +69,7 @@ def format_cohort(result: Fields) -> str:
 def format_selection(result: Fields) -> Iterator[str]:
     """Yield a line for the devices that were left out, and one for each filter."""
     if offline := result["cohort"]["offline"]:
-        yield f"Offline or draining, and not included: {list_devices(offline)}"
+        yield f"Not available, and not included: {list_devices(offline)}"
     yield from (f"Where:   {condition}" for condition in result["cohort"]["where"])
 
 

@@ -9,9 +9,10 @@ from itertools import islice
 from math import inf
 from typing import Final
 
+from roost.protocol.task.compatibility import takes_work
 from roost.protocol.task.fleet import FleetEntry, FleetPage, FleetQuery, page_order
 from roost.protocol.task.labels import OperatorLabels, merge_labels
-from roost.protocol.task.presence import Presence, PresenceStatus, matches_labels
+from roost.protocol.task.presence import Presence, matches_labels
 
 MAX_CHANGES: Final = 100_000
 _MAX_VIEWS: Final = 16
@@ -100,7 +101,7 @@ class FleetIndex:
             before,
             presence=payload,
             own_labels=presence.effective_labels,
-            is_available=presence.status is PresenceStatus.ONLINE and not presence.draining,
+            is_available=takes_work(presence),
             profile=hash((common, *presence.budgets)),
         )
         self._change(id_, after)

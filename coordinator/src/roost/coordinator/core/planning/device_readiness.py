@@ -139,6 +139,8 @@ def _unavailable_reason(info: PropletInfo | None, power: PowerState) -> str | No
         return "asleep"
     if info.capabilities.draining:
         return "drained"
+    if info.capabilities.incompatibility:
+        return "incompatible until `roost device update`"
     return "paused" if power.paused else None
 
 

@@ -171,4 +171,7 @@ def _activity(context: RoundContext, name: str) -> str:
         return "offline"
     if (task := context.task(name)) is None:
         return "no task; is the manager running?"
+    info = context.changes.get(kinds.PROPLET, name)
+    if task.status is TaskStatus.QUEUED and info and (found := info.capabilities.incompatibility):
+        return found.describe("it")
     return "sending" if task.status is TaskStatus.SUCCEEDED else task.activity

@@ -26,7 +26,11 @@ from roost.chassis.errors import SerializationError
 from roost.chassis.log_text import SUMMARY
 from roost.chassis.logs import get_logger
 from roost.chassis.metrics import Metrics
-from roost.chassis.received_message import ReceivedMessage, resolve_requester
+from roost.chassis.received_message import (
+    ReceivedMessage,
+    require_supported_release,
+    resolve_requester,
+)
 from roost.chassis.runner.commit import CommitBatch
 from roost.chassis.runner.queue import EffectResult, InternalEvent, QueuedMessage, StopRequest
 from roost.chassis.runner.states import EntityStates, Timers
@@ -51,6 +55,8 @@ class EventIntake:
     Attributes:
         decode: Converts messages to events.
         auditor: Derives audit records from decisions, unless it is None.
+        serves_clients: Whether to reject clients of unsupported releases. A device must not,
+            because it may be behind them.
         read_clock_steps: Returns the steps of the wall clock; None if the clock is simulated.
         timers: All pending timers.
         heard_at: The last time the queue was fully drained, or None if it never was.
@@ -82,6 +88,7 @@ class EventIntake:
         self._event_counter = cache(metrics.events.labels)  # The lookup costs more than a count.
         self._log = get_logger()
         self.auditor: Auditor | None = None
+        self.serves_clients = False
         self.read_clock_steps: Callable[[], ClockSteps] | None = None
         self.timers = Timers({})
         self.heard_at: float | None = None
@@ -142,6 +149,8 @@ class EventIntake:
     ) -> tuple[ReceivedMessage | None, Any]:
         """Return a message under its ordinary topic, and its event or None."""
         try:
+            if self.serves_clients:
+                require_supported_release(received)
             message = resolve_requester(received)
             event = None if message is None else self.decode(message, self._clock())
         except RejectedError as error:

@@ -46,17 +46,20 @@ from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manife
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
+from roost.chassis.version import VERSION
 from roost.client.errors import ForbiddenError, NoBroker, RoostError, UsageError, WaitTimeoutError
 from roost.client.mqtt.fleet_reader import FleetReader
 from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
 from roost.client.mqtt.repetition import Repetition
 from roost.client.mqtt.retained_marker import Inbox, RetainedMarker
+from roost.client.mqtt.server_releases import check_server_releases
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
 from roost.protocol.task.topics import LAUNCH_REPLY, PRESENCE
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest, chunk_size, inline_limit
 from roost.wire.message import Message, summarize_validation_error
 from roost.wire.refusal import RejectedError
+from roost.wire.releases import RELEASE_PROPERTY, SUPPORTED_RELEASES
 from roost.wire.requester import (
     Requester,
     RequesterRole,
@@ -125,6 +128,7 @@ class BrokerConnection:
         on_transfer: Receives the progress of downloads and uploads, unless it is None.
         reader: The name under which blobs are requested.
         requester: The identity under which requests are sent, or None to send them anonymously.
+        releases: The series of Roost that the server supports, which decide the devices to use.
     """
 
     blobs = BlobFolder()
@@ -132,6 +136,8 @@ class BrokerConnection:
     on_transfer: TransferListener | None = None
     requester: Requester | None = None
     reader = OPERATOR
+    releases: tuple[str, ...] = SUPPORTED_RELEASES
+    _states_release = False
     _max_offline_s = math.inf
     _repetition: Repetition | None = None
     _skipped_states: tuple[str, ...] = ()
@@ -179,13 +185,15 @@ class BrokerConnection:
     @classmethod
     @contextmanager
     def connect(cls, url: str) -> Iterator[BrokerConnection]:
-        """Connect to a broker; ROOST_USERNAME, ROOST_CA_FILE and so on apply.
+        """Connect to a site's broker; ROOST_USERNAME, ROOST_CA_FILE and so on apply.
 
         Raises:
+            RoostError: If the site's server does not support this release.
             UsageError: If the URL or a ROOST_… variable is invalid.
             NoBroker: If the broker is unreachable or refuses the connection.
         """
         with cls.connect_as(broker_settings(broker=url)) as wire:
+            wire.state_release()
             yield wire
 
     @classmethod
@@ -239,6 +247,14 @@ class BrokerConnection:
             finally:
                 self.session.stop()
 
+    def state_release(self) -> None:
+        """Check that the server supports this release, and state it in all later requests.
+
+        Raises:
+            RoostError: If the server does not support it.
+        """
+        self.releases, self._states_release = check_server_releases(self), True
+
     def publish(
         self,
         topic: str,
@@ -270,6 +286,8 @@ class BrokerConnection:
         )
         requester = None if retain or topic.startswith(_UNATTRIBUTED) else self.requester
         own_topic, label = attributed_topic(requester, topic), sender_properties(requester)
+        if self._states_release and not retain:
+            label += ((RELEASE_PROPERTY, VERSION),)
         problem = self._try_publish(
             replace(effect, topic=own_topic, properties=(*label, *properties))
         )

@@ -18,6 +18,7 @@ from roost.client.state.service_faults import Notify
 from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
 from roost.protocol.round.planning.approvals import PENDING
+from roost.protocol.task.compatibility import find_incompatibility
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.projects import BUNDLE_FILE
 from roost.protocol.task.request import MAX_DEADLINE_S, TaskInput, TaskRequest
@@ -43,7 +44,10 @@ def select_devices(
     if unknown := [name for name in names if name not in known]:
         raise UsageError(f"unknown proplet {unknown[0]}; `roost device list` shows all proplets")
     matching = [
-        n for n, device in known.items() if device.has_labels(labels) and not device.draining
+        name
+        for name, device in known.items()
+        if device.has_labels(labels)
+        and not (device.draining or find_incompatibility(device, wire.releases))
     ]
     if not (names or matching):
         raise UsageError("no proplet matches the request; `roost device list` shows all proplets")

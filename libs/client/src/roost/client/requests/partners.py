@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart
+from roost.protocol.task.compatibility import takes_work
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.runtimes import can_run_image
@@ -39,10 +40,11 @@ def check_partners(
         return
     for presence in selected:
         for name in sorted(named_partners([presence], mount, image) & known.keys() - {*devices}):
-            is_online = known[name].status is PresenceStatus.ONLINE
-            if not is_online or known[name].draining:
+            if not takes_work(partner := known[name], connection.releases):
+                state = "draining" if partner.draining else "incompatible"
+                state = state if partner.status is PresenceStatus.ONLINE else "offline"
                 raise RoostError(
-                    f"cannot sum {mount!r}: {name} is {'draining' if is_online else 'offline'}, "
+                    f"cannot sum {mount!r}: {name} is {state}, "
                     f"and the owner of {presence.proplet_id} requires it as a partner in every "
                     "secure sum; try again when `roost device list` shows that it is available"
                 )

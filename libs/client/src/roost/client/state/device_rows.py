@@ -5,7 +5,7 @@ from typing import cast
 
 from roost.client.formatting.timestamps import format_local_time, unix_seconds
 from roost.client.state.read_model import EntityKind, ReadModel
-from roost.client.state.task_blockers import Blocker
+from roost.client.state.task_blockers import INCOMPATIBLE, Blocker
 from roost.protocol.task.presence import PresenceStatus
 from roost.wire.name_lists import abbreviate_names
 
@@ -34,6 +34,9 @@ def proplet_rows(site: ReadModel) -> list[Row]:
 
 
 def _wait_text(waits: Blocker | None) -> str | None:
+    """Describe a device's blocker. An incompatibility never ends by itself, so it has its fix."""
+    if waits is not None and waits.reason in INCOMPATIBLE:
+        return f"{waits.text}. {waits.cure}"
     return None if waits is None else waits.text
 
 

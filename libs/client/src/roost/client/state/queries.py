@@ -21,6 +21,7 @@ from roost.protocol.round import topics as rounds
 from roost.protocol.round.messages import ExperimentState, ModelIndex
 from roost.protocol.task import runtimes
 from roost.protocol.task import topics as tasks
+from roost.protocol.task.compatibility import takes_work
 from roost.protocol.task.labels import OperatorLabels, with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.state import TaskState
@@ -100,7 +101,7 @@ def online_proplets(
 
     Args:
         wire: The broker connection.
-        draining: Whether to include proplets that accept no new tasks.
+        draining: Whether to include proplets that get no new tasks: drained or incompatible ones.
         image: Include only proplets that can run this image, or one of a space-separated list.
         labels: Include only proplets that have all these labels.
     """
@@ -108,7 +109,7 @@ def online_proplets(
         presence.proplet_id
         for presence in list_labeled_presences(wire)
         if presence.status is PresenceStatus.ONLINE
-        and (draining or not presence.draining)
+        and (draining or takes_work(presence, wire.releases))
         and (image is None or can_run_image(presence, image))
         and presence.has_labels(labels)
     ]

@@ -9,7 +9,6 @@ from roost.client._legacy_messages import is_disk_full, is_over_budget
 from roost.client.formatting.timestamps import unix_seconds
 from roost.protocol.phone.messages import PhoneLine
 from roost.protocol.phone.readiness_policy import ENOUGH_BATTERY, Why
-from roost.protocol.task import protocol_versions
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.report import FailureReason
@@ -91,6 +90,8 @@ _BLOCKS_RUNNING_TASKS: Final = frozenset(
     | {BlockerCause.DISK_FULL}
 )
 """The causes that also block tasks that are already running."""
+INCOMPATIBLE: Final = (BlockerCause.TOO_OLD, BlockerCause.TOO_NEW)
+_BLOCKS_ONLY_DISPATCH: Final = (BlockerCause.DRAINED, *INCOMPATIBLE)
 _FAILURES: Final[Mapping[str | None, tuple[BlockerCause, str]]] = {
     FailureReason.DATA_REFUSED: (BlockerCause.DATA_REFUSED, "denies this task access to its data"),
     FailureReason.MOUNT_UNKNOWN: (BlockerCause.NO_DATA, "does not have the data"),
@@ -114,8 +115,8 @@ def device_blocker(
     record = state or PropletState(proplet_id="unknown", status=presence.status, card=presence)
     if presence.status is not PresenceStatus.ONLINE:
         return _offline_blocker(presence, record)
-    if mismatch := _version_blocker(presence):
-        return mismatch
+    if found := record.incompatibility:
+        return Blocker(BlockerCause(found.skew), found.cause, f"{found.fix}.")
     if telemetry is not None and telemetry.trouble:
         return _fault_blocker(telemetry, _parse_time(record.trouble_since))
     if presence.draining:
@@ -175,7 +176,7 @@ def _blocks_task(device: Blocker, status: TaskStatus) -> bool:
     """Return whether the reason a device takes no new work also blocks a task in this status."""
     if status is TaskStatus.RUNNING:
         return device.reason in _BLOCKS_RUNNING_TASKS
-    return status is TaskStatus.QUEUED or device.reason is not BlockerCause.DRAINED
+    return status is TaskStatus.QUEUED or device.reason not in _BLOCKS_ONLY_DISPATCH
 
 
 def _offline_blocker(presence: Presence, known: PropletState) -> Blocker:
@@ -188,18 +189,6 @@ def _offline_blocker(presence: Presence, known: PropletState) -> Blocker:
     last_fault = f"Last reported fault: {known.trouble}. " if known.trouble else ""
     remedy = f"{why}{last_fault}It resumes when it is switched on and can reach this Roost."
     return Blocker(BlockerCause.OFFLINE, "is offline", remedy, since)
-
-
-def _version_blocker(presence: Presence) -> Blocker | None:
-    device_version = protocol_versions.version_of(presence.protocols)
-    if protocol_versions.are_compatible(protocol_versions.VERSION, device_version):
-        return None
-    if device_version < protocol_versions.VERSION:
-        remedy = "Install the newest Roost on the device."
-        return Blocker(BlockerCause.TOO_OLD, "has a version of Roost that is too old", remedy)
-    return Blocker(
-        BlockerCause.TOO_NEW, "has a version of Roost that is too new", "Upgrade this server."
-    )
 
 
 def _fault_blocker(telemetry: Telemetry, since: float | None) -> Blocker:

@@ -15,6 +15,7 @@ class ProblemCode(StrEnum):
     DEVICE_OFFLINE = "device_offline"
     DEVICE_FAULT = "device_fault"
     DEVICE_DUPLICATE = "device_duplicate"
+    DEVICE_INCOMPATIBLE = "device_incompatible"
     SERVICE_CRASHING = "service_crashing"
     SERVICE_NOT_STARTED = "service_not_started"
     SERVICE_ERRORS = "service_errors"

@@ -1,6 +1,7 @@
 """The manager's record of a proplet, whether it is online or not."""
 
 from pydantic import Field
+from roost.protocol.task.compatibility import Incompatibility
 from roost.protocol.task.field_types import ShortText
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.wire.ids import Id
@@ -51,5 +52,8 @@ class PropletState(Message):
         default_factory=dict,
         description="labels, datasets and programs that it recently lost, such as `label "
         "room=attic`, and when",
+    )
+    incompatibility: Incompatibility | None = Field(
+        default=None, description="why it gets no new work, if the server does not support it"
     )
     card: Presence = Field(description="its last presence, without the running tasks")

@@ -1,7 +1,7 @@
-"""The version of the task protocol, and which versions are compatible (rules TASK-100 ff.).
+"""The version of the task protocol (TASK-100).
 
 The version increases when the meaning of a message changes, but not for a new field that readers
-may ignore. Version n also supports n - 1, so a site can be upgraded one machine at a time.
+may ignore.
 """
 
 from collections.abc import Mapping
@@ -23,8 +23,3 @@ def supported_protocols() -> dict[str, int]:
 def version_of(protocols: Mapping[str, int]) -> int:
     """Return the task protocol version from the ``protocols`` field of a presence."""
     return protocols.get(NAME, FIRST)
-
-
-def are_compatible(ours: int, theirs: int) -> bool:
-    """Return whether two protocol versions are compatible, that is, at most one apart."""
-    return abs(ours - theirs) <= 1

@@ -24,7 +24,7 @@ DATA_REFUSED: Final = Refusal(
     209, "data_refused", "Ask the device's owner to allow it there: `roost data allow`."
 )
 PROTOCOL_VERSION: Final = Refusal(
-    210, "protocol_version", "Upgrade the older side; versions may differ by at most one."
+    210, "protocol_version", "Update the device; it may be one release behind the server."
 )
 REQUEST_GONE: Final = Refusal(211, "request_gone", "Submit a new request with `roost task run`.")
 OUTPUTS_GONE: Final = Refusal(212, "outputs_gone", "Run the task again: `roost task rerun`.")

@@ -3,6 +3,8 @@
 A device that can update itself lists `UPDATE` among its programs. A task that runs this program is
 a service that pins the device to one version: the one described in the task's `RELEASE_FILE` or,
 without that file, the one that was running when the variable `MARK` first had its current value.
+
+Devices of every release since 0.2.0 must understand this task, so its format never changes.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,11 +12,13 @@ from typing import Annotated, Final
 
 from pydantic import Field, StringConstraints
 from roost.protocol.task.field_types import FileName, ShortText
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.blob import MAX_BLOB_BYTES
 from roost.wire.ids import Sha256
 from roost.wire.message import Message, MessagePart
 
 UPDATE: Final = "roost-update"
+UPDATE_IMAGE: Final = PROGRAM_SCHEME + UPDATE
 RELEASE_FILE: Final = "release.json"
 SIGNATURE_FILE: Final = "release.sig"
 MARK: Final = "MARK"

@@ -19,12 +19,12 @@ from roost.protocol.task.release import (
     RELEASE_FILE,
     SIGNATURE_FILE,
     UPDATE,
+    UPDATE_IMAGE,
     Release,
     packages_of,
     platform_build_key,
 )
 from roost.protocol.task.request import Restart, TaskInput, TaskRequest
-from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.services.health import HealthCheck
 from roost.protocol.task.services.rolling_update import UpdatePolicy, UpdateState
 from roost.protocol.task.state import TaskState
@@ -152,7 +152,7 @@ def _build_request(
     text = release.encode()
     return TaskRequest(
         task_id=UPDATE,
-        image=PROGRAM_SCHEME + UPDATE,
+        image=UPDATE_IMAGE,
         restart=Restart.ALWAYS,
         proplets=devices,
         inputs=(

@@ -153,7 +153,8 @@ def _assign(changes: ManagerChanges, task: Task, target: Proplet, at: float) -> 
     refusal = incompatibility_reason(changes, task.request, target, at)
     if refusal is not None:
         return changes.advance_task(task, ImageMissing(at, FailureReason.IMAGE_REFUSED, refusal))
-    image = choose_image(changes, task, target) if target.reachable(at) else None
+    is_ready = target.accepts(task) and target.reachable(at)
+    image = choose_image(changes, task, target) if is_ready else None
     left_s = task.deadline_at - at
     if (
         image is None
@@ -287,7 +288,7 @@ def _why_waiting(changes: ManagerChanges, task: Task, at: float) -> tuple[Messag
     if proplet is None:
         reason = f"proplet '{pinned}' was never seen; known: {changes.all_proplets(at).names}"
         return MessageCode.UNKNOWN_PROPLET, reason
-    if not proplet.takes_tasks:
+    if not proplet.accepts(task):
         return MessageCode.PROPLET_UNAVAILABLE, proplet.unavailable_reason
     return MessageCode.PROPLET_OFFLINE, offline_task_status.offline_message(pinned)
 
@@ -416,6 +417,8 @@ def _reclaim_tasks(
         return
     held = {(entry.task_id, entry.attempt) for entry in presence.running}
     for task in changes.tasks_at(proplet.id):
+        if proplet.accepts(task):
+            continue
         sent = task.status is TaskStatus.DISPATCHED and not task.accepted
         if sent and (task.id, task.number) not in held:
             lose_attempt(changes, task, at, proplet.unavailable_reason)
@@ -548,15 +551,16 @@ def _apply_change(
         or proplet.is_selectable(at) != before.is_selectable(at)
     ):
         _clear_caches(changes, learnt=changed)
-    if not proplet.takes_tasks:
-        if not proplet.draining and (before.presence is None or before.takes_tasks):
-            reason = PROTOCOL_VERSION.name
-            changes.emit(note("proplet.refused", "warning", reason, why=proplet.unavailable_reason))
+    if proplet.incompatibility and not before.incompatibility:
+        reason = PROTOCOL_VERSION.name
+        changes.emit(note("proplet.refused", "warning", reason, why=proplet.unavailable_reason))
+    if proplet.draining:
         return
     first_presence = before.presence is None and proplet.presence is not None
     resumed = before.rests is not None and proplet.rests is None
     came_online = proplet.online(at) and (first_presence or resumed or not before.online(at))
-    became_reachable = proplet.reachable(at) and not before.reachable(at)
+    was_reachable = before.reachable(at) and before.incompatibility == proplet.incompatibility
+    became_reachable = proplet.reachable(at) and not was_reachable
     no_presence = proplet.presence is None  # its presence may never arrive
     if not (came_online or became_reachable or again or changed or no_presence):
         return
@@ -565,7 +569,7 @@ def _apply_change(
     for task in changes.tasks_at(proplet.id):
         if task.status is TaskStatus.QUEUED:
             try_dispatch(changes, task, at)
-        elif not task.accepted and (became_reachable or again):
+        elif not task.accepted and proplet.accepts(task) and (became_reachable or again):
             start_requests.send_start(changes, task, StartResendDue(at))
 
 

@@ -15,7 +15,7 @@ from roost.protocol.task.problem_codes import ProblemCode
 from roost.protocol.task.refusals import STALE_INPUT
 
 _MANAGER: Final = "the manager"
-# These three values are stored in `KnownProplet.alerted`. Never reword them.
+# These values are stored in `KnownProplet.alerted`. Never reword them.
 _OFFLINE: Final = "is away"
 _FAULT: Final = "has trouble"
 _DUPLICATE_ID: Final = "is the name of two boards"
@@ -23,6 +23,7 @@ _STORED_NAMES: Final[Mapping[str, str]] = {
     ProblemCode.DEVICE_OFFLINE: _OFFLINE,
     ProblemCode.DEVICE_FAULT: _FAULT,
     ProblemCode.DEVICE_DUPLICATE: _DUPLICATE_ID,
+    ProblemCode.DEVICE_INCOMPATIBLE: "is incompatible",
 }
 
 

@@ -4,6 +4,7 @@ from typing import Final
 
 from roost.chassis.problems.records import Fault
 from roost.manager.core.states import KnownProplet
+from roost.protocol.task.compatibility import find_incompatibility
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.problem_codes import ProblemCode
 
@@ -47,6 +48,9 @@ def find_device_fault(id_: str, known: KnownProplet, offline_before: float) -> F
         return _fault(ProblemCode.DEVICE_DUPLICATE, id_, known.rivals_at, cause)
     if known.trouble is not None:
         return _fault(ProblemCode.DEVICE_FAULT, id_, known.trouble_since, known.trouble)
+    if found := find_incompatibility(known.card):
+        code, cause = ProblemCode.DEVICE_INCOMPATIBLE, f"it {found.cause}"
+        return Fault(code, "proplet", id_, "gets no new work", found.fix, cause, has_own_alert=True)
     return None
 
 

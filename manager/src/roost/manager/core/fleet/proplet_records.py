@@ -20,6 +20,7 @@ from roost.manager.core.placement.proplet import (
 )
 from roost.manager.core.states import HEARD, KNOWN_PROPLET, SINGLETON_ID, UPDATE, KnownProplet
 from roost.manager.core.stored_messages import offline_code
+from roost.protocol.task.compatibility import find_incompatibility
 from roost.protocol.task.cron import format_time
 from roost.protocol.task.input_faults import InputFault
 from roost.protocol.task.labels import OperatorLabels
@@ -348,6 +349,7 @@ def published_state(known: KnownProplet, steps: ClockSteps) -> PropletState:
         rivals_at=_moment(known.rivals_at, steps),
         clock_since=_moment(known.clock_since, steps),
         lost={what: format_time(steps.wall_time(at), "UTC") for what, at in lost},
+        incompatibility=find_incompatibility(card),
         card=card,
     )
 

@@ -357,11 +357,10 @@ def _device(changes: ManagerChanges, update: RollingUpdate, task: Task, at: floa
         )
     if lacks_input:
         return DeviceStatus(task.id, name, is_unavailable=True, lacks_input=True)
-    if proplet is None or not proplet.takes_tasks or not proplet.online(at):
-        is_unavailable = proplet is None or not proplet.takes_tasks
-        return DeviceStatus(
-            task.id, name, is_unavailable=is_unavailable or is_offline(proplet, changes.link, at)
-        )
+    if proplet is None or not proplet.accepts_new(update.request):
+        return DeviceStatus(task.id, name, is_unavailable=True)
+    if not proplet.online(at):
+        return DeviceStatus(task.id, name, is_unavailable=is_offline(proplet, changes.link, at))
     if _late_device_obstacle(changes, update, name, at):
         return DeviceStatus(task.id, name, is_unavailable=True)
     image = proplet.pick_image(update.request.images, changes.components)
@@ -546,6 +545,8 @@ def _describe_skipped(changes: ManagerChanges, update: RollingUpdate, name: str,
     proplet = changes.proplet(name)
     if proplet is not None and proplet.draining:
         return f"{name} is drained, and will be updated after `roost device drain {name} --undo`"
+    if proplet and proplet.incompatibility and not proplet.accepts_new(update.request):
+        return proplet.incompatibility.describe(f"{name} keeps its version, because it")
     obstacle = _late_device_obstacle(changes, update, name, at)
     return obstacle or f"{name} will be updated when it is back"
 

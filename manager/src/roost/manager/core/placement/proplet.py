@@ -13,14 +13,15 @@ from typing import Any, Final
 from roost.chassis.pending_changes import Kind
 from roost.manager.core.placement.node_pressure import NodePressure
 from roost.manager.core.placement.stream_support import stream_runtime
+from roost.manager.core.task.model import Task
 from roost.manager.core.task.transitions import LEASE_S
-from roost.protocol.task import protocol_versions
+from roost.protocol.task.compatibility import Incompatibility, find_incompatibility
 from roost.protocol.task.labels import NO_LABELS, with_operator_labels
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.refusals import PROTOCOL_VERSION
+from roost.protocol.task.release import UPDATE_IMAGE
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import COMPONENTS, GUEST_OPTIONS, can_run_image
-from roost.wire.refusal import RejectedError
 
 ONLINE_S: Final = LEASE_S
 NO_TASKS: Final[Mapping[str, Any]] = {"running": (), "serving": None}
@@ -107,30 +108,30 @@ class Proplet:
         return inf if announced is None else announced
 
     @property
-    def version(self) -> int:
-        """The version of the task protocol that the proplet implements."""
-        return protocol_versions.version_of(
-            self.presence.protocols if self.presence is not None else {}
-        )
+    def incompatibility(self) -> Incompatibility | None:
+        """The reason why this server does not support the proplet, or None if it does."""
+        return None if self.presence is None else find_incompatibility(self.presence)
 
     @property
     def takes_tasks(self) -> bool:
-        """Whether the proplet can be given new tasks: it is compatible and not draining."""
-        if self.presence is None:
-            return True
-        return not self.draining and protocol_versions.are_compatible(
-            protocol_versions.VERSION, self.version
-        )
+        """Whether the proplet can be given any new task: it is compatible and not draining."""
+        return not self.draining and self.incompatibility is None
+
+    def accepts_new(self, request: TaskRequest) -> bool:
+        """Return whether the proplet may get this request. Any release gets its own update."""
+        return not self.draining if request.image == UPDATE_IMAGE else self.takes_tasks
+
+    def accepts(self, task: Task) -> bool:
+        """Return whether the proplet may get this task. Any release keeps its services."""
+        is_own_service = task.request.is_service and task.proplet == self.id
+        return not self.draining if is_own_service else self.accepts_new(task.request)
 
     @property
     def unavailable_reason(self) -> str:
         """The reason that the proplet takes no tasks; meaningless if ``takes_tasks`` is True."""
-        if not protocol_versions.are_compatible(protocol_versions.VERSION, self.version):
-            text = (
-                f"proplet '{self.id}' uses version {self.version} of the task protocol, but this "
-                f"manager uses version {protocol_versions.VERSION}"
-            )
-            return str(RejectedError(PROTOCOL_VERSION, text))
+        if incompatibility := self.incompatibility:
+            text = incompatibility.describe(f"proplet '{self.id}'")
+            return f"{PROTOCOL_VERSION.name} ({PROTOCOL_VERSION.code}): {text}"
         return f"proplet '{self.id}' is being drained and takes no new task"
 
     def online(self, at: float) -> bool:
@@ -142,8 +143,8 @@ class Proplet:
         return self.takes_tasks and not self.rests and self.online(at)
 
     def reachable(self, at: float) -> bool:
-        """Return whether the proplet could accept a request to start a task if it were sent now."""
-        if not self.takes_tasks:
+        """Return whether the proplet would act on a start request that was sent now."""
+        if self.draining:
             return False
         return self.online(at) or (self.online_status and _recent(self.hinted_at, at))
 

@@ -1,0 +1,109 @@
+"""A device outside the window of releases gets no new work, but its services and its update."""
+
+import pytest
+from roost.protocol.task import protocol_versions
+from roost.protocol.task.release import UPDATE, UPDATE_IMAGE
+from roost.protocol.task.topics import PROPLET_STATE
+from roost.wire.releases import SUPPORTED_RELEASES
+
+from tests.manager.world import make_world, starts, stops
+
+from .test_rolling_updates import wait
+from .test_service_membership import announce, declare, members, report, settle
+
+PREVIOUS, CURRENT = (f"{series}.0" for series in SUPPORTED_RELEASES)
+OLD, FUTURE = "0.4.0+g30ccddfa", "99.0.0"
+RUNTIMES = ["wasm", "program", "services", "health"]
+ENROLLED = {"runtimes": RUNTIMES, "programs": ["x", UPDATE]}
+FIX = "Run `roost device update a` on the server"
+
+
+@pytest.fixture
+def world():
+    made = make_world()
+    made.wait(3)
+    return made
+
+
+@pytest.mark.parametrize("release", [PREVIOUS, CURRENT, None])
+def test_supported_or_unstated_release_gets_work(world, release):
+    """TASK-101."""
+    world.presence("a", release=release, **ENROLLED)
+    world.launch("t", proplet="a")
+    assert starts(world) == [("a", 1)]
+
+
+@pytest.mark.parametrize(
+    ("release", "programs", "fix"),
+    [
+        (OLD, [UPDATE], FIX),
+        (OLD, [], f"Install Roost {SUPPORTED_RELEASES[-1]} on that device"),
+        (FUTURE, [UPDATE], "Upgrade the server, or run `roost device update a`"),
+    ],
+)
+def test_task_waits_with_the_fix_and_starts_after_the_update(world, release, programs, fix):
+    """TASK-102, TASK-103."""
+    world.presence("a", release=release, programs=programs)
+    _, record = world.bodies(PROPLET_STATE.format(proplet_id="a"))[-1]
+    assert record["incompatibility"]["fix"].startswith(fix)
+    world.launch("pinned", proplet="a")
+    world.launch("anywhere")
+    assert starts(world) == []
+    for task in ("pinned", "anywhere"):
+        message = world.state(task)["message"]
+        assert f"proplet 'a' runs Roost {release.partition('+')[0]}, but" in message
+        assert fix in message
+    world.presence("a", release=CURRENT, boot_id="b2")
+    assert starts(world) == [("a", 1), ("a", 1)]
+
+
+@pytest.mark.parametrize(
+    "card", [{"release": OLD}, {"release": FUTURE}, {"protocols": {"task": 1}}], ids=str
+)
+def test_incompatible_device_receives_its_update(world, monkeypatch, card):
+    """Both the service that pins the release and its rolling update arrive (TASK-104)."""
+    monkeypatch.setattr(protocol_versions, "VERSION", 3)
+    world.presence("a", **{"protocols": {"task": 3}, **card}, **ENROLLED)
+    for attempt, release in enumerate(("pinned", "new"), 1):
+        world.launch(
+            UPDATE, image=UPDATE_IMAGE, proplets=["a"], restart="always",
+            env={"RELEASE": release}, update={"monitor_s": 5},
+        )  # fmt: skip
+        assert starts(world) == [("a", attempt)]
+        world.report("a", f"{UPDATE}:a", attempt, "running", service={"restarts": 0})
+    wait(world, 20, "a")
+    assert world.state(UPDATE)["update"]["state"] == "completed"
+
+
+def test_update_reaches_an_incompatible_device_that_was_offline(world):
+    """TASK-104."""
+    world.presence("a", "offline", release=OLD, **ENROLLED)
+    world.launch(UPDATE, image=UPDATE_IMAGE, proplets=["a"], restart="always")
+    assert starts(world) == []
+    world.presence("a", release=OLD, **ENROLLED)
+    assert starts(world) == [("a", 1)]
+
+
+def test_incompatible_device_keeps_the_version_of_its_service(world):
+    """A lost service is sent again, but a new version waits for the update (TASK-102)."""
+    for name in "ab":
+        announce(world, name, **ENROLLED)
+    declare(world)
+    settle(world, "ab", 10)
+    announce(world, "a", release=OLD, **ENROLLED)
+    assert (stops(world), world.state("s:a")["state"]) == ([], "running")
+
+    starts(world)
+    announce(world, "a", release=OLD, boot_id="b2", running=[], **ENROLLED)
+    settle(world, "ab", 60)
+    assert starts(world) == [("a", 2)]
+
+    declare(world, "2")
+    settle(world, "ab")
+    assert members(world) == {"a": "1", "b": "2"}
+    assert FIX in world.state("s")["update"]["message"]
+
+    announce(world, "a", release=CURRENT, boot_id="b3", **ENROLLED)
+    settle(world, "ab")
+    report(world, "a")
+    assert members(world) == {"a": "2", "b": "2"}
