@@ -125,7 +125,7 @@ def test_a_device_without_transfer_trains_and_the_model_can_be_deleted(
         assert retained_topics(url) == []
         connection.subscribe(MANIFESTS)
         with proplet_without_transfer(url, devices):
-            both = ["--participants", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
+            both = ["--on", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
             run("experiment", "start", "--rounds", 2, *both)
             assert peak_retained(connection, blobs=2) == 1
             for start in (ROUND_EVALUATE, ROUND_START):
@@ -153,7 +153,7 @@ def test_a_device_without_transfer_trains_and_the_model_can_be_deleted(
         assert "deleted 3 versions" in run("model", "delete", "global_model", "--yes")
         await_cleared(connection, url)
         run("model", "init", "--arch", "mlp", "--layers", "64,16,10")
-        run("round", "start", "--participants", "proplet-1", "-k", 1)
+        run("round", "start", "--on", "proplet-1", "-k", 1)
         large = [
             path
             for folder in ("model-server", "coordinator", "blobs")

@@ -143,6 +143,28 @@ def test_restarted_scripts_equal_one_object_that_keeps_its_state(tmp_path, capsy
     assert capsys.readouterr().out == ""
 
 
+def test_bf16_layers_and_optimizer_state_continue_exactly(tmp_path):
+    def build():
+        torch.manual_seed(0)
+        net = torch.nn.ModuleDict({name: torch.nn.Linear(64, 64) for name in ("body", "head")})
+        net["head"].bfloat16()
+        return net, torch.optim.SGD(net["head"].parameters(), 0.1, momentum=0.9)
+
+    def step(net, optimizer):
+        optimizer.zero_grad()
+        net["head"](torch.ones(64, dtype=torch.bfloat16)).square().mean().backward()
+        optimizer.step()
+        net["body"].bias.data += 1
+
+    reference = build()
+    base = {f"body.{n}": v.numpy().copy() for n, v in reference[0]["body"].state_dict().items()}
+    for task in tasks_of(tmp_path, ["counted"] * 3, base):
+        net, optimizer = own = build()
+        run_round(task, net, lambda _, own=own: step(*own), keep=["head.*", optimizer])
+        step(*reference)
+        assert torch.equal(net["head"].weight, reference[0]["head"].weight)
+
+
 @pytest.mark.parametrize("kept", [["scheduler"], ["scheduler", "optimizer"]], ids=len)
 def test_a_schedule_continues_from_a_learning_rate_that_the_script_changed(tmp_path, kept):
     rates = []

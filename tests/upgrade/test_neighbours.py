@@ -101,7 +101,7 @@ def test_devices_of_both_releases_train_in_one_round(
         made = roost(mine, "model", "init", "--arch", "mlp", "--layers", "2,2", *at)
         assert made.returncode == 0, made.stderr
         participants = ",".join(["proplet-1", *releases])
-        told = roost(mine, "round", "start", "--participants", participants, "-k", 4, "--json", *at)
+        told = roost(mine, "round", "start", "--on", participants, "-k", 3, "--json", *at)
         assert told.returncode == 0, told.stdout + told.stderr
         assert json.loads(told.stdout.splitlines()[-1])["outcome"] == "completed"
 
@@ -117,7 +117,7 @@ def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_
     for folder, guest in zip(folders.values(), ("980de94c756b", "db9afb645da0"), strict=True):
         data(folder)
         [file] = [path for path in released_guests() if guest in path.name]
-        rule = ["--file", folder / "mounts.toml", "--mount", "train", "--topic", "fl/#"]
+        rule = ["--file", folder / "mounts.toml", "--dataset", "train", "--topic", "fl/#"]
         assert roost(today, "data", "allow", *rule, "--image", file, *at).returncode == 0
     settings = {
         "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",

@@ -11,7 +11,7 @@ def test_options_wait_for_a_capable_device(world, option):
     world.launch("anywhere", **option)
     assert world.state("named")["state"] == "failed"
     for task in ("named", "anywhere"):
-        assert "need a proplet of Roost 0.4.0" in world.state(task)["message"]
+        assert "need a device that announces" in world.state(task)["message"]
     world.presence("new", runtimes=["wasm", "guest-options"])
     assert world.state("anywhere")["proplet"] == "new"
 

@@ -60,7 +60,7 @@ def build(settings: BridgeSettings, boot_id: str, context: ServiceContext) -> Se
         url=url,
         trust_url=None if trust is None else settings.trust_url(servers[0].port),
         trust_sha256=None if trust is None else trust.sha256,
-        invitation_details=True,
+        invitation_details=True,  # Peer: 0.6.0, whose clients send details only if it is set.
     )
     web = create_web_app(settings, context, boot_id, trust)
     server = WebServer(web.application(), listener, settings.certificate)

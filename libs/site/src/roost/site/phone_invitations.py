@@ -149,8 +149,6 @@ def invite_phone(
     token = make_token()
     text = feed = None
     if details is not None and details.as_json():
-        if not card.invitation_details:
-            raise RoostError("the phone bridge cannot show an invitation's details; upgrade it")
         text, feed = json.dumps(details.as_json(), ensure_ascii=False), details.feed
     request = build_invite(token, device, minutes * _MINUTE_S, text, feed)
     activity = PhoneActivity(topic=COORDINATOR_STATE.template, key="active_models")

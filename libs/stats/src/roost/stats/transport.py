@@ -80,7 +80,7 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
         raise RoostError("no manager has reported its workload bindings; run `roost doctor`")
     if not any(START_TOPIC in binding.launches for binding in workloads.bindings):
         raise RoostError(
-            f"no workload binding handles {START_TOPIC}. Upgrade the server, copy Roost's "
+            f"no workload binding handles {START_TOPIC}. Copy Roost's "
             f"workloads/statistics.toml into {next(iter(workloads.folders), 'its bindings')}, and "
             "run `roost workload reload`"
         )

@@ -9,8 +9,8 @@ from roost.train.tasks import Task
 TOTAL_SETTING = "total_rounds"
 _ASSUMED_ROUNDS = 10
 UNKNOWN_TOTAL_MESSAGE = (
-    "this round does not state how many rounds follow, because it belongs to no experiment or the "
-    "server is older than 0.6.0. Schedules therefore assume 10 rounds, and twice as many whenever "
+    "this round does not state how many rounds follow, because it belongs to no experiment. "
+    "Schedules therefore assume 10 rounds, and twice as many whenever "
     f"those are over; to size them correctly, add --set {TOTAL_SETTING}=N"
 )
 

@@ -39,7 +39,7 @@ from roost.wire.refusal import RejectedError, sanitize_text
 from roost.wire.requester import attributed_topic
 
 _IGNORED_BY_BINDING: Final = (
-    "the manager's binding would ignore per-client hyperparameters; upgrade the manager, and use "
+    "the manager's binding would ignore per-client hyperparameters; use "
     "the built-in HYPERPARAMS of federated-learning.toml"
 )
 

@@ -19,7 +19,7 @@ from roost.wire.name_lists import abbreviate_names
 _MARGIN_S: Final = 80.0
 """The time after its tasks' deadline in which an attempt is unmasked or reported as failed."""
 _UNBOUND: Final = (
-    f"no workload binding handles {FIT_START.template}. Upgrade the manager, copy Roost's "
+    f"no workload binding handles {FIT_START.template}. Copy Roost's "
     "workloads/trees.toml into its folder of bindings, and run `roost workload reload`"
 )
 
