@@ -2,6 +2,7 @@
 
 import pytest
 from roost.protocol.task import protocol_versions
+from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.release import UPDATE, UPDATE_IMAGE
 from roost.protocol.task.topics import PROPLET_STATE
 from roost.wire.releases import SUPPORTED_RELEASES
@@ -44,8 +45,8 @@ def test_supported_or_unstated_release_gets_work(world, release):
 def test_task_waits_with_the_fix_and_starts_after_the_update(world, release, programs, fix):
     """TASK-102, TASK-103."""
     world.presence("a", release=release, programs=programs)
-    _, record = world.bodies(PROPLET_STATE.format(proplet_id="a"))[-1]
-    assert record["incompatibility"]["fix"].startswith(fix)
+    record = PropletState.decode(world.retained[PROPLET_STATE.format(proplet_id="a")])
+    assert record.incompatibility.fix.startswith(fix)
     world.launch("pinned", proplet="a")
     world.launch("anywhere")
     assert starts(world) == []

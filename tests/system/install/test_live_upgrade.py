@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from roost.chassis.version import VERSION
 from roost.client_wasm import guest_digest
+from roost.wire.releases import find_skew
 
 from tests.support.ports import free_port
 from tests.support.releases import LAST_RELEASE, RELEASES
@@ -146,7 +147,7 @@ def assert_services_answer(site: User, text: str, greeting: str = "hello") -> No
 def assert_bindings_apply(site: User) -> None:
     """Check that an added variable reaches tasks, and that an upgraded service can be updated."""
     site.run("mosquitto_sub -p $PORT -c -i spy -q 1 -t 'proplets/proplet-1/#' -E")
-    site.run("roost experiment start --data fruit --participants proplet-1 --rounds 1 --promote")
+    site.run("roost experiment start --dataset fruit --on proplet-1 --rounds 1 --promote")
     requests = site.run("mosquitto_sub -p $PORT -c -i spy -t none -W 1", code=None)
     assert '"PLANT":"north"' in requests
     site.run("sed -i s/hello/welcome/ workloads/echo.toml; roost workload reload")
@@ -223,10 +224,33 @@ def assert_device_preserved(before: dict[str, Any], device: User) -> None:
     assert_preserved(before, {**after, "data sent": after["data sent"][:count]})
 
 
+def update_device_in_round_3(site: User, device: User, release: str) -> dict[str, Any]:
+    """Finish round 2, update the device, and return the records that the device must keep."""
+    is_late = find_skew(RELEASES[release]) is not None
+    queue_gate(site, 3)
+    site.run("touch gates/2")
+    expected = "`roost device update attic`" if is_late else '"state":"succeeded"'
+    site.run_until("roost task show live:0003:attic --json", expected)
+    assert_services_answer(site, "new server")
+    before = device_records(device)
+    assert "updated: 1 of 1" in site.run("roost proplet update")
+    if not is_late:
+        return before
+    await_device_update(site, 3)  # The waiting task changes only the spending and the log.
+    after, sent = device_records(device), before["data sent"]
+    assert after["data budget"][0]["spent"] > before["data budget"][0]["spent"]
+    unchanged = {"data budget": before["data budget"], "data sent": after["data sent"][: len(sent)]}
+    assert_preserved(before, after | unchanged)
+    return after
+
+
 @pytest.mark.timeout(1800)  # Four pip installations and a rollout download their packages.
-@pytest.mark.parametrize("release", ["74215343", "800f087e", "30ccddfa", "f58996fd"])
+@pytest.mark.parametrize("release", ["74215343", "800f087e", "30ccddfa", "f58996fd", "cc641a43c"])
 def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(public_dir, release):
-    """Round 2 spans the site's upgrade, and round 3 the device's."""
+    """Round 2 spans the site's upgrade, and round 3 the device's.
+
+    A device that is more than one release behind gets round 3 only after its update.
+    """
     public_dir /= release
     repository = Repository(public_dir / "upgrade.git", release)
     # Release 74215343 does not run on later versions of paho.
@@ -256,14 +280,11 @@ def test_site_and_device_are_upgraded_during_an_experiment_and_lose_nothing(publ
         repository.pip(site, UPGRADING, "roost")
         assert version in site.run("roost --version")
         with site.running(up, READY):
-            finish_round(site, 2)
+            device_before = update_device_in_round_3(site, device, release)
+            assert version in site.run("roost proplet list | grep '^attic'")
             advice = re.search("data of attic: .*--renew", site.run("roost doctor"), re.DOTALL)
             assert bool(advice) == (BUILT_IN[release] != guest_digest())
             site.run("roost round verify pilot:0002")
-            assert_services_answer(site, "new server")
-            device_before = device_records(device)
-            assert "updated: 1 of 1" in site.run("roost proplet update")
-            assert version in site.run("roost proplet list | grep '^attic'")
             assert_device_preserved(device_before, device)
             repository.pip(device, UPGRADING, "roost-board")
             assert_device_preserved(device_before, device)
@@ -291,7 +312,7 @@ def assert_policies_apply(site: User, device: User, spent_before: float) -> None
     assert "Filesystem" in site.run(f"set -a; . ./ada.env; {disk}")
     site.run(f"set -a; . ./bob.env; {disk}", code=3)
     assert rows(device, "data budget")[0]["spent"] > spent_before
-    start = "roost experiment start --data fruit --participants attic --rounds 1 --fresh --epsilon"
+    start = "roost experiment start --dataset fruit --on attic --rounds 1 --fresh --epsilon"
     assert "budget" in site.run(f"{start} 9.9", code=1)
     assert "completed, 1 of 1 rounds" in site.run(f"{start} 1")
     device.run("roost data allow --dataset fruit --renew")

@@ -10,7 +10,7 @@ import pytest
 from roost.client_wasm import guest_digest
 
 from tests.support.ports import free_port
-from tests.support.releases import RELEASES
+from tests.support.releases import LAST_RELEASE, RELEASES
 from tests.support.waiting import DEADLINE_S, wait_until
 from tests.upgrade.test_swift_apps import BUILT_IN
 
@@ -252,20 +252,29 @@ def assert_healthy(site: User, *devices: User) -> None:
         user.run("roost doctor")
 
 
+def update_late_devices(site: User, release: str, version: str) -> str:
+    """Update the devices if the server does not support their release; return their version."""
+    if release == LAST_RELEASE:
+        return RELEASES[release]
+    assert "updated: 2 of 2" in site.run("roost device update")
+    return version
+
+
 @pytest.mark.timeout(1800)  # Five pip installations and two projects download their packages.
-@pytest.mark.parametrize("release", ["800f087e", "30ccddfa", "f58996fd"])
+@pytest.mark.parametrize("release", ["800f087e", "30ccddfa", "f58996fd", "cc641a43c"])
 def test_workloads_continue_after_an_upgrade_and_no_task_fails(public_dir, release):
     """Round 2 of the project spans the site's upgrade, and round 3 the upgrade of `attic`.
 
-    The device `shed` stays on the old release, and no owner allows the new guests.
+    No owner allows the new guests. The device `shed` stays on the previous release; after an
+    earlier one, both devices are first updated over the air.
     """
     can_collect = release != "800f087e"  # 0.4.0 added `data collect` and `model serve`.
     repository = Repository(public_dir / release / "upgrade.git", release)
     site = install(repository, public_dir / release / "site", "roost", "uv")
     device = install(repository, public_dir / release / "attic", "roost-board")
     old_device = install(repository, public_dir / release / "shed", "roost-board")
-    site.settings["ROOST_KEEP_UPDATES"] = "200"  # Nightly rounds would evict the project's updates.
-    device.settings["ROOST_SLOTS"] = "3"
+    # Nightly rounds would evict the project's updates.
+    site.settings["ROOST_KEEP_UPDATES"], device.settings["ROOST_SLOTS"] = "200", "3"
     up = f"roost up --listen 127.0.0.1:{free_port(others=2)} --port $PORT --proplets 3"
     with ExitStack() as background, ExitStack() as device_process:
         background.enter_context(device.running(RUN_LOCAL_BROKER, " running"))
@@ -285,6 +294,7 @@ def test_workloads_continue_after_an_upgrade_and_no_task_fails(public_dir, relea
         with site.running(up, READY):
             site.run_until("roost proplet list | grep '^proplet-2 *online'", version)
             assert_preserved({"answer": fruit}, {"answer": predict_fruit(site)})
+            shed_version = update_late_devices(site, release, version)
             finish_round(site, 2)
             if can_collect:
                 nights = count_nights(site)
@@ -308,5 +318,5 @@ def test_workloads_continue_after_an_upgrade_and_no_task_fails(public_dir, relea
                 assert_preserved({"statistics": statistics}, {"statistics": use_orchard(site)})
                 await_nights(site, nights, 2)
                 assert_terms_name_old_guest(release, site, device, old_device)
-            site.run_until("roost proplet list | grep '^shed *online'", RELEASES[release])
+            site.run_until("roost proplet list | grep '^shed *online'", shed_version)
             assert_healthy(site, device, old_device)

@@ -50,7 +50,7 @@ function DescriptionSections({ name, description: { cohort, tables: { numeric, c
           <KeyValueList of={[
             ["Size", cohortText(cohort)],
             ["Devices", <DeviceLinks names={cohort.devices} />],
-            ["Offline or draining, and not included", cohort.offline.length > 0 && <DeviceLinks names={cohort.offline} />],
+            ["Not available, and not included", cohort.offline.length > 0 && <DeviceLinks names={cohort.offline} />],
             ["Filter", selection.where],
             ["Smallest published count", `${cohort.min_count} people`],
             ["Withheld or estimated", notes.length > 0 ? <div class="column"><Notes notes={notes} /></div> : "Nothing"],

@@ -22,6 +22,7 @@ from roost.client.mqtt.connection import (
     image_reference,
     list_retained,
 )
+from roost.client.requests.incompatible_devices import check_compatibility
 from roost.client.requests.partners import check_partners
 from roost.client.rounds import LOOKUP_TIMEOUT_S
 from roost.client.state.participant_failures import describe_task_failure
@@ -85,8 +86,10 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
             "run `roost workload reload`"
         )
     presences = list_retained(wire, PRESENCE, Presence)
-    policies = Policies.select(presences, options, image_reference(stats_guest_digest()))
-    policies = choose_guest(policies)
+    holders = (presence for presence in presences if options.data in presence.mounts)
+    check_compatibility(wire, holders, options.devices, None)
+    image = image_reference(stats_guest_digest())
+    policies = choose_guest(Policies.select(presences, options, image, wire.releases))
     policies.check_requester(name_of(wire.requester))
     description = summarize_request(analysis, subject, options)
     latest = {presence.proplet_id: presence for presence in presences}

@@ -5,12 +5,12 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
-from roost.client._legacy_messages import is_disk_full, is_over_budget
 from roost.client.formatting.timestamps import unix_seconds
 from roost.protocol.phone.messages import PhoneLine
 from roost.protocol.phone.readiness_policy import ENOUGH_BATTERY, Why
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
+from roost.protocol.task.reason_codes import MessageCode, TroubleCode
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.quantities import format_count
@@ -154,7 +154,7 @@ def task_blocker(task: TaskState, device: Blocker | None, others: int) -> Blocke
     """
     if task.state is TaskStatus.FAILED:
         reason, text = _FAILURES.get(task.reason, (BlockerCause.FAILED, "failed"))
-        if reason is BlockerCause.DATA_REFUSED and is_over_budget(task):
+        if reason is BlockerCause.DATA_REFUSED and task.message_code == MessageCode.BUDGET_EXCEEDED:
             reason, text = BlockerCause.BUDGET, "has too little privacy budget left"
         return Blocker(reason, text, task.message or task.reason or "", _parse_time(task.since))
     if task.state.final:
@@ -193,7 +193,7 @@ def _offline_blocker(presence: Presence, known: PropletState) -> Blocker:
 
 def _fault_blocker(telemetry: Telemetry, since: float | None) -> Blocker:
     remedy = f"It reports: {telemetry.trouble}. It resumes automatically once that is fixed."
-    if is_disk_full(telemetry):
+    if telemetry.trouble_code == TroubleCode.DISK_FULL:
         return Blocker(BlockerCause.DISK_FULL, "has a full disk", remedy, since)
     return Blocker(BlockerCause.TROUBLE, "is not accepting tasks", remedy, since)
 
