@@ -41,22 +41,24 @@ def joined_phone(kind, state, folder):
     """
 
     def command(*words):
-        return [sys.executable, "-m", "roost.cli", "phone", *words, "--state", state]
+        return [sys.executable, "-m", "roost.cli", "device", *words, "--state", state]
 
     # An earlier run may have paired it.
-    subprocess.run(command("revoke", PHONE), capture_output=True, check=False)
+    subprocess.run(command("remove", "--kind", "phone", PHONE), capture_output=True, check=False)
     files = sorted([*folder.glob("[xy].npy"), folder / "dataset.json"])
     with ExitStack() as stack:
         if kind == "simulated":
-            simulator = stack.enter_context(background(command("simulate", "1", "--json")))
+            simulator = stack.enter_context(background(command("phone", "simulate", "1", "--json")))
             if "ready" not in simulator.stdout.readline():
                 raise RoostError("the simulated phone did not start")
         elif kind == "real":
             print("Copy these files to the phone:", *files, sep="\n  ", flush=True)
-            subprocess.run(command("invite", PHONE, "--minutes", "60"), check=True)
+            subprocess.run(command("phone", "invite", PHONE, "--minutes", "60"), check=True)
             input("Tap Start, choose the files as its data and plug it in. Then press Enter. ")
         else:
-            invitation = json.loads(subprocess.check_output(command("invite", PHONE, "--json")))
+            invitation = json.loads(
+                subprocess.check_output(command("phone", "invite", PHONE, "--json"))
+            )
             stack.enter_context(chromium()).join(invitation["link"], files)
         yield
 

@@ -117,9 +117,9 @@ def complete(site, monkeypatch, capfd, tmp_path):
     ("line", "expected"),
     [
         ("exp", "experiment"),
-        ("prop", ""),
+        ("nod", ""),
         ("device j", "join"),
-        ("proplet j", "join"),
+        ("node j", "join"),
         ("device phone i", "invite"),
         ("task can", ""),
         ("nope ", ""),

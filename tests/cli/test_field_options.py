@@ -118,17 +118,10 @@ def test_round_policy_fields_are_available_in_the_python_api() -> None:
 def test_each_field_of_a_task_request_has_an_option() -> None:
     """Fields that are set in another way are exempt."""
     names = {str(each.name).partition("__")[0] for each in task.group.commands["run"].params}
-    by_others = {"selector": "--on", "v": "the message's version", "requested_by": "the manager"}
+    by_others = {"selector": "--on", "proplet": "--on"}
+    by_others |= {"v": "the message's version", "requested_by": "the manager"}
     by_others |= dict.fromkeys(("log_group", "linger_s", "continues"), "bindings of long series")
     assert set(TaskRequest.model_fields) - names == set(by_others)
-
-
-def test_redundant_options_are_hidden() -> None:
-    params = {
-        param.name: param for param in task.group.commands["run"].params if param.expose_value
-    }
-    hidden = [name for name, each in params.items() if getattr(each, "hidden", False)]
-    assert hidden == ["proplet", "labels"]
 
 
 def test_round_policy_field_without_a_type_hint_is_accepted_in_python() -> None:

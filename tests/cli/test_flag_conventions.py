@@ -2,18 +2,14 @@
 
 import re
 from collections import defaultdict
-from pathlib import Path
 
-import click
-import pytest
-from roost.cli import app
-from roost.cli.aliases import FLAG_ALIASES, GUESSED_FLAGS, expand_aliases
-
-from tests.cli.test_help import COMMANDS, ROOT, options
+from tests.cli.test_help import COMMANDS, options
+from tests.cli.test_vocabulary import SHORT_FORMS
 
 OPTIONS = {
     (name.removeprefix("roost "), flag): option
     for name, context in COMMANDS.items()
+    if name.split()[1] not in SHORT_FORMS
     for option in options(context)
     for flag in option.opts
     if flag.startswith("--")
@@ -121,6 +117,10 @@ OTHER_MEANINGS = {
     "--after": {"device list"},  # the previous page's last device
     "--all": {"task run", "service start", "schedule add"},  # every matching device
     "--export": {"data local-broker"},  # topics that may leave the device
+    "--file": {  # the rules or the programs of a proplet that has not enrolled
+        "data allow", "data budget", "data local-broker", "data policy", "data sent", "stats allow",
+        "program allow", "program list", "program remove", "program show",
+    },
     "--folder": {"program allow"},  # the working directory
     "--host": {"device phone bridge"},  # the address to listen on
     "--id": {"data import", "model init"},  # the column that identifies a person
@@ -138,7 +138,7 @@ OTHER_MEANINGS = {
     "--resume": {"data budget"},  # accept a restored ledger
     "--tasks": {"data budget"},  # list the charged tasks
     "--weights": {"model init"},  # pretrained parameters
-}
+}  # fmt: skip
 # The only flag of each concept, and a pattern for the flags and help texts that would duplicate it.
 CONCEPTS = {
     "--model": r"--(model-name|version) |\S+ (Name of the .*model|Model (to|version)|Base model)",
@@ -150,6 +150,7 @@ CONCEPTS = {
     "--detach": r"--(no-wait|background) |\S+ (Do not wait|Return when)",
 }
 SIMILAR_FLAGS = {
+    ("data budget", "--proplet-state"),  # for a proplet that has no device folder
     ("program allow", "--device"),  # a file in /dev
     ("try", "--devices"),  # the number of simulated devices
     ("tune", "--devices"),
@@ -201,28 +202,5 @@ def test_every_device_side_command_takes_dir():
     assert {name for name in names if (name, "--dir") not in VISIBLE} == WITHOUT_DIR
 
 
-def test_the_table_of_aliases_lists_every_hidden_flag_and_its_replacement():
-    listed = {(name, old) for (old, _), names in FLAG_ALIASES.items() for name in names}
-    others = {("up", "--ready-fd"), ("up", "--forked"), ("device invite", "--name")}
-    assert OPTIONS.keys() - VISIBLE.keys() == listed | others | GUESSED_FLAGS.keys()
-    assert {(name, new) for (_, new), names in FLAG_ALIASES.items() for name in names} <= {*VISIBLE}
-
-
-def released_commands() -> list[list[str]]:
-    lines = Path(__file__).with_name("released_flags.txt").read_text("utf-8").splitlines()
-    return [line.split(": ") for line in lines if not line.startswith("#")]
-
-
-@pytest.mark.parametrize(("name", "flags"), released_commands(), ids=lambda text: text[:24])
-def test_every_released_flag_is_still_accepted(name, flags):
-    command = app.cli
-    for word in expand_aliases(ROOT, name.split()):
-        if isinstance(command, click.Group):
-            command = command.get_command(ROOT, word)
-    accepted = {
-        flag + ("" if option.is_flag else "=")
-        for option in command.params
-        if isinstance(option, click.Option)
-        for flag in (*option.opts, *option.secondary_opts)
-    }
-    assert set(flags.split()) - accepted == set()
+def test_no_flag_is_hidden_except_an_internal_one_and_a_guess():
+    assert OPTIONS.keys() - VISIBLE.keys() == {("up", "--ready-fd"), ("schedule add", "--cron")}

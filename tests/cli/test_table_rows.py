@@ -5,7 +5,6 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from roost.cli.table_rows import (
-    count_healthy_devices,
     format_for_display,
     newest_tasks,
     task_duration_s,
@@ -15,7 +14,7 @@ from roost.cli.tasks.follow import format_task
 from roost.client.formatting.timestamps import format_local_time
 from roost.client.state.device_rows import Row
 from roost.protocol.task.report import FailureReason, Usage
-from roost.protocol.task.services.health import Health, ServiceStatus
+from roost.protocol.task.services.health import ServiceFault
 from roost.protocol.task.state import Durations, FailedAttempt, TaskState, TaskStatus
 
 
@@ -50,22 +49,18 @@ def test_tasks_are_sorted_by_last_state_change() -> None:
 
 def test_group_task_row_names_an_unhealthy_device() -> None:
     """Per-device tasks are not listed, so the fault would otherwise be hidden (TASK-191)."""
-    ill = ServiceStatus(restarts=1, health=Health.UNHEALTHY)
+    ill = ServiceFault.UNHEALTHY
     states = [
         TaskState(
             task_id=f"s:{name}", state=TaskStatus.RUNNING, proplet=name, group="s",
-            service=service, message="unhealthy: no line for 60 s",
+            fault=fault, message="unhealthy: no line for 60 s",
         )
-        for name, service in (("a", ServiceStatus()), ("b", ill), ("c", ill))
+        for name, fault in (("a", None), ("b", ill), ("c", ill))
     ]  # fmt: skip
     assert unhealthy_task_messages(states) == {"s": "b: unhealthy: no line for 60 s"}
-    assert count_healthy_devices(states) == {"s": 1}
     gone = "proplet 'a' is not online"
     states[0] = states[0].model_copy(update={"message": gone})
-    assert (unhealthy_task_messages(states, {"a"}), count_healthy_devices(states, {"a"})) == (
-        {"s": gone},
-        {"s": 0},
-    )
+    assert unhealthy_task_messages(states, {"a"}) == {"s": gone}
 
 
 def test_task_details_show_image_timings_and_failed_attempts() -> None:

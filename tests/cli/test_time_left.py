@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from roost.cli.rounds.progress import format_experiment, format_ignored_fields, format_round_state
+from roost.cli.rounds.progress import format_experiment, format_round_state
 from roost.cli.task_formatting import format_task_progress
 from roost.cli.top_screen import render_screen
 from roost.client.state.read_model import EntityKind, ReadModel
@@ -82,10 +82,3 @@ def test_dashboard_and_cli_show_the_same_time_left() -> None:
     assert said in format_experiment(running)
     assert "at most 5 minutes left" in format_round_state(round_())
     assert "left" not in format_round_state(round_(timeout_is_default=True))
-
-
-def test_marker_that_an_earlier_coordinator_ignores_causes_no_warning() -> None:
-    assert format_ignored_fields(round_(ignored_fields=("timeout_is_default",))) == []
-    assert format_ignored_fields(round_(ignored_fields=("recipe",))) == []
-    state = ExperimentState.model_construct(ignored_fields=("recipe",))
-    assert "upgrade the server" in format_ignored_fields(state)[0].text

@@ -1,23 +1,33 @@
-"""The command tree's nouns and verbs, and the hidden aliases of released and guessed commands."""
+"""The command tree's nouns and verbs, and the commands that users guess."""
 
 import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import click
 import pytest
 from roost.cli import app
-from roost.cli.aliases import GUESSED_COMMANDS, GUESSED_VERBS, RELEASED_COMMANDS, expand_aliases
+from roost.cli.guesses import GUESSED_COMMANDS, GUESSED_VERBS, expand_guesses
 
 from tests.support.cli import Roost
-from tests.support.uv import ROOT
+from tests.upgrade.test_commands import list_lost_spellings
 
 CONTEXT = click.Context(app.cli, info_name="roost", **app.cli.context_settings)
-RELEASED = Path(__file__).with_name("commands-0.4.0.txt").read_text().splitlines()[1:]
-#: Groups that are not collections of items.
-WITHOUT_LIST_AND_SHOW = {"site", "broker", "stats", "kafka", "guest", "device phone"}
+#: Top-level names for commands that also belong to a noun.
+SHORT_FORMS = {"backup": "site backup", "restore": "site restore", "phone": "device phone",
+               "proplet": "device"}  # fmt: skip
+#: Groups that are not collections of items, and short forms.
+WITHOUT_LIST_AND_SHOW = {
+    "site",
+    "broker",
+    "stats",
+    "kafka",
+    "guest",
+    "device phone",
+    "phone",
+    "proplet",
+}
 #: Synonyms of list, show, remove, run, stop and logs, which no command may use.
 OTHER_VERBS = {
     "ls", "ps", "view", "inspect", "status", "get", "describe", "rm", "delete", "revoke", "forbid",
@@ -25,41 +35,6 @@ OTHER_VERBS = {
 }  # fmt: skip
 #: `describe` is the standard name of descriptive statistics.
 VERB_EXCEPTIONS = {"stats describe"}
-#: The functions that ran the released commands that have moved or have a new verb.
-MOVED = {
-    "proplet list": "device.list_",
-    "proplet invite": "device.invite",
-    "proplet join": "device.join",
-    "proplet drain": "device.drain",
-    "proplet label": "proplet_label.label",
-    "proplet leave": "proplet_leave.leave_",
-    "proplet update": "proplet_update.update",
-    "proplet vouch": "device.certify",
-    "proplet revoke": "device_remove.remove --kind proplet",
-    "phone revoke": "device_remove.remove --kind phone",
-    "phone bridge": "phone.bridge",
-    "phone invite": "phone.invite",
-    "phone list": "phone.list_",
-    "phone restrict": "phone.restrict",
-    "phone simulate": "phone.simulate",
-    "task cancel": "task.stop",
-    "task follow": "task_logs.logs --follow",
-    "task launch": "task.run",
-    "task restart": "service.restart",
-    "model delete": "model_storage.delete",
-    "program forbid": "program.remove",
-    "image inspect": "image.show",
-    "user revoke": "user.remove",
-    "broker user add": "user.add",
-    "broker user list": "user.list_users",
-    "broker user remove": "user.remove",
-    "broker user revoke": "user.remove",
-    "backup": "backup.backup",
-    "restore": "backup.restore",
-    "store move": "store.move",
-    "log level": "log.level",
-    "clean": "clean.clean",
-}
 
 
 def walk(group: click.Group, path: str = "") -> Iterator[tuple[str, click.Command]]:
@@ -75,34 +50,25 @@ def walk(group: click.Group, path: str = "") -> Iterator[tuple[str, click.Comman
 COMMANDS = dict(walk(app.cli))
 
 
-def resolve(line: str) -> tuple[click.Command, list[str]]:
-    """Return the command that click would run for a line, and its arguments."""
-    command, args = app.cli, line.split()
-    while isinstance(command, click.Group) and args:
-        _, command, args = command.resolve_command(CONTEXT, args)
-    return command, args
+def test_short_form_is_the_same_command():
+    for line, command in COMMANDS.items():
+        first, *rest = line.split()
+        if first in SHORT_FORMS and line != "proplet":
+            assert command is COMMANDS[" ".join([SHORT_FORMS[first], *rest])]
 
 
-@pytest.mark.parametrize("line", RELEASED)
-def test_every_command_of_0_4_0_resolves_to_the_same_command(line: str) -> None:
-    command, args = resolve(line)
-    if any(other.startswith(f"{line} ") for other in RELEASED):
-        assert isinstance(command, click.Group)
-    elif line in MOVED:
-        module = command.callback.__module__.rpartition(".")[2]
-        assert " ".join([f"{module}.{command.callback.__name__}", *args]) == MOVED[line]
-    else:
-        assert (command, args) == (COMMANDS[line], [])
+def test_other_verb_of_proplet_leads_to_device(roost: Roost) -> None:
+    assert "Use `roost device --help`" in roost("proplet", "join", "URL").err
 
 
-def test_no_guess_or_alias_changes_a_documented_command() -> None:
+def test_no_guess_changes_a_documented_command() -> None:
     for line in COMMANDS:
         words = [*line.split(), "--help"]
-        assert expand_aliases(CONTEXT, words) == words
+        assert expand_guesses(CONTEXT, words) == words
 
 
-def test_every_alias_leads_to_a_documented_command() -> None:
-    targets = (*RELEASED_COMMANDS.values(), *GUESSED_COMMANDS.values())
+def test_every_guess_leads_to_a_documented_command() -> None:
+    targets = GUESSED_COMMANDS.values()
     assert {target.partition(" --")[0] for target in targets} <= COMMANDS.keys()
     verbs = {line.split()[-1] for line in COMMANDS}
     assert {verb for targets in GUESSED_VERBS.values() for verb in targets} <= verbs
@@ -123,10 +89,10 @@ def test_every_alias_leads_to_a_documented_command() -> None:
         ("service create", "service start"),
         ("task start program:x", "task run program:x"),
         ("devices", "device list"),
-        ("phones --json", "device phone list --json"),
+        ("phones --json", "phone list --json"),
         ("datasets", "data list"),
         ("models view pumps", "model show pumps"),
-        ("proplets revoke attic", "device remove --kind proplet attic"),
+        ("phone revoke anna", "device remove --kind phone anna"),
         ("phone rm anna", "device remove --kind phone anna"),
         ("device phone revoke anna", "device remove --kind phone anna"),
         ("ps", "task list"),
@@ -137,19 +103,19 @@ def test_every_alias_leads_to_a_documented_command() -> None:
     ],
 )
 def test_guess_from_another_tool_works(guess: str, meaning: str) -> None:
-    assert expand_aliases(CONTEXT, guess.split()) == meaning.split()
+    assert expand_guesses(CONTEXT, guess.split()) == meaning.split()
 
 
 @pytest.mark.parametrize(
     "line", ["invites", "runs", "stats", "task rm t1", "schedule start night", "try ls", ""]
 )
 def test_unsafe_guesses_and_arguments_are_left_alone(line: str) -> None:
-    assert expand_aliases(CONTEXT, line.split(" ")) == line.split(" ")
+    assert expand_guesses(CONTEXT, line.split(" ")) == line.split(" ")
 
 
 @pytest.mark.parametrize(
     ("line", "usage"),
-    [("proplet vouch", "device certify"), ("clean", "broker clean"), ("log", "site")],
+    [("device ls", "device list"), ("broker clean", "broker clean"), ("node", "device")],
 )
 def test_usage_line_shows_the_documented_spelling(roost: Roost, line: str, usage: str) -> None:
     assert roost(*line.split(), "--help").out.startswith(f"Usage: roost {usage} [OPTIONS]")
@@ -176,50 +142,20 @@ def test_help_opens_with_at_most_eight_commands_and_lists_at_most_34(roost: Roos
     assert {"try", "up", "device", "experiment"} <= set(first)
     assert len(first) <= 8
     assert sorted(sum(others, first)) == sorted(app.cli.list_commands(CONTEXT))
-    assert len(app.cli.list_commands(CONTEXT)) <= 34
+    assert len({*app.cli.list_commands(CONTEXT)} - SHORT_FORMS.keys()) <= 34
 
 
-def find_former_spellings(text: str) -> list[str]:
-    """Return the former commands after `roost`, or at the start of a code span, in a text."""
-    former = [line for line in RELEASED if line not in COMMANDS]
-    with_verb = "|".join(line for line in former if " " in line)
-    pattern = rf"\broost (?:{'|'.join(former)})(?![\w-])|`(?:{with_verb})(?![\w-])"
-    return re.findall(pattern, " ".join(text.split()))
-
-
-def test_help_uses_no_former_spelling() -> None:
-    assert find_former_spellings("Run `roost\ntask cancel`, or `proplet list`.") != []
-    pages = {
-        line: command.get_help(click.Context(command, CONTEXT, line))
-        for line, command in COMMANDS.items()
-    }
-    assert {line: old for line, page in pages.items() if (old := find_former_spellings(page))} == {}
-
-
-def test_manual_uses_no_former_spelling() -> None:
-    """The exceptions are the table of aliases, and the commands that an older release runs."""
-    pages = [*ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/**/README.md"), ROOT / "README.md"]
-    former = {page: find_former_spellings(page.read_text("utf-8")) for page in pages}
-    del former[ROOT / "docs/reference/cli.md"]
-    upgrading = set(former.pop(ROOT / "docs/guides/operations/upgrading.md"))
-    assert upgrading == {"roost backup", "roost proplet", "roost restore"}
-    assert {name: spellings for name, spellings in former.items() if spellings} == {}
-
-
-def test_proplet_tells_owners_no_verb_that_0_4_0_lacks() -> None:
-    """An over-the-air upgrade does not replace the device's `roost` command."""
-    text = "".join(file.read_text("utf-8") for file in ROOT.glob("proplet/src/**/*.py"))
-    assert set(re.findall(r"`roost (program [a-z]+)", text)) <= set(RELEASED)
-
-
-def test_manual_lists_every_released_alias() -> None:
-    page = (ROOT / "docs/reference/cli.md").read_text("utf-8")
-    assert dict(re.findall(r"(?m)^\| `roost (.+)` \| `roost (.+)` \|$", page)) == RELEASED_COMMANDS
+def test_removed_spelling_is_a_usage_error(roost: Roost) -> None:
+    """No command takes a removed flag as an argument, as `roost try` would for its script."""
+    for name, flag in list_lost_spellings():
+        result = roost(*name.split(), *([flag, "x"] if flag else []))
+        assert result.code == 2, (name, flag)
+        assert re.search(f"No such option.*{flag}" if flag else "No such command", result.err)
 
 
 def test_device_list_imports_no_other_command() -> None:
     code = (
-        "import sys; from roost.cli.app import main; main(['proplet', 'list', '--limit', '0']);"
+        "import sys; from roost.cli.app import main; main(['device', 'list', '--limit', '0']);"
         "print(*(name for name in sys.modules if name.startswith('roost.cli.commands.')))"
     )
     result = subprocess.run(

@@ -72,7 +72,7 @@ def test_released_proplet_sees_no_wrapped_approval(roost, device, monkeypatch):
     monkeypatch.setattr(project_approvals, "lock_holder_pid", lambda _: 1)
     monkeypatch.setattr(project_approvals, "_RESPONSE_TIMEOUT_S", 0)
     approved = roost("program", "approve", wrapped, "--wrapper", "/bin/sh")
-    assert "when clinic runs Roost 0.5.0 or later" in approved.out
+    assert "when clinic runs and is not busy" in approved.out
     stored = json.loads(device.store.decisions_file.read_bytes())
     assert (list(stored["approved"]), stored["rejected"]) == ([plain], [wrapped])
     assert not stored.get("signers")

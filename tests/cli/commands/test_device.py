@@ -52,7 +52,7 @@ def test_remove_spares_the_local_proplet_if_the_variable_selects_another_site(
     assert (result.code, "through ROOST_BROKER" in result.err) == (2, True)
     is_phone.return_value = True
     assert (server("device", "remove", "attic").code, remove_phone.call_count) == (0, 1)
-    # As in 0.4.0, this spelling ignores the variable.
+    # With --kind proplet, the command ignores the variable.
     assert (
         server("device", "remove", "--kind", "proplet", "attic", "--json").json[0]["outcome"]
         == "uninvited"

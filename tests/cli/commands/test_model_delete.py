@@ -22,7 +22,6 @@ from tests.support.cli import CommandResult
             "--model dino resnet",
             "with --model, the arguments must be version numbers, got 'resnet'",
         ),
-        ("--model dino", "all versions of dino would be deleted"),
         ("", "specify the model to delete"),
     ],
 )

@@ -280,14 +280,14 @@ def test_variable_argument_overrides_the_files_hyperparameter(simulate):
 
 
 @pytest.mark.parametrize("program", ["study", "study/train.py", "train.ipynb"])
-def test_scripts_own_set_and_file_still_reach_it(simulate, program):
+def test_scripts_own_set_and_file_reach_it_after_two_dashes(simulate, program):
     """PROG-075."""
     make_project("", SCRIPT + OWN_OPTIONS)
     cell = {"cell_type": "code", "source": SCRIPT + OWN_OPTIONS}
     write("train.ipynb", json.dumps({"cells": [cell]}))
-    result, config = simulate(f"--set lr=2 {program} --set a=1 --file x.csv")
+    result, config = simulate(f"{program} --set lr=2 -- --set a=1 --file x.csv")
     assert (config.args, config.hyperparams) == (("--set", "a=1", "--file", "x.csv"), {"lr": 2})
-    assert "warning: --set, --file go to" in result.err
+    assert "warning: Roost takes --set, which" in result.err
 
 
 @pytest.mark.parametrize(

@@ -18,8 +18,8 @@ from typing import Any
 import click
 from roost.chassis.server_imports import explain_missing_package
 from roost.chassis.version import roost_version
-from roost.cli.aliases import add_flag_aliases, expand_aliases
 from roost.cli.command_suggestions import drop_hidden_flags, suggest_command
+from roost.cli.guesses import expand_guesses
 from roost.cli.help_pages import HelpContext, record_help_flag
 from roost.cli.lazy_group import LazyGroup, load_command
 from roost.cli.output import CommandOutput
@@ -94,6 +94,12 @@ _SECTIONS = {
         "team": ("team", "group", "Share the broker among isolated teams (multi-tenancy)."),
         "site": ("site", "group", "Back up, restore and move the site, and set log levels."),
     },
+    "Short forms": {
+        "backup": ("backup", "backup", "Same as `roost site backup`."),
+        "restore": ("backup", "restore", "Same as `roost site restore`."),
+        "phone": ("devices.phone", "group", "Same as `roost device phone`."),
+        "proplet": ("devices.proplet", "group", "Same as `roost device`, for `list` and `update`."),
+    },
 }
 _COMMANDS = {name: entry for section in _SECTIONS.values() for name, entry in section.items()}
 _OK, _INTERRUPTED = 0, 130
@@ -108,7 +114,7 @@ class _Terminated(BaseException):
 
 
 class _RootGroup(LazyGroup):
-    """The `roost` command, which resolves the aliases of the commands at every depth."""
+    """The `roost` command, which resolves guessed commands at every depth."""
 
     context_class = HelpContext
 
@@ -122,17 +128,11 @@ class _RootGroup(LazyGroup):
         del ctx
         return list(_COMMANDS)
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return a command with its hidden flags; None if the name is unknown."""
-        if (command := super().get_command(ctx, cmd_name)) is not None:
-            add_flag_aliases(cmd_name, command)
-        return command
-
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Return the name, command and remaining arguments, in their documented spelling."""
-        args = expand_aliases(ctx, args)
+        args = expand_guesses(ctx, args)
         if args[:2] == ["broker", "clean"]:  # Unlike the rest of its group, it runs on Windows.
             return "broker clean", load_command("clean", "clean", "clean"), args[2:]
         return super().resolve_command(ctx, args)

@@ -1,19 +1,21 @@
-"""Suggestions for misspelled options, and for guessed commands that are not aliases."""
+"""Suggestions for misspelled options, and for guessed commands that Roost does not run."""
 
 import re
 from contextlib import suppress
 
 import click
-from roost.cli.aliases import GUESSED_VERBS
+from roost.cli.guesses import GUESSED_VERBS
 
-# Verbs from other tools that are too ambiguous or destructive to be aliases, and Roost's closest.
+# Verbs from other tools that are too ambiguous or destructive to run as guesses, and Roost's closest.
 _EQUIVALENTS = {
     "add": ("allow", "invite", "start", "run"),
     "create": ("allow", "invite", "run"),
     "delete": ("stop",),
     "exec": ("run",),
     "follow": ("logs", "watch"),
+    "forbid": ("remove",),
     "kill": ("stop",),
+    "launch": ("run",),
     "log": ("logs",),
     "logs": ("watch",),
     "remove": ("stop",),
@@ -55,7 +57,9 @@ def suggest_command(error: click.ClickException) -> str | None:
         return None
     word, current = error.command_name, context.command
     assert isinstance(current, click.Group)
-    if context.parent is not None:
+    if current.name == "proplet":
+        suggestions = ["`roost device --help` for the other commands"]
+    elif context.parent is not None:
         suggestions = [
             f"`{context.command_path} {name}`" for name in _find_equivalent(current, context, word)
         ]

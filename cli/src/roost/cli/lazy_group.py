@@ -2,7 +2,7 @@
 
 import importlib
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 import click
@@ -21,11 +21,6 @@ class LazyGroup(click.Group):
     def __init__(self, *args: Any, lazy: Mapping[str, tuple[str, str]], **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.lazy = lazy
-        self._load_hooks: dict[str, list[Callable[[click.Command], None]]] = {}
-
-    def call_on_load(self, name: str, hook: Callable[[click.Command], None]) -> None:
-        """Call a hook once with a lazy command, when that command is next requested."""
-        self._load_hooks.setdefault(name, []).append(hook)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the names of all commands in alphabetical order, without importing any."""
@@ -35,10 +30,7 @@ class LazyGroup(click.Group):
         """Import and return the command, or return None if the name is unknown."""
         if cmd_name not in self.lazy:
             return super().get_command(ctx, cmd_name)
-        command = load_command(cmd_name, *self.lazy[cmd_name])
-        for hook in self._load_hooks.pop(cmd_name, ()):
-            hook(command)
-        return command
+        return load_command(cmd_name, *self.lazy[cmd_name])
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

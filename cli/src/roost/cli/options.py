@@ -176,6 +176,12 @@ def output_option(default_description: str | None = None) -> Callable[[Command],
     )
 
 
+def flag_of(parameter: str) -> str:
+    """Return the flag of one of the running command's parameters."""
+    params = click.get_current_context().command.params
+    return next(param.opts[0] for param in params if param.name == parameter)
+
+
 def combine_options(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
     """Combine options into one decorator, preserving their order in `--help`."""
 

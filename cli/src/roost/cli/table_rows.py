@@ -1,7 +1,6 @@
 """Table rows built from retained topics."""
 
 import re
-from collections import Counter
 from collections.abc import Container, Iterable, Sequence, Sized
 
 from roost.cli.options import CommandContext
@@ -14,7 +13,6 @@ from roost.client.state.entity_summaries import NaturalKey, natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
-from roost.protocol.task.services.health import Health
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
 
@@ -87,8 +85,7 @@ def _age(row: Row) -> tuple[bool, str, bool, str, NaturalKey]:
     name = str(row["task"])
     made = _ID_TIMESTAMP.search(name)
     running = not TaskStatus(str(row["state"])).final
-    # Compatibility: 0.1.0
-    since = str(row.get("since") or "")  # Older managers do not report this.
+    since = str(row.get("since") or "")
     return (
         running,
         since,
@@ -135,17 +132,6 @@ def _shorten_programs(row: Row) -> Row:
     return {**row, "programs": [image.removeprefix(PROGRAM_SCHEME) for image in images]}
 
 
-def count_healthy_devices(
-    states: Sequence[TaskState], offline: Container[str | None] = ()
-) -> Counter[str]:
-    """Count the devices on which each multi-device service is healthy, excluding offline ones."""
-    healthy: Counter[str] = Counter()
-    for state in states:
-        if state.group is not None and state.service is not None and not state.state.final:
-            healthy[state.group] += not (_is_unhealthy(state) or state.proplet in offline)
-    return healthy
-
-
 def unhealthy_task_messages(
     states: Sequence[TaskState], offline: Container[str | None] = ()
 ) -> dict[str, str]:
@@ -154,17 +140,11 @@ def unhealthy_task_messages(
     for state in states:
         if state.group is None or state.state.final or not state.message:
             continue
-        if _is_unhealthy(state):
+        if state.fault is not None:
             problems.setdefault(state.group, f"{state.proplet}: {state.message}")
         elif state.proplet in offline:
             problems.setdefault(state.group, state.message)
     return problems
-
-
-def _is_unhealthy(state: TaskState) -> bool:
-    has_failed_check = state.service is not None and state.service.health is Health.UNHEALTHY
-    # Compatibility: 0.4.0
-    return has_failed_check or state.fault is not None  # Earlier managers publish no fault.
 
 
 def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -> list[Row]:
@@ -172,15 +152,14 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
     states = [site.task(name) for name in _names_or_all(site, EntityKind.TASK, names)]
     proplets = site.summaries(EntityKind.PROPLET).values()
     offline = {proplet.id for proplet in proplets if proplet.status != PresenceStatus.ONLINE}
-    ill, up = unhealthy_task_messages(states, offline), count_healthy_devices(states, offline)
+    ill = unhealthy_task_messages(states, offline)
 
     def where(state: TaskState) -> str | None:
         if state.tally is None:
             return state.proplet
-        # Compatibility: 0.3.0
-        if state.deployment is not None:  # Earlier managers do not publish it.
+        if state.deployment is not None:  # Only a running service has a deployment.
             return f"{state.deployment.running} of {state.deployment.desired}"
-        return f"{up.get(state.task_id, state.tally.succeeded)} of {state.tally.proplets}"
+        return f"{state.tally.succeeded} of {state.tally.proplets}"
 
     def message(state: TaskState) -> str | None:
         has_only_codes = state.deployment is not None and state.deployment.unhealthy

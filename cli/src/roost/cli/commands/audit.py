@@ -9,9 +9,9 @@ from datetime import datetime
 from typing import Final
 
 import click
+from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import on_option
 from roost.cli.time_parsing import seconds_ago
 from roost.client.errors import UsageError
 from roost.client.formatting.quantities import shorten_digests
@@ -66,7 +66,7 @@ class _Filters:
 )
 @click.option("--user", metavar="NAME", help="Only this user's requests, or `anonymous` ones.")
 @click.option("--dataset", "data", metavar="NAME", help="Only requests that read this dataset.")
-@on_option("--device", help="Only requests with a task on this device.")
+@on_option("device", help="Only requests with a task on this device.")
 @click.option(
     "--outcome",
     type=click.Choice(OUTCOMES),

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, parse_key_values, with_broker_options
-from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 from roost.client.model_references import split_model_reference
 
@@ -39,7 +39,7 @@ _SHARED: Final = combine_options(
     ),
     click.option("--by", metavar="COLUMN", help="Analyse each category of this column."),
     on_option(
-        "--devices",
+        "devices",
         "A,B,…",
         show_default="all online devices with the table",
         help="Devices to include, comma-separated.",
@@ -362,7 +362,6 @@ def cox(stats: Stats, **options: Any) -> Result:
     show_default="the table's name",
     help="Model to evaluate. VERSION is a number, latest, best or production.",
 )
-@click.option("--version", default="latest", help="Same as the VERSION of --model.")
 @click.option(
     "--positive", metavar="CLASS", show_default="the model's", help="Class that is positive."
 )
@@ -379,7 +378,5 @@ def roc(stats: Stats, **options: Any) -> Result:
     """Evaluate a classifier: AUC, calibration and confusion matrix."""
     name, version = split_model_reference(options["model"] or "")
     if version is not None:
-        if options["version"] not in ("latest", version):
-            raise UsageError("--model already selects a version; omit --version")
         options |= {"model": name, "version": version}
     return stats.roc(**options)

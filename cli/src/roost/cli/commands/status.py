@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 import click
+from roost.cli.device_options import device_dir_option
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.spellings import device_dir_option
 from roost.client.errors import NoBroker, UsageError
 from roost.client.state.problems import format_problem
 from roost.site.device.device_login import find_device_login

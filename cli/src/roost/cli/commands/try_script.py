@@ -47,7 +47,7 @@ _MAX_SEEDS = 100
         "Simulation": "--devices --per-round --workers --stay --isolate --seeds --python",
         "Cluster": "--ray --worker-cpus --worker-gpus",
         "Stored runs": "--name --resume --output",
-        "Training": "--rounds --set --strategy --file",
+        "Training": "--rounds --set --hyperparams --strategy --file",
         "Evaluation and tracking": "--evaluate-every --objective --baselines --local-baselines "
         "--tensorboard --mlflow",
         "Debugging": "--debug --debug-round --debug-device",

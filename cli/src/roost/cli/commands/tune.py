@@ -316,8 +316,6 @@ def _report_results(
     applied = apply_trial_setting(tuning.request, best.setting)["hyperparams"]
     hyperparams = {name: value for name, value in applied.items() if name not in unread}
     strategy = ["--strategy", best.setting[STRATEGY]] if STRATEGY in best.setting else []
-    # Compatibility: 0.4.0
-    # Programs read the JSON field, so it keeps the released flag.
     options = shlex.join([*strategy, "--hyperparams", json.dumps(hyperparams)])
     summary = {"best": best.setting, "advice": notes, "options": options, "picture": str(picture)}
     lines = [

@@ -168,8 +168,6 @@ _SECRET_OPTIONS: Final = ("alert_command", "alert_url", "broker", "upstream")
     help="Minutes that a problem must last to trigger an alert.",
 )
 @slow_option
-# Compatibility: 0.3.0
-@click.option("--forked", is_flag=True, hidden=True, expose_value=False, help="Has no effect.")
 @with_local_options
 def up(
     call: CommandContext, *, detach: bool, no_site_file: bool, ready_fd: int | None, **options: Any

@@ -1,7 +1,7 @@
 """The completions of a command line, and their output for the script of `roost completion`.
 
 Click provides the scripts and their protocol. Its search is not used, because it imports every
-command, runs the callbacks of options, and offers former flags.
+command and runs the callbacks of options.
 """
 
 import os

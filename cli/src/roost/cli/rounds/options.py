@@ -5,6 +5,7 @@ from typing import Any
 
 import click
 from pydantic import TypeAdapter, ValidationError
+from roost.cli.device_options import on_option
 from roost.cli.message_field_options import (
     Option,
     OptionSpec,
@@ -13,7 +14,6 @@ from roost.cli.message_field_options import (
     options_for_remaining_fields,
 )
 from roost.cli.options import combine_options, parse_key_values
-from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 from roost.client.requests.differential_privacy import MAX_EPSILON, MIN_EPSILON
 from roost.client.training_requests import DEFAULT_ROUNDS
@@ -109,8 +109,11 @@ hyperparam_options = combine_options(
         help="Set a hyperparameter, such as lr=0.05. A script reads it with "
         "fl.settings.get(KEY, DEFAULT). Can be repeated.",
     ),
-    # Compatibility: 0.4.0
-    click.option("--hyperparams", metavar="JSON", hidden=True, help="Same as several --set."),
+    click.option(
+        "--hyperparams",
+        metavar="JSON",
+        help="Set hyperparameters from a JSON object. --set overrides single keys.",
+    ),
 )
 epsilon_option = click.option(
     "--epsilon",
@@ -154,7 +157,7 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
         "and the program creates it if it does not exist.",
     ),
     "participants": on_option(
-        "--participants",
+        "participants",
         "A,B,…|K=V",
         show_default="all online proplets",
         help="Invite these proplets, or the online ones that have this label. Can be repeated.",
@@ -197,8 +200,7 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
     ),
     "sum_encoding": OptionSpec(
         "--sum-encoding",
-        "Encoding for secure aggregation: wide is smaller and omits frozen tensors, but needs "
-        "Roost 0.3.0 in every participant's program.",
+        "Encoding for secure aggregation: wide is smaller and omits frozen tensors.",
         "wide, once all participants are known to support it",
     ),
     "epsilon": epsilon_option,
@@ -355,7 +357,7 @@ resume_options = combine_options(
         ExperimentStart,
         {
             "participants": on_option(
-                "--participants",
+                "participants",
                 "A,B,…|K=V",
                 show_default=_UNCHANGED,
                 help="Continue with these proplets, or with those that have this label. The "
@@ -378,7 +380,7 @@ resume_options = combine_options(
     )
 )
 TRAINING_SECTIONS = {
-    "Model and training": "--model --dataset --program --image --set --rounds --fresh",
+    "Model and training": "--model --dataset --program --image --set --hyperparams --rounds --fresh",
     "Client selection and sampling": ("--on --per-round --choose --idle --on-power"),
     "Aggregation": "--strategy --on-worse",
     "Stragglers and timeouts": (

@@ -39,7 +39,6 @@ from roost.protocol.round.objective import applicable_objective, metric_of, sign
 from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.publish_ids import is_rollback_publish_id
 from roost.protocol.round.refusals import NO_SUM
-from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.protocol.task.queue_time import describe_queueing
 from roost.protocol.task.state import TaskState
 from roost.wire.blob import INLINE_LIMIT
@@ -356,27 +355,8 @@ def _traffic_text(complete: RoundComplete) -> str:
 
 def format_ignored_fields(report: RoundState | RoundComplete | ExperimentState) -> list[Note]:
     """Return a warning that names a request's unknown fields; empty if it has none."""
-    # Compatibility: 0.5.0
-    # The user did not write the markers that an earlier coordinator ignores.
-    ignored = report.ignored_fields or ()
-    markers = TIMEOUT_IS_DEFAULT, "recipe", "refit"
-    names = ", ".join(repr(name) for name in ignored if name not in markers)
-    lines = [Note.warning(f"ignored unknown request fields: {names}")] if names else []
-    if "recipe" in ignored and isinstance(report, ExperimentState):
-        lines.append(
-            Note.warning(
-                "the coordinator is too old for the MLP's default recipe, so each round "
-                "trains for one epoch, which is less accurate; upgrade the server to Roost 0.6.0"
-            )
-        )
-    elif "refit" in ignored:
-        lines.append(
-            Note.warning(
-                "the coordinator is too old to update a model's scales, or to fit a series "
-                "to its newest rows; upgrade the server"
-            )
-        )
-    return lines
+    names = ", ".join(map(repr, report.ignored_fields or ()))
+    return [Note.warning(f"ignored unknown request fields: {names}")] if names else []
 
 
 def format_unused_input(report: RoundState | RoundComplete) -> list[str]:

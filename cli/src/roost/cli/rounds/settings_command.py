@@ -29,12 +29,7 @@ GIVEN_VALUES = "roost.given_values"
 _HYPERPARAM_KEYS: Final = ("hyperparams", "set")
 _EASILY_MISPLACED: Final = ("rounds", "strategy")
 """Keys that become hyperparameters if they are appended to a file that ends with `[….set]`."""
-_REPLACED_KEYS: Final = {
-    "participants": ("on",),
-    "labels": ("on",),
-    "program": ("image",),
-    "project": ("image", "program"),
-}
+_REPLACED_KEYS: Final = {"program": ("image",), "project": ("image", "program")}
 """For a parameter on the command line, the other keys of the file that it overrides."""
 
 

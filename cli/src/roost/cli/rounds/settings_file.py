@@ -43,7 +43,7 @@ _KEYS_OF_FIELDS: Final = {
     "participants-per-round": "per-round",
     "cron": "at",
 }
-"""The keys to suggest for former flags, and for the fields of a JSON request."""
+"""The keys to suggest for likely guesses, and for the fields of a JSON request."""
 
 
 @dataclass(frozen=True)

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any, Self
 
 import click
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, combine_options
-from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.site.device.local_proplets import (
@@ -28,7 +28,7 @@ options = combine_options(
         help="Read the table with the headings, codes and units stored for this dataset.",
     ),
     dir_option,
-    on_option("--proplet", help="Local proplet that has the dataset."),
+    on_option("proplet", help="Local proplet that has the dataset."),
     click.option(
         "--data-dir",
         type=click.Path(path_type=Path, exists=True, file_okay=False),

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.cli.device_options import split_devices
 from roost.cli.guest_options import invoke_option, writable_root_option
 from roost.cli.message_field_options import Option, OptionSpec, field_options, merge_nested_options
 from roost.cli.options import combine_options, parse_key_values
 from roost.cli.request_fields import read_json
-from roost.cli.spellings import split_devices
 from roost.client.errors import UsageError
 from roost.client.ids import generate_id, require_id
 from roost.client.requests.task_sums import secure_sum_output_for_stdout
@@ -26,7 +26,7 @@ DEPENDENCY_PARAMS = ("after", "run_if")
 """The parameters that make a task depend on others."""
 # Options that do not map directly to a request field.
 _NON_FIELD_OPTIONS = {
-    "places", "labels", "count", "update", "outputs__keep_s", "outputs__sum__at_least",
+    "places", "count", "update", "outputs__keep_s", "outputs__sum__at_least",
 }  # fmt: skip
 _UPDATE_OPTIONS = ("at_once", "then_at_once", "monitor_s")
 _DEADLINE_S = TaskRequest.model_fields["deadline_s"].default
@@ -73,11 +73,6 @@ _ROWS: dict[str, OptionSpec | Option] = {
         "--count",
         type=click.IntRange(min=1),
         help="Run the task on this many matching online proplets.",
-    ),
-    # Compatibility: 0.1.0, for `--proplet` and `--label`.
-    "proplet": click.option("--proplet", hidden=True, help="Same as --on NAME."),
-    "labels": click.option(
-        "--label", "labels", multiple=True, hidden=True, help="Same as --on K=V."
     ),
     "env": OptionSpec("--env K=V", "Set an environment variable.", multiple=True),
     "invoke": invoke_option,
@@ -272,15 +267,12 @@ def build_task_request(
 def _placement_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the request's placement fields. `--on` accepts both labels and names."""
     listed, labels = split_devices(options["places"])
-    labels = (*options["labels"], *labels)
     names = [require_id("proplet", name) for name in listed]
     several = options["count"] or options["proplets"]
     if options["count"] and options["proplets"]:
         raise UsageError("--count, --all and --online are mutually exclusive")
-    if names and (several or labels or options["proplet"]):
-        raise UsageError(
-            "--on NAME cannot be combined with labels, --all, --online, --count or --proplet"
-        )
+    if names and (several or labels):
+        raise UsageError("--on NAME cannot be combined with labels, --all, --online or --count")
     if len(names) == 1:
         return {"proplet": names[0]}
     return {"proplets": names or several, "selector": parse_key_values("--on", labels)}

@@ -61,7 +61,7 @@ def create_device_invitation(site: Path | None, request: InvitationRequest) -> I
     if not is_join_server_running(folder.site()):
         raise RoostError("no join server is running: start `roost broker join-server`")
     url, name = invite(folder, request.name, request.labels, datetime.now(UTC), valid)
-    command = f"roost proplet join '{url}'"
+    command = f"roost device join '{url}'"
     return Invitation(
         name=name, command=command, minutes=request.minutes, qr=qr_code_matrix(str(url))
     )

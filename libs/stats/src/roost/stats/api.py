@@ -203,7 +203,7 @@ class Stats:
             options: The shared options. With `by`, a log-rank test compares the groups.
         """
         _check_inference("km", confidence)
-        with self._study("km", f"--time {time} --event {event!r}", data, options) as study:
+        with self._study("km", f"--time-column {time} --event {event!r}", data, options) as study:
             return km(study, time, event, step, until, confidence)
 
     def cox(  # noqa: PLR0913 - as above
@@ -244,7 +244,9 @@ class Stats:
             options: The shared options.
         """
         _check_inference("cox", confidence, "formulaic")
-        subject = repr(formula) + ("" if time is None else f" --time {time} --event {event!r}")
+        subject = repr(formula) + (
+            "" if time is None else f" --time-column {time} --event {event!r}"
+        )
         subject += _variance_flags(weights, standard_errors) + " --test-hazards" * test_hazards
         regularization = Regularization(drop_aliased, ridge)
         subject += regularization.flags + ("" if holdout is None else f" --holdout {holdout}")

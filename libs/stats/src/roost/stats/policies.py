@@ -211,7 +211,9 @@ class Policies:
 
     def check_requester(self, user: str | None) -> None:
         """Raise `AnalysisRefusedError` if an owner's list of requesters lacks a user."""
-        fix = f"the owner lists the users with `roost stats allow --data {self.mount} --requester`"
+        fix = (
+            f"the owner lists the users with `roost stats allow --dataset {self.mount} --requester`"
+        )
         _refuse(
             (presence.proplet_id, f"{user or 'an unidentified user'} may not ask; {fix}")
             for presence in self.presences
@@ -293,7 +295,7 @@ class Policies:
         is_noisy: bool,
         per_device: bool,
     ) -> Iterator[str]:
-        allow = f"`roost stats allow --data {self.mount}"
+        allow = f"`roost stats allow --dataset {self.mount}"
         if not presence.supports_secure_sums:
             yield "it does not support secure sums; upgrade it, or leave it out with --on"
         if presence.may_read(self.mount, self.image) is False:

@@ -40,9 +40,9 @@ from roost.cli.device.policy_descriptions import (
     describe_requesters,
     describe_sum_rule,
 )
+from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand, SectionedGroup
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import on_option
 from roost.client.demo import ALPHA, MOUNT, TEST_SPLIT
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
@@ -132,7 +132,7 @@ def digits(
         "Privacy budget": "--epsilon --delta",
     },
 )
-@on_option("--proplet", help="Proplet that has the data.")
+@on_option("proplet", help="Proplet that has the data.")
 @click.option("--dataset", "mount", required=True, metavar="NAME", help="Name of the dataset.")
 @click.option(
     "--image",

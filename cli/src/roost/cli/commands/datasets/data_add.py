@@ -5,8 +5,8 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.datasets import data_import
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.spellings import dir_option, on_option
 from roost.client.demo import MOUNT
 from roost.client.errors import UsageError
 from roost.site.device import local_proplets
@@ -17,7 +17,7 @@ from roost.site.device.unit_access import describe_inaccessible_data
 @click.command("add")
 @click.argument("source", metavar="FOLDER", type=click.Path(path_type=Path, exists=True))
 @click.option("--dataset", "mount", default=MOUNT, metavar="NAME", help="Name of the dataset.")
-@on_option("--proplet", help="Proplet that gets the dataset.")
+@on_option("proplet", help="Proplet that gets the dataset.")
 @dir_option
 @click.option("--replace", is_flag=True, help="Offer it instead of the dataset's current folder.")
 @with_broker_options

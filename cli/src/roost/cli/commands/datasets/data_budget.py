@@ -10,10 +10,10 @@ from pathlib import Path
 import click
 from roost.cli.commands.datasets.policy_options import file_option
 from roost.cli.device.decision_note import note_option
+from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.output import DATASET_HEADINGS
-from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import PrivacyBudgetLimit, privacy_budgets_by_mount
@@ -64,7 +64,7 @@ class _BudgetedMount:
     },
 )
 @on_option(
-    "--proplet",
+    "proplet",
     show_default="all local proplets, including this device if it has enrolled",
     help="Proplet that has the data.",
 )

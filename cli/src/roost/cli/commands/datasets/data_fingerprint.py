@@ -4,14 +4,14 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.datasets.data_sent import select_proplets
+from roost.cli.device_options import on_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 
 
 @click.command("fingerprint")
 @on_option(
-    "--proplet",
+    "proplet",
     show_default="all local proplets, including this device if it has enrolled",
     help="Show only this proplet's fingerprint.",
 )

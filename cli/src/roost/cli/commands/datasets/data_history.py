@@ -5,15 +5,15 @@ from pathlib import Path
 
 import click
 from roost.cli.commands.datasets.data_sent import select_proplets
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import dir_option, on_option
 from roost.cli.time_parsing import seconds_ago
 from roost.client.errors import UsageError
 from roost.site.output_file import open_output_file
 
 
 @click.command("history")
-@on_option("--proplet", show_default="all on this machine", help="Show only this proplet.")
+@on_option("proplet", show_default="all on this machine", help="Show only this proplet.")
 @dir_option
 @click.option(
     "--since",

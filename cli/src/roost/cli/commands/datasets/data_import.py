@@ -13,9 +13,9 @@ from typing import Any
 
 import click
 from roost.cli.commands.datasets import data_append, data_media, dictionary_import
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.spellings import dir_option, on_option
 from roost.cli.tabular.import_report import report_import
 from roost.cli.tabular.parsing_options import (
     TABLE_FORMAT_SECTIONS,
@@ -102,7 +102,7 @@ def refuse_data_overwrite(folders: Mapping[str, Path], mount: str, *, replace: b
     metavar="COLUMN",
     help="Column to store for statistics, but not as a feature. Can be repeated.",
 )
-@on_option("--proplet", help="Proplet that gets the data.")
+@on_option("proplet", help="Proplet that gets the data.")
 @dir_option
 @click.option(
     "--data-dir",

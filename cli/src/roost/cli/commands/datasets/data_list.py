@@ -6,9 +6,9 @@ from pathlib import Path
 import click
 from roost.cli.details import print_details, select_rows
 from roost.cli.device.dataset_descriptions import describe_folder
+from roost.cli.device_options import on_option
 from roost.cli.options import CommandContext, combine_options, with_local_options
 from roost.cli.output import DATASET_HEADINGS
-from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.site.device import local_proplets
@@ -17,7 +17,7 @@ _COLUMNS = ("proplet", "mount", "kind", "contents")
 _NO_DATA = "no local proplet has data; add some with `roost data import`"
 
 _scope_options = combine_options(
-    on_option("--proplet", show_default="all proplets", help="Show the data of this proplet."),
+    on_option("proplet", show_default="all proplets", help="Show the data of this proplet."),
     click.option(
         "--data-dir",
         "data",

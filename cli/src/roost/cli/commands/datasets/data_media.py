@@ -8,8 +8,7 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 from roost.cli.device.dataset_descriptions import describe_dataset
-from roost.cli.options import CommandContext, combine_options
-from roost.cli.spellings import flag_of
+from roost.cli.options import CommandContext, combine_options, flag_of
 from roost.client.errors import UsageError
 from roost.client.formatting.column_values import format_category_counts
 from roost.client.model_references import split_model_reference

@@ -15,16 +15,16 @@ from roost.cli.device.policy_descriptions import (
     describe_sum_policy,
     format_image,
 )
+from roost.cli.device_options import on_option
 from roost.cli.options import CommandContext, with_local_options
 from roost.cli.output import DATASET_HEADINGS
-from roost.cli.spellings import on_option
 from roost.proplet.adapters.data.mounts import find_mounts
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
 from roost.site.device import local_proplets, mount_rules
 
 
 @click.command("policy")
-@on_option("--proplet", show_default="all proplets", help="Show the rules of this proplet.")
+@on_option("proplet", show_default="all proplets", help="Show the rules of this proplet.")
 @file_option
 @with_local_options
 def policy(call: CommandContext, proplet: str | None, file: Path | None) -> None:

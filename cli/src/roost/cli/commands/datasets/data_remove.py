@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import click
 from roost.cli.commands.datasets.data_sent import select_proplets
 from roost.cli.device.decision_note import note_option
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @click.command("remove")
 @click.argument("dataset")
-@on_option("--proplet", help="Proplet that has the dataset, if this machine has several.")
+@on_option("proplet", help="Proplet that has the dataset, if this machine has several.")
 @dir_option
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @note_option

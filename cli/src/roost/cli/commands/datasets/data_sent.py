@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import click
 from roost.cli.device.query_descriptions import describe_queries
+from roost.cli.device_options import on_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import on_option
 from roost.cli.time_parsing import seconds_ago
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
@@ -33,7 +33,7 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 
 @click.command("sent")
 @on_option(
-    "--proplet",
+    "proplet",
     show_default="all local proplets, including this device if it has enrolled",
     help="Show only what this proplet sent.",
 )
@@ -44,15 +44,9 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
     help="Folder of a device that enrolled with --dir.",
 )
 @click.option(
-    "--data-dir",
-    type=click.Path(path_type=Path),
-    metavar="DIR",
-    help="Select the proplet with this data folder, as in `roost data import`.",
-)
-@click.option(
     "--file",
     type=click.Path(path_type=Path),
-    help="Select the proplet that reads this file of data rules, as in `roost data allow`.",
+    help="Data rules file of a proplet that has not enrolled, instead of --on.",
 )
 @click.option(
     "--since",
@@ -70,7 +64,6 @@ def sent(
     file: Path | None,
     since: str | None,
     *,
-    data_dir: Path | None,
     refusals: bool,
     show_all: bool,
 ) -> None:
@@ -89,7 +82,7 @@ def sent(
     # Scripts may assume that every JSON line is data that left the device.
     show_refusals = refusals or not call.out.as_json
     is_empty = True
-    proplets = select_proplets(call, proplet, directory, file, data_dir)
+    proplets = select_proplets(call, proplet, directory, file)
     for name, folder in ((local_proplet.name, local_proplet.state) for local_proplet in proplets):
         try:
             entries = [
@@ -114,11 +107,7 @@ def sent(
 
 
 def select_proplets(
-    call: CommandContext,
-    name: str | None,
-    directory: Path | None,
-    file: Path | None,
-    data_dir: Path | None = None,
+    call: CommandContext, name: str | None, directory: Path | None, file: Path | None
 ) -> list[local_proplets.LocalProplet]:
     """Return the proplets that the options select.
 
@@ -128,19 +117,15 @@ def select_proplets(
     if directory is not None:
         candidates = list(filter(None, [local_proplets.read_enrolled_device(directory)]))
     else:
-        candidates = local_proplets.find_local_proplets(
-            call.state, data_dir or (file and file.parent)
-        )
+        candidates = local_proplets.find_local_proplets(call.state, file and file.parent)
     selected = [
         proplet
         for proplet in candidates
         if (name is None or proplet.name == require_id("proplet", name))
         and (file is None or proplet.rules.resolve() == file.resolve())
-        and (data_dir is None or proplet.data.resolve() == data_dir.resolve())
     ]
     if not selected:
-        path = file or data_dir
-        wanted = (f" {name}" if name else "") + (f" that reads {path}" if path else "")
+        wanted = (f" {name}" if name else "") + (f" that reads {file}" if file else "")
         others = (
             f" (only {', '.join(proplet.name for proplet in candidates)})" if candidates else ""
         )

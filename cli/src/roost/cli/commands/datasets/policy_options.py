@@ -18,8 +18,8 @@ from roost.cli.device.policy_descriptions import (
     exempt_programs,
     programs_without_partners,
 )
+from roost.cli.device_options import dir_option
 from roost.cli.options import CommandContext
-from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
 from roost.proplet.adapters.data.privacy_ledgers import PrivacyLedgerStore
 from roost.proplet.core.data_grants import (
@@ -69,8 +69,7 @@ requester_option = click.option(
 _file_option = click.option(
     "--file",
     type=click.Path(path_type=Path),
-    show_default="this device's, if it has enrolled",
-    help="Data rules file of an enrolled device, instead of --on.",
+    help="Data rules file of a proplet that has not enrolled, instead of --on.",
 )
 
 

@@ -31,9 +31,9 @@ from roost.cli.device.policy_descriptions import (
     is_statistics_grant,
     is_trees_grant,
 )
+from roost.cli.device_options import on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, with_local_options
-from roost.cli.spellings import on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_digest
@@ -123,7 +123,7 @@ class StatisticsTerms:
     },
 )
 @click.option("--dataset", "mount", required=True, metavar="NAME", help="Name of the table.")
-@on_option("--proplet", help="Proplet that has the table.")
+@on_option("proplet", help="Proplet that has the table.")
 @file_option
 @study_term_options
 @click.option(

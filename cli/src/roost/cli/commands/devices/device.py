@@ -159,8 +159,6 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
 @group.command("invite")
 @not_on_windows
 @click.argument("name", required=False)
-# Compatibility: 0.4.0
-@click.option("--name", "name_option", hidden=True, help="Same as the argument NAME.")
 @click.option(
     "--device-label",
     "labels",
@@ -181,10 +179,7 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
     help="Where the device gets oci:// images: through the broker, or directly from the registry.",
 )
 @click.option(
-    "--direct",
-    is_flag=True,
-    help="Use the broker's own ports instead of the site's public URL, which needs Roost 0.3.0 "
-    "on the device.",
+    "--direct", is_flag=True, help="Use the broker's own ports instead of the site's public URL."
 )
 @click.option("--qr/--no-qr", default=False, help="Also print the invitation as a QR code.")
 @click.option("--url", "url_only", is_flag=True, help="Print only the invitation URL, for scripts.")
@@ -193,7 +188,6 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
 def invite(  # noqa: PLR0913 - one for each option
     call: CommandContext,
     name: str | None,
-    name_option: str | None,
     labels: tuple[str, ...],
     minutes: int,
     images: str,
@@ -210,10 +204,6 @@ def invite(  # noqa: PLR0913 - one for each option
 
     To invite a phone, run `roost device phone invite NAME`.
     """
-    if name is None:
-        name = name_option
-    elif name_option not in (None, name):
-        raise UsageError(f"the device has two names, {name} and --name {name_option}; specify one")
     from roost.site import device_admin  # noqa: PLC0415 - not for `list`
     from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415
 
@@ -239,7 +229,6 @@ def invite(  # noqa: PLR0913 - one for each option
         f"Valid for {minutes} minutes and one device, which becomes {chosen}.\n"
         "In a clone of Roost, give the quoted invitation to `python3 bootstrap.py join`.\n"
         "On a laptop, a Mac or a Windows PC, give it to `roost work`.\n"
-        "With Roost 0.4.0 or earlier, give it to `roost proplet join`.\n"
         "Otherwise, run this on the device:\n\n"
         f"  roost device join '{invitation}'\n"
     )

@@ -10,8 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import click
+from roost.cli.device_options import dir_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
 from roost.site.device.local_proplets import require_enrolled_device
 

@@ -1,8 +1,8 @@
 """`roost device label`: show, set and remove a proplet's labels from the server."""
 
 import click
+from roost.cli.device_options import split_devices
 from roost.cli.options import CommandContext, parse_key_values, with_broker_options
-from roost.cli.spellings import split_devices
 from roost.client.errors import UsageError
 from roost.client.labels import label_proplet, require_proplet
 from roost.client.state.entities import Proplet

@@ -30,6 +30,7 @@ from roost.cli.commands.models.model_reading import (
     version_rows,
 )
 from roost.cli.details import print_details
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.help_sections import SectionedCommand, SectionedGroup
 from roost.cli.model_selection import (
     METAVAR,
@@ -40,7 +41,6 @@ from roost.cli.model_selection import (
 )
 from roost.cli.options import CommandContext, output_option, with_broker_options
 from roost.cli.request_fields import merge_request_fields
-from roost.cli.spellings import dir_option, on_option
 from roost.cli.tabular import site_mapping
 from roost.cli.tabular.model_options import (
     DEFAULT_HIDDEN,
@@ -204,7 +204,7 @@ _new_model_option = click.option(
     "of rarer ones stay on the device.",
 )
 @on_option(
-    "--participants",
+    "participants",
     "A,B,…",
     show_default="all online proplets",
     help="With --dataset or --dictionary, the proplets whose tables to use.",
@@ -553,7 +553,6 @@ def _save(call: CommandContext, version: ModelVersion, content: Buffer, file: Pa
     show_default=f"{DEFAULT_MODEL_NAME}, else the only model",
     help=f"Model to use. {VERSIONS}",
 )
-@click.option("--name", help="Name of the model, if --model is only a version.")
 @output_option()
 @model_decision_rule.options
 @click.option(
@@ -569,7 +568,6 @@ def predict(
     paths: tuple[Path, ...],
     reference: str | None,
     output: Path,
-    name: str | None,
     probabilities: bool,
     **reading: Any,
 ) -> None:
@@ -583,7 +581,8 @@ def predict(
     or folder has that name.
     """
     has_input = len(paths) > 1 or (paths and reading["prompt"] is not None)
-    if has_input and name is None and reference is None and _is_model_name(paths[0]):
+    name = None
+    if has_input and reference is None and _is_model_name(paths[0]):
         name, paths = str(paths[0]), paths[1:]
     selection = ModelSelection.parse(name, reference)
     positive, threshold = reading.pop("positive"), reading.pop("threshold")

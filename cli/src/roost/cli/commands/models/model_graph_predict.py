@@ -10,8 +10,7 @@ import click
 import numpy as np
 from roost.chassis.csv_output import write_rows
 from roost.cli.commands.datasets import data_media
-from roost.cli.options import CommandContext, combine_options
-from roost.cli.spellings import flag_of
+from roost.cli.options import CommandContext, combine_options, flag_of
 from roost.client.errors import UsageError
 from roost.client.formatting.text_table import to_json_line
 from roost.datasets import ModelInput, SeriesOptions

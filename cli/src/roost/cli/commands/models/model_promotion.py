@@ -1,7 +1,6 @@
 """The commands that move a model's production alias, protect it and show its history."""
 
 import click
-from roost.cli.aliases import is_alias_given
 from roost.cli.model_selection import ModelSelection, model_argument, model_name_argument
 from roost.cli.options import CommandContext, with_broker_options
 from roost.client.errors import UsageError
@@ -27,8 +26,6 @@ def promote(call: CommandContext, model: ModelSelection, reason: str | None) -> 
     """
     if model == ModelSelection():
         raise UsageError("specify what to promote, as in `roost model promote NAME@best`")
-    if model.version is None and is_alias_given("--name"):  # A script's VERSION may be unset.
-        raise UsageError(f"specify the version, as in `roost model promote {model.name}@latest`")
     with call.connect() as connection:
         name = model.name_to_write(model_index(connection))
         chosen = find_version_to_promote(connection, name, model.which)

@@ -5,9 +5,9 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import click
+from roost.cli.device_options import dir_option
 from roost.cli.model_selection import ModelSelection, model_argument
 from roost.cli.options import CommandContext, with_broker_options
-from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
 from roost.client.model_pull import pull_version
 from roost.client.mqtt.connection import BrokerConnection

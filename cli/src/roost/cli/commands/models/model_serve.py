@@ -3,11 +3,11 @@
 from typing import Any
 
 import click
+from roost.cli.device_options import split_devices
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.model_selection import ModelSelection, model_option
 from roost.cli.options import CommandContext, parse_key_values, with_broker_options
 from roost.cli.project_options import PROJECT_SECTION, pop_project, project_options
-from roost.cli.spellings import split_devices
 from roost.cli.tasks.launch import launch_task
 from roost.client.errors import UsageError
 from roost.client.model_serving import THEN_AT_ONCE, check_deployment, serving_request

@@ -68,7 +68,6 @@ def _confirm(call: CommandContext, name: str, versions: tuple[int, ...]) -> None
     click.confirm(f"Permanently delete {chosen} of {name}?", abort=True)
 
 
-# Compatibility: 0.2.0
 @click.command("retain")
 @model_argument
 @click.option(
@@ -80,11 +79,11 @@ def _confirm(call: CommandContext, name: str, versions: tuple[int, ...]) -> None
 )
 @with_broker_options
 def retain(call: CommandContext, model: ModelSelection, duration: str) -> int:
-    """Retain a version in the broker for older clients.
+    """Retain a version in the broker for plain MQTT clients.
 
-    Large versions are served on demand, which `mosquitto_sub` and Roost up to the first release of
-    0.2.0 do not support. This keeps the chunks of VERSION in the broker's memory for a while.
-    VERSION is a number, `latest` (the default), `best` or `production`.
+    Large versions are served on demand, which clients such as `mosquitto_sub` cannot request. This
+    keeps the chunks of VERSION in the broker's memory for a while. VERSION is a number, `latest`
+    (the default), `best` or `production`.
     """
     seconds = 0.0 if duration == "0" else parse_duration(duration)
     with call.connect() as connection:

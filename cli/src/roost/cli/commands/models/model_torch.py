@@ -22,7 +22,7 @@ SECTION: Final = {
 }
 _NAMES: Final = [flag[2:].replace("-", "_") for flags in SECTION.values() for flag in flags.split()]
 _TABLE_ONLY: Final = ("predict", "id", "analysis_only", "words", "exact_words")
-_OTHER_SOURCES: Final = ("arch", "layers", "mount", "table", "participants", "on", "hidden", "kind")
+_OTHER_SOURCES: Final = ("arch", "layers", "mount", "table", "participants", "hidden", "kind")
 
 options = combine_options(
     click.option(

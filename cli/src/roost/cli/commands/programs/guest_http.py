@@ -4,8 +4,8 @@ from pathlib import Path
 
 import click
 from roost.cli.device.decision_note import note_option
+from roost.cli.device_options import dir_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import dir_option
 from roost.client.errors import UsageError
 from roost.site.device import allowed_programs
 from roost.site.device.http_grants import list_http_grants, set_http_grant

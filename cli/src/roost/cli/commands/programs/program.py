@@ -12,6 +12,7 @@ from roost.cli import platform_guards
 from roost.cli.commands.programs import program_extend, program_files, program_review
 from roost.cli.details import print_details, select_rows
 from roost.cli.device.decision_note import note_option
+from roost.cli.device_options import device_dir_option, dir_option, on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.message_field_options import Option, OptionSpec, field_options
 from roost.cli.options import (
@@ -22,7 +23,6 @@ from roost.cli.options import (
     with_local_options,
 )
 from roost.cli.output import DATASET_HEADINGS
-from roost.cli.spellings import device_dir_option, dir_option, on_option
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.proplet.file_names import PROGRAMS_FILE_NAME
@@ -49,14 +49,14 @@ group.add_command(program_files.files)
 
 _scope_options = combine_options(
     on_option(
-        "--proplet",
+        "proplet",
         show_default="all proplets of `roost up`",
         help="Proplet that may run the program.",
     ),
     click.option(
         "--file",
         type=click.Path(path_type=Path),
-        help="Allowed-programs file (a device's ROOST_PROGRAMS), instead of --on.",
+        help="Programs file of a proplet that has not enrolled, instead of --on.",
     ),
 )
 _PATH_OPTIONS: dict[str, OptionSpec | Option] = {
@@ -117,7 +117,7 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
         "Execution": "--folder --env --user --script --stay --public-seeds",
         "Sandbox": "--dataset --read --write --overlay --gpu --device --network --no-sandbox",
         "Resource limits": "--memory-mb --wall-s",
-        "Scope": "--on --dir",
+        "Scope": "--on --dir --file",
     },
 )
 @click.argument("name")

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import click
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.options import CommandContext, with_local_options
-from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import UsageError
 from roost.site.device.project_approvals import find_devices
 from roost.site.device.project_files import copy_layers, delete_layers, find_layers
@@ -16,7 +16,7 @@ from roost.site.device.project_files import copy_layers, delete_layers, find_lay
     "-o", "--output", type=click.Path(path_type=Path), help="Copy the files to this new folder."
 )
 @click.option("--delete", is_flag=True, help="Delete the files.")
-@on_option("--proplet", show_default="all on this machine", help="Proplet that has the files.")
+@on_option("proplet", show_default="all on this machine", help="Proplet that has the files.")
 @dir_option
 @with_local_options
 def files(

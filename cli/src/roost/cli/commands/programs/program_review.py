@@ -10,9 +10,9 @@ from typing import Any
 import click
 from roost.cli import platform_guards
 from roost.cli.device.decision_note import note_option
+from roost.cli.device_options import dir_option, on_option
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, combine_options, no_sandbox_option, with_local_options
-from roost.cli.spellings import dir_option, on_option
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.project_records import (
@@ -42,7 +42,7 @@ public_seeds_option = click.option(
     "every random number, including privacy noise that the script adds.",
 )
 scope_options = combine_options(
-    on_option("--proplet", show_default="all on this machine", help="Proplet to decide for."),
+    on_option("proplet", show_default="all on this machine", help="Proplet to decide for."),
     dir_option,
 )
 _package_options = combine_options(
@@ -299,7 +299,7 @@ def approve(
         state = ProjectState.INSTALLING if result is None else result.state
         outcome = f"{state} on {name}" if result else f"will be installed when {name} runs"
         if result is None and approval.wrapper:
-            outcome += " Roost 0.5.0 or later and is not busy"
+            outcome += " and is not busy"
         call.out.result(
             {"digest": f"sha256:{version.digest}", "proplet": name, "state": state.value},
             f"{version} is approved, and {outcome}",

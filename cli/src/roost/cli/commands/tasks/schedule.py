@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.cli.argument_flag import ArgumentFlag
 from roost.cli.commands.tasks.task import TASK_SECTIONS
 from roost.cli.commands.tasks.task import run as task_run
 from roost.cli.commands.tasks.task_logs import show_stored_logs
@@ -52,6 +53,7 @@ def group() -> None:
 @group.command("add", cls=SectionedCommand, sections=TASK_SECTIONS)
 @click.argument("name")
 @click.argument("cron")
+@click.option("--cron", cls=ArgumentFlag)
 @click.option(
     "--zone", show_default="this machine's", help="Time zone of CRON, such as Europe/Berlin."
 )

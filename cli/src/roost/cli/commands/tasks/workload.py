@@ -137,7 +137,7 @@ def _note_skipped(call: CommandContext, folder: Path) -> None:
 def list_(call: CommandContext) -> None:
     """List the bindings that the manager uses."""
     state = _fetch_state(call)
-    _show_folders(call, state)
+    call.out.note(describe_binding_folders(state.folders))
     _show(call, _rows(state), empty=_NO_BINDINGS)
     if state.refused:
         call.out.note(f"the last reload was rejected: {state.refused}")
@@ -215,7 +215,7 @@ def reload(call: CommandContext, settle_s: int) -> int:
             call.timeout_s,
             "no manager responded; `roost doctor` shows whether one is running",
         )
-    _show_folders(call, state)
+    call.out.note(describe_binding_folders(state.folders))
     if state.refused:
         raise RoostError(
             f"the manager rejected the new bindings and keeps the old ones: {state.refused}"
@@ -244,12 +244,6 @@ def _await_manager(call: CommandContext) -> None:
     with call.connect() as connection:
         while not ping_services(connection, ["manager"]) and time.monotonic() < deadline:
             continue
-
-
-def _show_folders(call: CommandContext, state: WorkloadsState) -> None:
-    # Compatibility: 0.2.0
-    if state.folders:  # older managers do not report them
-        call.out.note(describe_binding_folders(state.folders))
 
 
 def _rows(state: WorkloadsState) -> list[BindingFileRow]:

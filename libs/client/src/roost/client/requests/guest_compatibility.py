@@ -296,6 +296,6 @@ def _explain(card: Presence, mount: str, missing: list[str]) -> str:
     return (
         f"{name} lets only an earlier training guest read {mount!r}, which does not support "
         f"{' or '.join(missing)}. To allow the current guest on the same terms, its owner runs "
-        f"`roost data allow --proplet {name} --mount {mount} --renew --image "
+        f"`roost data allow --on {name} --dataset {mount} --renew --image "
         f"sha256:{guest_digest()}` there"
     )

@@ -201,7 +201,7 @@ def _policy_obstacle(
     mount = dataset_name(request)
     size, budget = device.min_sum_size(mount, image), device.budgets.get(mount)
     if device.may_read(mount, image) is False:
-        options = f"--mount {mount} --image {image_reader_id(image) or 'sha256:DIGEST'}"
+        options = f"--dataset {mount} --image {image_reader_id(image) or 'sha256:DIGEST'}"
         if mount in device.sums_of:
             options += f" --sum-of {device.sums_of[mount]}"
         elif budget is None:
@@ -222,7 +222,7 @@ def _policy_obstacle(
     if budget is not None and budget.problem is not None:
         return _Obstacle(
             f"the remaining privacy budget of {mount!r} is unknown: {budget.problem}",
-            f"ask the owner to run `roost data budget --resume --mount {mount}` on the device",
+            f"ask the owner to run `roost data budget --resume --dataset {mount}` on the device",
         )
     return None
 

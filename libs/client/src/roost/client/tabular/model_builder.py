@@ -267,7 +267,7 @@ def assume_tables_fit(draft: Draft, mount: str) -> None:
     if lacking and len(lacking) == len(names):
         raise RoostError(
             f"no online device has data in {mount!r}; add it there with `roost data import PATH "
-            f"--mount {mount}`"
+            f"--dataset {mount}`"
         )
     if lacking:
         _leave_out(draft, mount, names, dict.fromkeys(lacking, f"it has no data in {mount!r}"))

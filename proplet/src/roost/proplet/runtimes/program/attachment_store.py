@@ -93,7 +93,7 @@ class AttachmentStore:
             raise ProjectError(
                 f"the project's large files need {needed / 2**20:,.0f} MiB, but such files may use "
                 "only half of the device's free disk; its owner can free space, or remove other "
-                "projects with `roost program forbid`"
+                "projects with `roost program remove`"
             )
 
 

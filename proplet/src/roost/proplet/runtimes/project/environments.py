@@ -201,7 +201,7 @@ class EnvironmentCache:
             raise ProjectError(
                 f"the projects' environments would take {size_mb:.0f} MiB, more than the limit of "
                 f"{self.max_mb} (ROOST_ENVIRONMENTS_MB); raise it, or remove older versions with "
-                "`roost program forbid`"
+                "`roost program remove`"
             )
 
     def _prune(self, in_use: Collection[Path]) -> float:

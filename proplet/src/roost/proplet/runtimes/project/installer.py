@@ -188,7 +188,7 @@ class ProjectInstaller:
         if len(installed.keys() - {digest}) >= MAX_INSTALLED:
             raise ProjectError(
                 f"the limit of {MAX_INSTALLED} installed project versions is reached; remove some "
-                "with `roost program forbid`"
+                "with `roost program remove`"
             )
         manifest = read_bundle(bundle, digest).manifest
         in_use = {Path(entry.folder) for entry in installed.values()}
