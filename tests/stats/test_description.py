@@ -251,7 +251,11 @@ def test_reimport_during_an_analysis_fails_and_names_the_device(tmp_path):
 
 
 def test_noise_has_the_stated_size_and_cost(fleet, tmp_path):
-    """STAT-066."""
+    """STAT-066.
+
+    The noise is secret, so each bound is 7 standard errors wide. For the standard deviation of 400
+    counts, the standard error is 3.5%.
+    """
     sample = write_csv(tmp_path / "sample.csv", {"age": [30, 45, 61, 89], "sex": [*"fmfm"]})
     result = fleet.describe(DATA, epsilon=2, sample=sample, where="days > 0")
     noise, std = fleet.queries[0]["privacy"]["noise"], result.details["noise_std"]

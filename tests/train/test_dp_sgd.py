@@ -359,4 +359,6 @@ def test_documented_script_alternates_private_and_plain_rounds_in_one_process(
     assert (out.count(SECRET), err.count(SECRET), out.count("step_finished")) == (1, 1, 35)
     assert [outputs(each) for each in tasks] == [{"update", "cost"}, {"update"}, {"update", "cost"}]
     weight = tasks[0].updated_tensors()["0.weight"]
+    # The noise of this process is secret. The first column collects several hundred clipping norms
+    # of gradient, and the other columns have a standard deviation below 50.
     assert np.argmax(weight[1] - weight[0]) == 0, "the label is the sign of the first column"

@@ -278,6 +278,7 @@ BOUNDED = {"op": "moments", "terms": [{"column": "age", "low": 20, "high": 60}]}
 def test_private_results_bound_each_persons_contribution(clinic, max_rows):
     """Private results include no header and no count of people (STAT-050, STAT-051)."""
     privacy, rows = {"noise": 0.01, "max_rows": max_rows}, min(max_rows, 2)
+    # The secret noise has a standard deviation of at most 0.03, a tenth of the tolerance.
     actual = noisy(clinic, counts(WARD, privacy=privacy))
     np.testing.assert_allclose(actual, np.array([96, 4, 0, 0]) * rows, atol=0.3)
     scaled = (np.clip(np.arange(100), 20, 60) - 40) / 20
@@ -291,7 +292,7 @@ def test_every_count_gets_fresh_noise_with_the_requested_scale(clinic):
     query = counts(empty, privacy={"noise": 2, "max_rows": 3})
     first, second = noisy(clinic, query)[1:], noisy(clinic, query)[1:]
     assert first.std() == pytest.approx(6, rel=0.05)  # 7 standard errors
-    assert abs(np.corrcoef(first, second)[0, 1]) < 0.07
+    assert abs(np.corrcoef(first, second)[0, 1]) < 0.07  # 7 standard errors
 
 
 def test_noisy_query_on_a_missing_column_fails(clinic):

@@ -253,23 +253,24 @@ def test_concurrent_experiment_on_the_same_model_is_rejected(
 def test_round_that_degrades_the_model_suggests_or_performs_a_rollback(
     running: RunningRoost, roost: Roost
 ) -> None:
-    """ROUND-060."""
+    """ROUND-060. The seeds are fixed, because generated IDs would vary the accuracies."""
     made = roost(
         "model", "init", "--arch", "mlp", "--layers", "64,16,10", "--model", "m", *running.at
     )
     assert made.code == 0
     start = ("round", "start", "--model", "m", *running.at, "--hyperparams")
-    assert roost(*start, '{"lr":0.1,"epochs":9,"holdout":0.2}').code == 0
-    ruined = roost(*start, '{"lr":1000,"holdout":0.2}')
+    assert roost(*start, '{"lr":0.1,"epochs":9,"holdout":0.2,"seed":1}').code == 0
+    ruinous = '{"lr":1000,"holdout":0.2,"seed":1}'
+    ruined = roost(*start, ruinous)
     assert ruined.code == 0
     assert "`roost model rollback m@1` to restore fl/models/m_v1" in ruined.out
     assert roost("model", "rollback", "fl/models/m_v1", *running.at).code == 0
-    ruined = roost(*start, '{"lr":1000,"holdout":0.2}', "--on-worse", "rollback", "--json")
+    ruined = roost(*start, ruinous, "--on-worse", "rollback", "--json")
     (outcome,) = ruined.json
     assert (outcome["model_version"], outcome["worse_than"]) == (4, 3)
     assert outcome["base_evaluation"]["accuracy"] > 0.5
     experiment = ("experiment", "start", "--model", "m", "--rounds", 2, "--json", *running.at)
-    *_, end = roost(*experiment, "--hyperparams", '{"lr":0.1,"holdout":0.2}').json
+    *_, end = roost(*experiment, "--hyperparams", '{"lr":0.1,"holdout":0.2,"seed":1}').json
     rows = [
         row for row in roost("model", "list", "--json", *running.at).json if row["model"] == "m"
     ]

@@ -1,4 +1,10 @@
-"""`--epsilon` on a running Roost: three devices with digits, and the training guest."""
+"""`--epsilon` on a running Roost: three devices with digits, and the training guest.
+
+The devices are other processes, so their noise is secret. The mean of their noisy row counts has
+a standard deviation of 12 rows at an epsilon of 3, and of 18 rows at 2. Within 7 deviations, the
+count changes no branch of the calibration and no asserted epsilon or warning. It changes a noise
+multiplier by at most 3%.
+"""
 
 import re
 import shlex
@@ -8,13 +14,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 from roost.client import connect
-from roost.client.digits import Split, write_xy
+from roost.client.digits import Split, demo_partitions, write_xy
 from roost.client.requests.differential_privacy import TooFewRowsWarning
 from roost.site.ports import free_port
 from roost.site.state_dir import StateDir
 from roost.tables import import_table
 
-from tests.support.cli import Roost, RunningRoost, partition_digits, up
+from tests.support.cli import Roost, RunningRoost, up
 from tests.support.tutorial import Page
 from tests.support.waiting import wait_until
 
@@ -27,11 +33,15 @@ MANY = ("--hyperparams", '{"dataset": "many"}')
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningRoost]:
-    """Each device has the demo's digits, and 5,000 points on two sides of a line."""
+    """Each device has up to 300 digits, and 5,000 points on two sides of a line.
+
+    Rows are held out from a noisy count of about 505, which is over 16 deviations above 300.
+    """
     folder = tmp_path_factory.mktemp("up")
     state = StateDir.at(folder / "state")
-    partition_digits(state, PROPLETS, 0)
+    digits, _ = demo_partitions(len(PROPLETS), 0)
     for number, name in enumerate(PROPLETS):
+        write_xy(state.mount(name, "train"), Split(digits[number].x[:300], digits[number].y[:300]))
         x = np.random.default_rng(number).normal(size=(5000, 4)).astype(np.float32)
         for mount in ("many", "guarded", "scarce"):
             write_xy(state.mount(name, mount), Split(x, (x[:, 0] > 0).astype(np.int64)))
@@ -60,11 +70,7 @@ def new_model(
 
 
 def check_spending(output: str, rounds: int, epsilon: float) -> None:
-    """Assert that an experiment spends its epsilon on its rounds and any final evaluation.
-
-    The noisy row count decides whether rows are held out, so on a small dataset the same command
-    ends with an evaluation in some runs only.
-    """
+    """Assert that an experiment spends its epsilon on its rounds and any final evaluation."""
     spent = [float(value) for value in re.findall(r"(?m)^round .*, epsilon ([\d.]+)$", output)]
     assert (len(spent), spent) == (rounds, sorted(set(spent))), output
     [total] = map(float, re.findall(r"(?m)^experiment .* rounds, epsilon ([\d.]+)$", output))
@@ -100,6 +106,7 @@ def test_secure_aggregation_trains_and_spent_epsilon_follows_the_model(
     on = new_model(roost, site, "summed")
     done = roost(*order, "--epsilon", 2, *on, "--json")
     end = done.json[-1]
+    # The noisy accuracy is 0.99 with a standard deviation of 0.005, so the margin is 18 deviations.
     assert end["evaluation"]["accuracy"] > 0.9
     assert "warning" not in done.err
     assert 1.96 < end["privacy"]["epsilon"] <= 2
@@ -125,6 +132,8 @@ def test_imbalanced_table_trains_a_calibrated_model(roost: Roost, site: RunningR
     assert done.code == 0, done.err
     pattern = r"best version.*\(majority class (\S+)\).*mean_probability (\S+) \(observed (\S+)\)"
     baseline, predicted, observed = map(float, re.findall(pattern, done.out)[0])
+    # 20.7% of the held-out rows are positive. The noise has a standard deviation of 0.012 in that
+    # share, and of 0.013 in the prediction, so each margin is 7 deviations.
     assert (baseline, observed) == pytest.approx((0.79, 0.21), abs=0.09)
     assert predicted == pytest.approx(0.21, abs=0.1)
     assert re.search(r"base model .* held out \(noisy\)", done.out)

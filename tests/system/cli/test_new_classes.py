@@ -37,7 +37,8 @@ def test_a_scheduled_experiment_learns_the_second_class_unattended(fleet, roost)
     """TABLE-073, TABLE-076, EXP-075."""
     client = connect(state=fleet.state.root)
     give(fleet, "room", no=600)
-    night = client.experiments.start(data="room", promote=True, at="* * * * *", rounds=3)
+    # The seeds follow from the ID, so a fixed ID makes the accuracy reproducible.
+    night = client.experiments.start("night", data="room", promote=True, at="* * * * *", rounds=3)
     wait_until(lambda: night.state().promotion)
     assert "trained on only one class" in night.state().promotion.text
     assert roost("model", "promote", "1", "--model", "room", *fleet.at).code == 0

@@ -255,6 +255,7 @@ def test_epsilon_is_calibrated_to_the_people_of_a_table_with_an_id(fleet, roost)
     result = train(fleet, roost, "visits", *options)
     assert result.code == 0, result.err
     assert "holds for all rows of a person" in result.err
+    # The mean of the noisy counts has a standard deviation of 5.2, so the margin is 8 deviations.
     assert 150 < int(re.search(r"about ([\d,]+) rows per device", result.err)[1]) < 250
     again = train(fleet, roost, "visits", "--fresh", *options)
     assert again.code == 1

@@ -107,6 +107,7 @@ def test_noise_is_charged_to_the_budget(run, roost, fleet, tmp_path):
     describe = ["stats", "describe", "--dataset", "private", "--bounds", "age=0:100"]
     assert "add --epsilon" in roost(*describe, *fleet.at).err
     (age,) = run(*describe, "--levels", "sex=f,m", "--epsilon", 2)["tables"]["numeric"]
+    # `noise` is the standard deviation, and 7 deviations are exceeded once in 10^11 runs.
     assert abs(age["mean"] - pool(clinics())["age"].mean()) < 7 * age["noise"]
     budget = run("data", "budget", "--dataset", "private", "--on", "proplet-2")
     assert budget["spent"] == pytest.approx(2, abs=0.02)

@@ -31,7 +31,9 @@ def test_a_cnn_trains_on_guests_and_a_script_and_loads_back(tmp_path):
     user.run("roost data digits --proplets 2")
     with up(StateDir.at(tmp_path / ".roost"), "--proplets", 2, "--port", free_port()):
         PAGE.check("convert", user.run(SHELL["convert"]))
-        printed = PAGE.check("train", user.run(SHELL["train"]))
+        # The seeds follow from the ID, so a fixed ID makes the accuracy reproducible.
+        start = f"{SHELL['train'].strip()} --id e-0102-223325-8f55"
+        printed = PAGE.check("train", user.run(start))
         assert float(re.findall(r"best version: .*? accuracy ([\d.]+)", printed)[0]) > 0.8, printed
         printed = user.run(SHELL["mixed"] + "roost task list")
         assert re.search(r"program:cnn +succeeded +proplet-1", printed), printed

@@ -48,8 +48,8 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
             assert result.code == 0, result
         return result
 
-    def transcript(step):
-        lines = GUIDE[step].splitlines()
+    def transcript(step, options=""):
+        lines = f"{GUIDE[step].strip()} {options}".splitlines()
         results = [
             roost(*shlex.split(line)[1:], "--state", state.root, merge=True) for line in lines
         ]
@@ -69,7 +69,8 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
             device = f"--on proplet-{number}"
             done = run(f"roost data import own.csv --dataset patients --label outcome {device}")
             assert ("--dataset patients --arch trees`" in done.err) is (number == 3)
-        PAGE.check("train", transcript("train"))
+        # The seeds follow from the ID, so fixed IDs make the risks reproducible.
+        PAGE.check("train", transcript("train", "--id e-risk"))
         assert "all 4,000 rows are predicted as 'survived'" in run(GUIDE["predict"]).err
         PAGE.check("predict", (tmp_path / "risks.csv").read_text())
         risks = pd.read_csv("risks.csv")
@@ -90,7 +91,7 @@ def test_a_rare_outcome_gives_a_risk(roost, tmp_path, monkeypatch):
             assert ("rows are predicted as" not in advice) is has_threshold
         assert "already has that content" in run("roost model rollback 11 --model patients").out
 
-        run(GUIDE["weights"])
+        run(f"{GUIDE['weights'].strip()} --id weighted")
         run(GUIDE["threshold"].splitlines()[1])
         weighted = pd.read_csv("flagged.csv")
         assert weighted[RISK].mean() == pytest.approx(died.mean(), rel=0.3)
