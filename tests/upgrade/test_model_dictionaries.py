@@ -14,4 +14,4 @@ def test_recorded_dictionary_decodes_a_row():
     model, notes = replace(MODEL, metadata=metadata), []
     coded = predict_one(model, {"age": 101, "sex": 2}, notes)
     assert coded == predict_one(model, {"age": 101, "sex": "female"})
-    assert "'age' is 101 years" in notes[0]
+    assert "'age' is 101 years" in notes[0].text

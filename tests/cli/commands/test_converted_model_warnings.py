@@ -38,7 +38,7 @@ def test_predict_reports_the_text_that_it_ignores(tmp_path, name, content, given
     (tmp_path / name).write_text(content)
     notes = []
     predict(Mock(out=Mock(note=notes.append)), CLASSIFIER, [tmp_path / name], given, ReadOptions())
-    assert [*map(str, notes)] == expected
+    assert notes == expected
 
 
 @pytest.mark.parametrize(

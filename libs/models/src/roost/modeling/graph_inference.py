@@ -36,7 +36,6 @@ from roost.datasets.text_losses import TextLosses
 from roost.modeling.loaded_graph import input_of, run_prediction
 from roost.protocol.round.formats.model import Model
 from roost.tables import ReadOptions
-from roost.wire.notes import NoteLike
 
 DEFAULT_TOP: Final = 5
 MAX_TOP: Final = 98
@@ -76,7 +75,7 @@ def predict_images(
     model: Model,
     images: Iterable[str | Path | BinaryIO],
     top: int = DEFAULT_TOP,
-    notes: list[NoteLike] | None = None,
+    notes: list[str] | None = None,
 ) -> list[GraphPrediction]:
     """Run inference on image files. See `predict_samples`. `notes` receives warnings.
 
@@ -94,12 +93,12 @@ def predict_images(
         predictions += predict_samples(model, x, top)
     warnings = depth.check()
     if notes is not None:
-        notes += warnings
+        notes += map(str, warnings)
     return predictions
 
 
 def predict_texts(
-    model: Model, texts: Iterable[str], top: int = DEFAULT_TOP, notes: list[NoteLike] | None = None
+    model: Model, texts: Iterable[str], top: int = DEFAULT_TOP, notes: list[str] | None = None
 ) -> list[GraphPrediction]:
     """Predict each text's class or next token. See `predict_samples`.
 
@@ -137,7 +136,7 @@ def predict_series(
     top: int = DEFAULT_TOP,
     options: SeriesOptions | None = None,
     read_options: ReadOptions | None = None,
-    notes: list[NoteLike] | None = None,
+    notes: list[str] | None = None,
 ) -> list[GraphPrediction]:
     """Run inference on each window of a time series, adding its last row's `time`.
 
@@ -178,7 +177,7 @@ def predict_series(
         raise DatasetError("; ".join([problem, *map(str, series.notes)]))
     if notes is not None:
         findings = summarize_series(series, spec).check()
-        notes += [*series.notes, *(f.to_note() for f in findings if f.code == "extreme")]
+        notes += map(str, [*series.notes, *(f.to_note() for f in findings if f.code == "extreme")])
     return predictions
 
 

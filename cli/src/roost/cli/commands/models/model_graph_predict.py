@@ -73,7 +73,7 @@ def predict(
     spec, rest = ModelInput.from_metadata(model.metadata), dict(given)
     top = rest.pop("top", DEFAULT_TOP if call.out.as_json or spec.predicts_next_token else 1)
     names: Sequence[object]
-    notes: list[NoteLike] = []
+    notes: list[str] = []
     if "prompt" in rest:
         names = [rest.pop("prompt")]
         results = graph_inference.predict_texts(model, [given["prompt"]], top, notes)
@@ -82,8 +82,11 @@ def predict(
         names = range(1, len(results) + 1)
     elif spec.kind == "text" and ("text" in rest or has_table_suffix(paths[0])):
         column, id_column = rest.pop("text", None), rest.pop("id_column", None)
-        tables = (read_table_documents(path, column, reading, notes, id_column) for path in paths)
-        names, results = _predict_rows(model, list(chain.from_iterable(tables)), top, notes)
+        found: list[NoteLike] = []
+        tables = (read_table_documents(path, column, reading, found, id_column) for path in paths)
+        rows = list(chain.from_iterable(tables))
+        notes += map(str, found)
+        names, results = _predict_rows(model, rows, top, notes)
     elif spec.kind == "text" and not has_image_suffix(paths[0]):
         names = files = _find_files(paths, "text files")
         contents = (_read_text(file, spec, reading.encoding) for file in files)
@@ -106,7 +109,7 @@ def predict(
 
 
 def _predict_rows(
-    model: Model, rows: Sequence[Document], top: int, notes: list[NoteLike]
+    model: Model, rows: Sequence[Document], top: int, notes: list[str]
 ) -> tuple[list[str], list[GraphPrediction]]:
     """Return the texts that are not empty, and their predictions with any row ids."""
     spec = ModelInput.from_metadata(model.metadata)
