@@ -22,6 +22,8 @@ from roost.client.training_requests import resolve_alias
 from roost.protocol.round.messages import ModelIndex
 from roost.stats.api import Stats
 
+from tests.support.partial_requests import partial_request
+
 DIGEST = "a" * 64
 ARCHIVE = f"files-{'0' * 24}"
 
@@ -164,7 +166,7 @@ def test_training_starts_from_the_named_version(run):
         "job@production": "fl/models/job_v2",
         "job@latest": "fl/models/job_v3",
     }.items():
-        assert resolve_alias(Mock(), {"model_uri": reference}) == {"model_uri": base}
+        assert resolve_alias(Mock(), partial_request({"model_uri": reference})).model_uri == base
 
 
 def test_a_repeated_request_may_name_only_the_same_version_or_an_alias():

@@ -9,6 +9,7 @@ from roost.protocol.round.messages import RoundStart
 from roost.tables import InputColumn, OutputColumn, Schema
 
 from tests.coordinator.world import version
+from tests.support.partial_requests import partial_request
 from tests.upgrade.test_guests import EARLIER, card, images
 
 PRIVATE = {"dp_sgd": {"noise": 1, "rate": 0.1, "steps": 1, "clip": 1, "count_noise": 1}}
@@ -16,14 +17,19 @@ PRIVATE = {"dp_sgd": {"noise": 1, "rate": 0.1, "steps": 1, "clip": 1, "count_noi
 
 def test_only_the_built_in_guest_is_asked_for_an_auc():
     request = {"task_wasm_image": default_image(), "objective": "max:auc"}
-    assert guest_checks.request_objective_metric(request)["hyperparams"] == {"auc": True}
+    assert guest_checks.request_objective_metric(partial_request(request)).hyperparams == {
+        "auc": True
+    }
     for other in ({"task_wasm_image": "program:train"}, {"objective": "min:loss"}):
-        assert guest_checks.request_objective_metric(request | other) == request | other
+        assert (
+            guest_checks.request_objective_metric(partial_request(request | other)).fields
+            == request | other
+        )
 
 
 def test_a_request_for_the_best_auc_can_be_repeated():
     given = {"task_wasm_image": default_image(), "objective": "max:auc", "hyperparams": {"lr": 1}}
-    sent = guest_checks.request_objective_metric(given)
+    sent = guest_checks.request_objective_metric(partial_request(given)).fields
     reject_conflicting_request("experiment", "e", given, sent)
     with pytest.raises(RoostError, match="hyperparams was"):
         reject_conflicting_request(

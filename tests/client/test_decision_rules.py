@@ -34,6 +34,7 @@ from roost.tables import InputColumn, OutputColumn, ReadOptions, Schema
 from tests.client_wasm.test_serving import serve
 from tests.coordinator.core.test_result_table import run_rounds, start_experiment
 from tests.coordinator.world import version
+from tests.support.partial_requests import partial_request
 from tests.upgrade.test_guests import EARLIER
 
 AGES = [-2.0, 0.0, 1.0, 2.0, 5.0]
@@ -295,7 +296,7 @@ def test_plain_training_warns_of_a_lost_guarantee_only_after_private_training(sp
     """DP-011. Regression: a configured version 0 was called differentially private."""
     notes = []
     base = scored(1).model_copy(update={"privacy": compose_spend(spent, DEFAULT_DELTA)})
-    report_lost_guarantee(base, {}, notes.append)
+    report_lost_guarantee(base, partial_request({}), notes.append)
     assert len(notes) == warnings
 
 

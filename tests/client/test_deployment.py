@@ -13,7 +13,7 @@ import pytest
 from roost.client import NoBroker, RoostError, UsageError, connect
 from roost.client.mqtt import broker_discovery
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import apply_defaults, resolve_labels
+from roost.client.requests.defaults import resolve_labels
 from roost.protocol.round.messages import (
     CurvePoint,
     ExperimentCurve,
@@ -29,6 +29,7 @@ from roost.protocol.task.topics import PRESENCE
 from roost.site.broker import BrokerLaunchPlan
 
 from tests.support.cli import PROPLETS, Roost, RunningRoost
+from tests.support.partial_requests import complete, partial_request
 from tests.support.ports import free_port
 from tests.support.tutorial import Page
 
@@ -261,16 +262,19 @@ def test_labels_select_participants(broker: BrokerLaunchPlan) -> None:
                 proplet_id=name, status=PresenceStatus.ONLINE, boot_id="b", labels=labels
             )
             wire.publish(PRESENCE.format(proplet_id=name), card, retain=True)
-        assert resolve_labels(wire, {"labels": {"room": "lab"}, "k_of_n": 1}) == {
-            "participants": ["a", "b"],
-            "k_of_n": 1,
-        }
-        chosen = resolve_labels(wire, {"labels": {"room": "lab", "power": "mains"}})
-        assert chosen["participants"] == ["a"]
+        assert resolve_labels(
+            wire, partial_request({"labels": {"room": "lab"}, "k_of_n": 1})
+        ).fields == {"participants": ["a", "b"], "k_of_n": 1}
+        chosen = resolve_labels(
+            wire, partial_request({"labels": {"room": "lab", "power": "mains"}})
+        )
+        assert chosen.participants == ("a",)
         with pytest.raises(UsageError, match="no online proplet with room=cellar"):
-            resolve_labels(wire, {"labels": {"room": "cellar"}})
+            resolve_labels(wire, partial_request({"labels": {"room": "cellar"}}))
         with pytest.raises(UsageError, match="not both"):
-            resolve_labels(wire, {"labels": {"room": "lab"}, "participants": ["a"]})
+            resolve_labels(
+                wire, partial_request({"labels": {"room": "lab"}, "participants": ["a"]})
+            )
 
 
 def test_round_defaults_to_secure_aggregation_if_devices_require_it(
@@ -289,8 +293,8 @@ def test_round_defaults_to_secure_aggregation_if_devices_require_it(
             )
             wire.publish(PRESENCE.format(proplet_id=name), card, retain=True)
         order = {"task_wasm_image": "program:digits", "model_uri": "fl/models/m_v1"}
-        filled = apply_defaults(wire, order)
-        assert (filled["update_type"], filled["sum_of"]) == ("sum", 3)
+        filled = complete(wire, order)
+        assert (filled.update_type, filled.sum_of) == ("sum", 3)
 
 
 def test_device_holding_the_test_set_is_excluded_from_default_participants(
@@ -308,9 +312,10 @@ def test_device_holding_the_test_set_is_excluded_from_default_participants(
             )
             wire.publish(PRESENCE.format(proplet_id=name), card, retain=True)
         order = {"task_wasm_image": "program:digits", "model_uri": "fl/models/m_v1"}
-        assert apply_defaults(wire, {**order, "test_on": "b"})["participants"] == ["a", "c"]
-        assert apply_defaults(wire, order)["participants"] == ["a", "b", "c"]
+        order["experiment_id"] = "e"
+        assert complete(wire, {**order, "test_on": "b"}).participants == ("a", "c")
+        assert complete(wire, order).participants == ("a", "b", "c")
         with pytest.raises(UsageError, match="unknown proplet 'd' as the test device"):
-            apply_defaults(wire, {**order, "test_on": "d"})
+            complete(wire, {**order, "test_on": "d"})
         named = {**order, "test_on": "b", "participants": ["a", "b"]}
-        assert apply_defaults(wire, named)["participants"] == ["a", "b"]
+        assert complete(wire, named).participants == ("a", "b")

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 from roost.client import experiment_control
 from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.requests.draft import Draft
 from roost.client.requests.privacy_notices import disclosure_notices
 from roost.client.tabular import dictionary_check, model_builder
 from roost.protocol.task.presence import Presence
@@ -13,6 +14,8 @@ from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.public_columns import DataDictionary, PublicColumn
 from roost.tables.schemas.schema import InputColumn, OutputColumn, Schema, SchemaSource
+
+from tests.support.partial_requests import partial_request
 
 FIELDS = [
     {"name": "sex", "categories": ["Female", "Male"]},
@@ -41,8 +44,10 @@ def prepare(monkeypatch):
         header = Mock(metadata=metadata)
         monkeypatch.setattr("roost.client.requests.draft.fetch_header", Mock(return_value=header))
         notes = []
-        request = {"model_uri": "fl/models/t_v0", "participants": ["a"]}
-        model_builder.prepare_tabular_request(Mock(tell=notes.append), "t", request)
+        request = {"model_uri": "fl/models/t_v0", "participants": ["a"], "data": "t"}
+        model_builder.select_table_model(
+            Draft.of(Mock(tell=notes.append), partial_request(request)), "t"
+        )
         return "\n".join(notes[1:])
 
     return prepare_request
@@ -115,14 +120,16 @@ def test_an_unavailable_dictionary_does_not_prevent_training(prepare):
 @pytest.mark.parametrize("source", SchemaSource)
 def test_a_private_request_shows_categories_that_came_from_a_sample(source):
     schema = Schema((InputColumn("sex", "words", words=("F", "M")),), OutputColumn("y"), source)
-    notices = "\n".join(disclosure_notices({"update_type": "sum", "sum_of": 3}, schema))
+    notices = "\n".join(
+        disclosure_notices(partial_request({"update_type": "sum", "sum_of": 3}), schema)
+    )
     assert ("'sex' ('F', 'M')" in notices) == (source is SchemaSource.PUBLIC)
 
 
 def test_a_request_with_noise_states_that_other_spellings_go_undetected():
     column = InputColumn("sex", "words", words=("F", "M"))
     schema = Schema((column,), OutputColumn("y"), SchemaSource.PUBLIC)
-    assert "cannot detect" in disclosure_notices({"epsilon": 3}, schema)[-1]
+    assert "cannot detect" in disclosure_notices(partial_request({"epsilon": 3}), schema)[-1]
 
 
 @pytest.mark.usefixtures("prepare")

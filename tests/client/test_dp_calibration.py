@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 from roost.client.errors import UsageError
-from roost.client.requests.differential_privacy import check_epsilon
+from roost.client.requests.defaults import check_options
+from roost.client.training_requests import parse_request
 from roost.protocol.round.inherited_spend import compose_spend
 from roost.protocol.round.planning import dp_calibration
 from roost.protocol.round.privacy import dp_sgd_of, merge_mechanisms
@@ -75,7 +76,7 @@ def test_calibration_keeps_explicit_hyperparameters() -> None:
         ({"epsilon": "3"}, "epsilon must be a number from 0.1 to 100"),
         ({"epsilon": True}, "epsilon must be a number"),
         ({"epsilon": float("nan")}, "epsilon must be a number"),
-        ({"hyperparams": []}, "only its clip and delta"),
+        ({"hyperparams": {"dp_sgd": []}}, "only its clip and delta"),
         ({"hyperparams": {"dp_sgd": {"noise": 0.1}}}, "only its clip and delta"),
         ({"hyperparams": {"dp_sgd": {"delta": 0.5}}}, "delta must be a number"),
         ({"hyperparams": {"batch_size": 0}}, "batch_size must be a number"),
@@ -86,7 +87,7 @@ def test_invalid_or_conflicting_epsilon_request_is_rejected(
 ) -> None:
     """DP-008."""
     with pytest.raises(UsageError, match=words):
-        check_epsilon({"epsilon": 3, **order})
+        check_options(None, parse_request("round", {"epsilon": 3, **order}), frozenset())
 
 
 def test_adamw_keeps_its_own_default_learning_rate() -> None:

@@ -12,6 +12,8 @@ from roost.client.state.proplet_pages import load_proplet_page
 from roost.protocol.task.fleet import FleetDirectory, FleetEntry, FleetPage, FleetQuery
 from roost.wire.topic import matches
 
+from tests.support.partial_requests import partial_request
+
 _PRESENCE = b'{"proplet_id":"p%d","status":"online","boot_id":"b"}'
 PRESENCES = [ReceivedMessage(f"proplets/p{n}/presence", _PRESENCE % n) for n in range(8, 12)]
 
@@ -68,7 +70,9 @@ def test_a_busy_manager_gets_more_time_if_the_retained_topics_are_incomplete(mon
 def test_a_busy_manager_does_not_make_a_large_fleet_count_as_small(monkeypatch) -> None:
     monkeypatch.setattr(large_fleet, "MAX_PARTICIPANTS", 3)
     reader, _ = impatient_reader(monkeypatch, PRESENCES, is_manager_up=True)
-    sampling = large_fleet.sample_large_fleet(Mock(fleet=reader), {"epsilon": 1}, Mock())
+    sampling = large_fleet.sample_large_fleet(
+        Mock(fleet=reader), partial_request({"epsilon": 1}), Mock()
+    )
     with pytest.raises(UsageError, match="up to 3 devices, but 4 match"), sampling:
         pass
 

@@ -11,7 +11,6 @@ import pytest
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests import differential_privacy, guest_checks, model_defaults
-from roost.client.requests.defaults import apply_defaults
 from roost.protocol.round.messages import ModelIndex, ModelLine, RoundComplete, RoundStatus
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.topics import MODEL_INDEX
@@ -20,6 +19,7 @@ from roost.protocol.task.topics import PRESENCE
 from roost.site.broker.selection import BrokerLaunchPlan
 
 from tests.support.model_versions import version
+from tests.support.partial_requests import complete
 
 REQUEST = {"model_uri": "m", "participants": ["a"], "experiment_id": "e", "rounds": 2}
 FORECAST = {"kind": "series", "columns": ["a", "b", "c"], "targets": ["a", "b"]}
@@ -55,9 +55,9 @@ def test_the_guest_checks_hyperparameters_before_the_start(
     serve_graph(monkeypatch, "cross_entropy")
     typo = {**REQUEST, "hyperparams": {"optimizer": "adam"}}
     with pytest.raises(UsageError, match=r'"optimizer" must be "sgd" or "adamw", not "adam"$'):
-        apply_defaults(wire, typo)
-    apply_defaults(wire, {**REQUEST, "hyperparams": {"optimizer": "adamw"}})
-    apply_defaults(wire, {**typo, "task_wasm_image": "program:own"})
+        complete(wire, typo)
+    complete(wire, {**REQUEST, "hyperparams": {"optimizer": "adamw"}})
+    complete(wire, {**typo, "task_wasm_image": "program:own"})
 
 
 def test_a_regression_model_has_no_accuracy_target(
@@ -66,10 +66,10 @@ def test_a_regression_model_has_no_accuracy_target(
     """ROUND-064."""
     request = {**REQUEST, "until": {"accuracy": 0.9}}
     serve_graph(monkeypatch, "cross_entropy")
-    apply_defaults(wire, request)
+    complete(wire, request)
     serve_graph(monkeypatch, "mse")
     with pytest.raises(UsageError, match=r"regression model.*--until loss="):
-        apply_defaults(wire, request)
+        complete(wire, request)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +99,7 @@ def test_the_epsilon_notice_names_the_unit(
     monkeypatch.setattr(differential_privacy, "round_changes", lambda *_, **__: [counted])
     notes: list[str] = []
     hyperparams = {"epochs": 0.5, "dp_sgd": {"clip": 2}}  # valid only before calibration
-    apply_defaults(wire, {**REQUEST, "epsilon": 8, "hyperparams": hyperparams}, tell=notes.append)
+    complete(wire, {**REQUEST, "epsilon": 8, "hyperparams": hyperparams}, tell=notes.append)
     text = "\n".join(notes)
     assert all(part in text for part in (f"removing one {unit} ", f"540 {unit}s", *words)), text
     assert "single rows" not in text

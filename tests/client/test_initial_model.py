@@ -12,6 +12,8 @@ from roost.client.requests import initial_model_creation as creation
 from roost.client.requests.initial_model_creation import create_initial_model
 from roost.protocol.task.state import TaskState, TaskStatus
 
+from tests.support.partial_requests import partial_request
+
 
 class Answering:
     """A broker behind which a program ends well, and its model is `made`."""
@@ -80,7 +82,7 @@ def test_another_device_tries_after_a_failure(monkeypatch):
 
     def ensure(*devices):
         monkeypatch.setattr(creation, "find_model_creators", lambda *_: ("program:m", devices))
-        creation.ensure_program_model(None, {"model_uri": "m"}, notes.append)
+        creation.ensure_program_model(None, partial_request({"model_uri": "m"}), notes.append)
 
     monkeypatch.setattr(creation, "create_initial_model", create)
     ensure("a", "good", "b")

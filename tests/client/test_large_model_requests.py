@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import apply_defaults
 from roost.protocol.round.messages import ModelIndex, ModelLine
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
@@ -14,6 +13,7 @@ from roost.protocol.task.topics import PRESENCE, TELEMETRY
 from roost.site.broker.selection import BrokerLaunchPlan
 
 from tests.coordinator.world import version
+from tests.support.partial_requests import complete
 
 LARGE = {"task_wasm_image": "program:llm", "model_uri": "large"}
 SMALL = {**LARGE, "model_uri": "small"}
@@ -46,7 +46,7 @@ def test_timeout_scales_with_model_size_only_if_omitted(wire: BrokerConnection) 
     """A small model's request is the same as in earlier releases (ROUND-120)."""
 
     def timeouts(fields: dict[str, Any]) -> tuple[float | None, float | None]:
-        filled = apply_defaults(wire, fields)
+        filled = complete(wire, fields).fields
         return filled.get("timeout_s"), filled.get("deadline_s")
 
     assert timeouts(LARGE) == (3900, 86_400)
@@ -71,8 +71,8 @@ def test_an_experiments_default_timeout_is_marked(
     wire: BrokerConnection, options: dict[str, Any], waits: bool
 ) -> None:
     """ROUND-140."""
-    filled = apply_defaults(wire, {**SMALL, "experiment_id": "e", "rounds": 2, **options})
-    marked = filled.get("timeout_is_default"), filled.get("deadline_s")
+    filled = complete(wire, {**SMALL, "experiment_id": "e", "rounds": 2, **options})
+    marked = filled.timeout_is_default, filled.deadline_s
     assert marked == ((True, 86_400) if waits else (None, None))
 
 
@@ -80,13 +80,13 @@ def test_an_unfit_device_is_an_error_only_if_the_quorum_needs_it(wire: BrokerCon
     """Otherwise it is a warning (ROUND-126)."""
     announce(wire, "a", program_memory_mb={"llm": 1000})
     with pytest.raises(RoostError, match=r"^a cannot take part: .* 1,907 MiB .* --memory-mb, or"):
-        apply_defaults(wire, LARGE)
+        complete(wire, LARGE)
     notes: list[str] = []
-    apply_defaults(wire, {**LARGE, "k_of_n": 1}, tell=notes.append)
+    complete(wire, {**LARGE, "k_of_n": 1}, tell=notes.append)
     assert [note[:28] for note in notes] == ["warning: a cannot take part:"]
     wire.publish(TELEMETRY.format(proplet_id="b"), Telemetry(disk_free_mb=10), retain=True)
     with pytest.raises(RoostError, match=r"^b cannot take part: .* disk space, .* only 10 MiB"):
-        apply_defaults(wire, {**LARGE, "participants": ["b"]})
+        complete(wire, {**LARGE, "participants": ["b"]})
 
 
 def test_per_round_may_be_a_percentage(wire: BrokerConnection) -> None:
@@ -94,7 +94,7 @@ def test_per_round_may_be_a_percentage(wire: BrokerConnection) -> None:
 
     def quorum(per_round: object) -> object:
         fields = {**SMALL, "experiment_id": "e", "rounds": 2, "participants_per_round": per_round}
-        return apply_defaults(wire, fields)["k_of_n"]
+        return complete(wire, fields).k_of_n
 
     assert [quorum(value) for value in ("50%", "100%", 0.5, 2)] == [1, 2, 1, 2]
     for invalid in ("half", "0%", "101%", "2", 1.5, True, 0, -1):

@@ -17,6 +17,7 @@ from roost.tables import Schema
 from roost.tables.schemas.schema import InputColumn, OutputColumn, schema_from_json
 
 from tests.support.audit import ADA, CLEO
+from tests.support.partial_requests import partial_request
 
 
 class _Site:
@@ -49,7 +50,7 @@ class _Site:
         monkeypatch.setattr("roost.client.requests.draft.fetch_header", fakes["fetch_header"])
         monkeypatch.setattr(models, "model_index", fakes["model_index"])
         self.complete = Mock()
-        monkeypatch.setattr(Draft, "complete", lambda draft: self.complete(draft.fields))
+        monkeypatch.setattr(Draft, "complete", lambda draft: self.complete(draft.request))
         monkeypatch.setattr(training_requests, "fetch_common_dictionary", lambda *_: None)
         monkeypatch.setitem(training_requests._TABLE_STEPS, Step.CHECK_TABLES, Mock())
 
@@ -93,7 +94,7 @@ class _Site:
     def base_of(self, **request):
         """Run a request's plan, and return the version that it has moved to, if any."""
         context = QueryContext(Mock(), 1, self.notes.append)
-        draft = Draft.of(context, {"data": "m", "model_uri": "m", **request})
+        draft = Draft.of(context, partial_request({"data": "m", "model_uri": "m", **request}))
         training_requests._plan_tables(draft, "m").run()
         return None if draft.model == "m" else draft.model
 
@@ -116,7 +117,7 @@ def test_a_refused_request_publishes_no_extension(monkeypatch):
         site.base_of(hyperparams={"lr": -1, "class_weight": {"jam": 2}})
     assert len(site.versions) == 1
     checked = site.complete.call_args.args[0]
-    assert checked["hyperparams"] == {"dataset": "m", "lr": -1}  # Version 0 lacks the class jam.
+    assert checked.hyperparams == {"dataset": "m", "lr": -1}  # Version 0 lacks the class jam.
 
 
 def test_a_third_class_does_not_block_an_auc_objective(monkeypatch):

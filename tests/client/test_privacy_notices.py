@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 from roost.client.requests.privacy_notices import disclosure_notices
 
+from tests.support.partial_requests import partial_request
+
 SUM = {"update_type": "sum"}
 
 
@@ -24,7 +26,7 @@ def test_notice_warns_if_held_out_metrics_may_come_from_a_single_device(
 ) -> None:
     """By default, devices below 200 rows hold nothing out and add nothing to those totals."""
     assert (
-        "come from a single device" in " ".join(disclosure_notices(fields, None))
+        "come from a single device" in " ".join(disclosure_notices(partial_request(fields), None))
     ) is is_disclosed
 
 
@@ -38,7 +40,9 @@ def test_notice_warns_if_held_out_metrics_may_come_from_a_single_device(
     ],
 )
 def test_notice_warns_if_one_version_is_scored_in_several_sums(fields, is_disclosed):
-    assert ("several secure sums" in " ".join(disclosure_notices(fields, None))) is is_disclosed
+    assert (
+        "several secure sums" in " ".join(disclosure_notices(partial_request(fields), None))
+    ) is is_disclosed
 
 
 @pytest.mark.parametrize(
@@ -53,5 +57,5 @@ def test_notice_warns_if_one_version_is_scored_in_several_sums(fields, is_disclo
     ],
 )
 def test_notice_warns_that_an_auc_reveals_single_rows(fields, is_disclosed):
-    notices = " ".join(disclosure_notices(fields, None))
+    notices = " ".join(disclosure_notices(partial_request(fields), None))
     assert ("each evaluated row's class and nearly exact score" in notices) is is_disclosed

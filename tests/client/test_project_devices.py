@@ -7,6 +7,8 @@ from roost.client.projects import requests
 from roost.client.projects.packing import Project
 from roost.protocol.task.presence import Presence, PresenceStatus
 
+from tests.support.partial_requests import partial_request
+
 SCRIPT = "import roost.train as fl\nwith fl.round(m, samples=1): ...\n"
 EVERY_DEVICE = ["big", "small", "empty", "other"]
 
@@ -29,8 +31,10 @@ def fleet(tmp_path, monkeypatch):
 
 def plan(**fields):
     notes = []
-    fields = {"experiment_id": "e", "project": Project(Path.cwd()), **fields}
-    return requests.plan_training_delivery(None, fields, notes.append), "\n".join(notes)
+    fields = {"experiment_id": "e", **fields}
+    return requests.plan_training_delivery(
+        None, partial_request(fields), Project(Path.cwd()), notes.append
+    ), "\n".join(notes)
 
 
 def test_owners_can_still_add_the_dataset(fleet):

@@ -22,6 +22,7 @@ from roost.protocol.task.runtimes import INT32_SUMS, SUMS
 from roost.tables import InputColumn, OutputColumn, Schema
 
 from tests.coordinator.world import version
+from tests.support.partial_requests import partial_request
 
 SCHEMA = Schema((InputColumn("age"),), OutputColumn("died", ("no", "yes")))
 METADATA = model_from_schema(SCHEMA, [16], 0).metadata
@@ -55,8 +56,10 @@ def complete(monkeypatch):
         monkeypatch.setattr(recipe, "get_retained", lambda *_, **__: None)
         monkeypatch.setattr(recipe, "fetch_header", lambda *_: SimpleNamespace(metadata=metadata))
         tell = None if notes is None else notes.append
-        request = recipe.apply_recipe(None, REQUEST | fields, BASE, frozenset(), tell)
-        return add_fallback_guest_images(request, cards)
+        request = recipe.apply_recipe(
+            None, partial_request(REQUEST | fields), BASE, frozenset(), tell
+        )
+        return add_fallback_guest_images(request, cards).fields
 
     return run
 

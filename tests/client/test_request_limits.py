@@ -8,12 +8,16 @@ from roost.client.requests.defaults import build_request
 from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.protocol.task.request import TaskRequest
 
+from tests.support.partial_requests import partial_request
+
 
 @pytest.mark.parametrize("name", ["a" * 38, "train.v2"])
 def test_program_name_that_cannot_name_a_model_is_refused_before_it_runs(name):
     connection = Mock()
     with pytest.raises(UsageError, match=rf"'{name}' is not a valid name .* --model"):
-        ensure_program_model(connection, {"task_wasm_image": f"program:{name}", "model_uri": name})
+        ensure_program_model(
+            connection, partial_request({"task_wasm_image": f"program:{name}", "model_uri": name})
+        )
     assert not connection.mock_calls
 
 

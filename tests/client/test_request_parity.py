@@ -414,18 +414,11 @@ def test_task_becomes_a_sum_only_in_the_command_if_a_device_accepts_it_unchanged
     assert "a, b would reject the task" in sdk.notes[0]
 
 
-@pytest.mark.parametrize(
-    ("options", "evidence"),
-    [
-        ({"labels": ()}, "'participants': ['a', 'b', 'c']"),
-        ({"fresh": 2}, "m_v0"),
-        ({"model_type": "i8"}, "ignoring model_type 'i8'"),
-    ],
-)
-def test_loosely_typed_option_is_accepted_by_the_sdk_but_not_by_rest(front_ends, options, evidence):
+@pytest.mark.parametrize("options", [{"labels": ()}, {"fresh": 2}, {"model_type": "i8"}])
+def test_option_of_another_type_is_rejected_by_the_sdk_and_by_rest(front_ends, options):
     _, sdk, rest = front_ends.training("experiment", "", options)
-    assert (sdk.code, rest.code) == (0, 2)
-    assert evidence in f"{sdk.notes} {sdk.published}"
+    assert (sdk.code, rest.code, sdk.published) == (2, 2, [])
+    assert f"field '{next(iter(options))}'" in sdk.error
 
 
 @pytest.mark.parametrize("kind", ["round", "experiment"])

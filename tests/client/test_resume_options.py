@@ -17,6 +17,7 @@ from tests.coordinator.fit_fleet import FitFleet
 from tests.dashboard import messages
 from tests.dashboard.conftest import DashboardHarness
 from tests.support.package_index import write_files
+from tests.support.partial_requests import partial_request
 
 from .test_plan_parity import V2, Site
 from .test_project_devices import SCRIPT
@@ -116,10 +117,12 @@ def test_resume_sends_the_project_to_an_added_device(site, roost, monkeypatch, t
     monkeypatch.setattr(CommandContext, "connect", lambda _: site.harness.watch.sharing.wire())
     folder = tmp_path / "study"
     write_files(folder, {"train.py": SCRIPT, "requirements.txt": ""})
-    fields = {"experiment_id": "x", "project": Project(folder), "participants": ["a"]}
+    fields = {"experiment_id": "x", "participants": ["a"]}
     site.reset()
     with site.harness.watch.sharing.wire() as wire:
-        image = plan_training_delivery(wire, fields, print).project.image
+        image = plan_training_delivery(
+            wire, partial_request(fields), Project(folder), print
+        ).project.image
     experiment = site.start(task_wasm_image=image, participants=("a",), k_of_n=1)
     command = ("experiment", "resume", "x", "--detach", "--on", "a,b")
     assert "`roost experiment resume x FOLDER`" in roost(*command).err

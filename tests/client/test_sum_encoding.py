@@ -7,6 +7,8 @@ from roost.client_wasm import guest_digest
 from roost.protocol.task.owner_policy import MountPolicy
 from roost.protocol.task.presence import Presence, PresenceStatus, Resources
 
+from tests.support.partial_requests import partial_request
+
 GUEST = image_reference(guest_digest())
 BOTH = f"{GUEST} {image_reference('a' * 64)}"
 OLD_GUEST_ONLY = {"guarded": ("train",), "readers": {"train": {"sha256:" + "a" * 64: 3}}}
@@ -41,14 +43,16 @@ FIXED_LENGTH = {"policies": {"train": (MountPolicy(images=("*",), numbers=660),)
 def test_encoding_follows_from_the_images_and_policies(images, device, is_frozen, expected):
     presence = Presence(proplet_id="a", status=PresenceStatus.ONLINE, boot_id="b", **device)
     request = {"update_type": "sum", "participants": ["a"], "task_wasm_image": images}
-    chosen = choose_sum_encoding(request, [presence], "train", lambda: is_frozen)
-    assert (chosen.get("sum_encoding"), chosen["task_wasm_image"]) == expected
+    chosen = choose_sum_encoding(partial_request(request), [presence], "train", lambda: is_frozen)
+    assert (chosen.sum_encoding, chosen.task_wasm_image) == expected
 
 
 @pytest.mark.parametrize("fields", [{}, {"update_type": "sum", "sum_encoding": "compatible"}])
 def test_plain_rounds_and_explicit_choices_are_unchanged(fields):
     request = {"participants": ["a"], "task_wasm_image": GUEST, **fields}
-    assert choose_sum_encoding(request, [], "train", lambda: True) == request
+    assert (
+        choose_sum_encoding(partial_request(request), [], "train", lambda: True).fields == request
+    )
 
 
 @pytest.mark.parametrize(
@@ -68,6 +72,11 @@ def test_script_does_not_make_phones_exceed_their_upload_limit(guests, device, i
     images = f"program:train {guests}"
     request = {"update_type": "sum", "participants": ["a"], "task_wasm_image": images}
     chosen = choose_sum_encoding(
-        request, [presence], "train", lambda: is_frozen, has_fallbacks=False, parameters=23_000_000
+        partial_request(request),
+        [presence],
+        "train",
+        lambda: is_frozen,
+        has_fallbacks=False,
+        parameters=23_000_000,
     )
-    assert (chosen.get("sum_encoding"), chosen["task_wasm_image"]) == (expected, images)
+    assert (chosen.sum_encoding, chosen.task_wasm_image) == (expected, images)

@@ -17,7 +17,7 @@ from roost.client.requests.idempotency import check_repeated_request
 from roost.client.requests.privacy_notices import preview_disclosures
 from roost.client.tabular import model_builder, model_extension
 from roost.client.tabular.model_builder import model_from_schema
-from roost.client.training_requests import complete_fields
+from roost.client.training_requests import parse_request, run_plan
 from roost.client.trees.objective import describe_objective
 from roost.dashboard.core.data_egress import experiment_egress
 from roost.protocol.round.feature_compatibility import Feature
@@ -36,6 +36,7 @@ from tests.client import test_request_parity as parity
 from tests.client.test_request_parity import assert_same, front_ends, site
 from tests.dashboard import messages
 from tests.support.model_versions import version
+from tests.support.partial_requests import partial_request
 from tests.support.uv import ROOT
 
 __all__ = ["front_ends", "site"]
@@ -343,7 +344,7 @@ def test_tuning_is_refused(start, front_ends):
     start("--dataset t", {"data": "t"})
     fields, tuning = {"experiment_id": "y", "data": "t"}, frozenset({Feature.TUNING})
     with front_ends.sdk.wire() as connection, pytest.raises(UsageError, match="trees with tuning"):
-        complete_fields(connection, fields, 1, None, tuning)
+        run_plan(connection, parse_request("experiment", fields), 1, None, tuning)
 
 
 def test_a_repeated_id_matches_only_the_same_architecture():
@@ -389,7 +390,7 @@ def test_an_unmasked_schedule_does_not_admit_later_devices(start):
 def test_the_preview_of_a_first_fit_lists_the_setup_and_the_scores(monkeypatch, size, evidence):
     monkeypatch.setattr("roost.client.requests.privacy_notices.model_index", lambda _: None)
     request = {"architecture": "trees", "objective": "max:auc", "sum_of": size}
-    setup, *others = preview_disclosures(None, request, "rows")
+    setup, *others = preview_disclosures(None, partial_request(request), "rows")
     assert evidence in setup
     assert "the AUC comes from a histogram" in others[-1]
 
@@ -401,7 +402,9 @@ def test_the_preview_of_a_first_fit_lists_the_setup_and_the_scores(monkeypatch, 
 def test_the_preview_announces_only_a_survey_that_may_run(monkeypatch, options, is_announced):
     """TABLE-071."""
     monkeypatch.setattr("roost.client.requests.privacy_notices.model_index", lambda _: None)
-    notices = preview_disclosures(None, {"architecture": "trees", **options}, "rows")
+    notices = preview_disclosures(
+        None, partial_request({"architecture": "trees", **options}), "rows"
+    )
     assert any("asked for its common classes" in notice for notice in notices) is is_announced
 
 

@@ -11,7 +11,7 @@ from roost.client.projects.requests import plan_training_delivery
 from roost.client.requests.draft import QueryContext
 from roost.client.state.read_model import ReadModel
 from roost.client.tasks import Tasks
-from roost.client.training_requests import plan_request
+from roost.client.training_requests import parse_request, plan_request
 from roost.dashboard.core.overview import build_overview
 from roost.proplet.adapters.last_will import offline_presence
 from roost.protocol.round.preparation import PreparationError
@@ -78,16 +78,17 @@ def test_json_request_cannot_name_a_server_folder() -> None:
     """PROJ-032."""
     wire = Mock(**{"collect.return_value": [], "retained.return_value": None})
     named = {"project": ".", "participants": ["a"]}
-    assert plan_request(QueryContext(wire, 1, print), named).delivery is None
+    assert (
+        plan_request(QueryContext(wire, 1, print), parse_request("round", named)).delivery is None
+    )
     with pytest.raises(UsageError, match="not an image reference"):
         Tasks(None).submit({"image": "."})
 
 
 def test_invalid_request_fails_before_any_review() -> None:
-    with pytest.raises(UsageError, match="rounds"):
-        plan_training_delivery(
-            None, {"experiment_id": "e", "project": Project("."), "rounds": 0}, None
-        )
+    request = parse_request("experiment", {"participants": ["a b"]})
+    with pytest.raises(UsageError, match="participants"):
+        plan_training_delivery(None, request, Project("."), None)
 
 
 def test_dashboard_names_who_has_yet_to_approve() -> None:

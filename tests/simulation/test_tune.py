@@ -23,6 +23,7 @@ from roost.simulation.tuning.ranking import (
 from roost.simulation.tuning.search_grid import apply_trial_setting, expand_grid
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.partial_requests import partial_request
 from tests.support.tutorial import Page
 from tests.support.uv import ROOT
 
@@ -40,11 +41,11 @@ def test_grid_has_each_combination_once() -> None:
     found = expand_grid(["strategy=fedavg, fedadam:lr=0.02,tau=0.01", "lr=.1,1", "lr=1"], 1)
     assert len(found) == 4
     order = {"hyperparams": {"epochs": 2}, "strategy": "median", "strategy_settings": {"a": 1}}
-    assert apply_trial_setting(order, found[0]) == {
+    assert apply_trial_setting(partial_request(order), found[0]).fields == {
         "hyperparams": {"epochs": 2, "lr": 0.1},
         "strategy": "fedavg",
     }
-    assert apply_trial_setting(order, found[3], 2) == {
+    assert apply_trial_setting(partial_request(order), found[3], 2).fields == {
         "hyperparams": {"epochs": 2, "lr": 1, "seed": 2},
         "strategy": "fedadam",
         "strategy_settings": {"lr": 0.02, "tau": 0.01},
@@ -197,7 +198,7 @@ def test_failing_trial_does_not_stop_other_trials(roost: Roost, running: Running
 def test_values_may_be_written_as_in_python_or_json(written: str, values: list[object]) -> None:
     """Commas inside brackets and quotes do not separate values."""
     found = [
-        apply_trial_setting({}, each)["hyperparams"]["x"]
+        apply_trial_setting(partial_request({}), each).hyperparams["x"]
         for each in expand_grid([f"x={written}"], 1)
     ]
     assert repr(found) == repr(values)

@@ -35,6 +35,7 @@ from scipy.stats import mannwhitneyu
 from tests.client_wasm.runner import IDS, Job, run
 from tests.protocol.round.test_mlp_recipe import completed_round
 from tests.stats.fleet import DATA, LocalFleet, presence
+from tests.support.partial_requests import partial_request
 
 pytestmark = pytest.mark.extra
 
@@ -206,9 +207,9 @@ def test_a_linear_classifier_gives_no_prediction_for_a_blank_category():
 
 def test_explicit_settings_and_private_training_override_the_defaults():
     metadata = model_from_dictionary(STUDY, COLUMNS, COLUMNS.schema(), [], 0).metadata
-    request = complete_hyperparams({"hyperparams": {"epochs": 2}}, metadata)
+    request = complete_hyperparams(partial_request({"hyperparams": {"epochs": 2}}), metadata).fields
     assert request == {"hyperparams": {"epochs": 2, "batch_size": 128}}
-    assert complete_hyperparams({"epsilon": 3}, metadata) == {"epsilon": 3}
+    assert complete_hyperparams(partial_request({"epsilon": 3}), metadata).fields == {"epsilon": 3}
 
 
 def test_withheld_columns_keep_their_midpoints_and_are_named(tmp_path):

@@ -16,6 +16,8 @@ from roost.protocol.round.model_types.graph import GRAPH
 from roost.protocol.round.model_types.trees import TREES
 from roost.protocol.task.presence import Presence, PresenceStatus, image_reader_id
 
+from tests.support.partial_requests import partial_request
+
 *_, FOURTH, THIRD, SECOND, FIRST = EARLIER = list(earlier_guest_images())
 REQUEST = {
     "task_wasm_image": default_image(),
@@ -34,8 +36,10 @@ def card(name, *allowed, **fields):
 
 
 def images(other, **request):
-    completed = add_fallback_guest_images({**REQUEST, **request}, [card("a"), other])
-    return completed["task_wasm_image"].split(" ")
+    completed = add_fallback_guest_images(
+        partial_request({**REQUEST, **request}), [card("a"), other]
+    )
+    return completed.task_wasm_image.split(" ")
 
 
 def test_the_abilities_of_every_released_guest_are_declared():
@@ -103,7 +107,9 @@ def test_a_refusal_names_the_renewal_only_if_an_earlier_guest_is_allowed():
 def test_outdated_device_only_warns_if_quorum_is_reachable():
     warnings = []
     request = {**REQUEST, "k_of_n": 1, "work_s": 10}
-    add_fallback_guest_images(request, [card("a"), card("b", SECOND)], warnings.append)
+    add_fallback_guest_images(
+        partial_request(request), [card("a"), card("b", SECOND)], warnings.append
+    )
     assert len(warnings) == 1
     assert warnings[0].startswith("warning: b lets only an earlier training guest")
 
@@ -113,17 +119,23 @@ def test_a_graph_model_lists_only_guests_that_support_graphs():
     offline = [card("a"), card("b", status=PresenceStatus.OFFLINE)]
     request = {**REQUEST, "hyperparams": {"optimizer": "adamw", "max_grad_norm": 1}}
     for cards in (offline, [card("a"), card("b", FOURTH)]):
-        completed = add_fallback_guest_images(request, cards, model_feature=GRAPH.guest_feature)
-        assert completed["task_wasm_image"].split() == [default_image(), *EARLIER[:-3]]
+        completed = add_fallback_guest_images(
+            partial_request(request), cards, model_feature=GRAPH.guest_feature
+        )
+        assert completed.task_wasm_image.split() == [default_image(), *EARLIER[:-3]]
     with pytest.raises(UsageError, match=r"b lets only .* models converted from PyTorch"):
         add_fallback_guest_images(
-            REQUEST, [card("a"), card("b", THIRD)], model_feature=GRAPH.guest_feature
+            partial_request(REQUEST),
+            [card("a"), card("b", THIRD)],
+            model_feature=GRAPH.guest_feature,
         )
 
 
 def test_no_guest_before_0_5_0_is_listed_for_a_collected_series():
     with pytest.raises(UsageError, match=r"b lets only .* collected time series"):
-        add_fallback_guest_images(REQUEST, [card("a"), card("b", EARLIER[1])], is_series=True)
+        add_fallback_guest_images(
+            partial_request(REQUEST), [card("a"), card("b", EARLIER[1])], is_series=True
+        )
 
 
 def test_no_guest_before_0_5_0_is_listed_for_boosted_trees():
@@ -134,7 +146,9 @@ def test_no_guest_before_0_5_0_is_listed_for_boosted_trees():
     ]
     with pytest.raises(UsageError, match=r"b lets only .* boosted trees"):
         add_fallback_guest_images(
-            REQUEST, [card("a"), card("b", EARLIER[1])], model_feature=TREES.guest_feature
+            partial_request(REQUEST),
+            [card("a"), card("b", EARLIER[1])],
+            model_feature=TREES.guest_feature,
         )
 
 
@@ -142,5 +156,7 @@ def test_an_owner_who_allowed_the_guest_of_0_5_0_keeps_every_feature():
     owner = card("b", EARLIER[0])
     request = {**REQUEST, "update_type": "sum", "hyperparams": {"auc": True}}
     assert images(owner) == images(owner, **request) == [default_image(), EARLIER[0]]
-    request = add_fallback_guest_images(request, [card("a"), owner], is_series=True)
-    assert choose_sum_encoding(request, [owner], "train", bool)["sum_encoding"] == "wide"
+    request = add_fallback_guest_images(
+        partial_request(request), [card("a"), owner], is_series=True
+    )
+    assert choose_sum_encoding(request, [owner], "train", bool).sum_encoding == "wide"

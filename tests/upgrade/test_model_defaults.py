@@ -20,6 +20,7 @@ from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import columns_from_dictionary
 from roost.tables.schemas.schema import SchemaSource
 
+from tests.support.partial_requests import partial_request
 from tests.support.releases import call_in_release
 
 FOLDER = Path(__file__).with_name("model_defaults")
@@ -50,8 +51,11 @@ def write_recording(release):
 def test_a_request_gets_the_stored_defaults_for_its_strategy(strategy, expected):
     """DATASET-070."""
     metadata = parse_model(BEFORE_RECIPE.read_bytes()).metadata
-    assert find_recipe({"strategy": strategy}, metadata) is None
-    assert complete_hyperparams({"strategy": strategy}, metadata)["hyperparams"] == expected
+    assert find_recipe(partial_request({"strategy": strategy}), metadata) is None
+    assert (
+        complete_hyperparams(partial_request({"strategy": strategy}), metadata).hyperparams
+        == expected
+    )
 
 
 @pytest.mark.parametrize(
@@ -62,13 +66,13 @@ def test_only_plain_fedavg_without_explicit_settings_gets_the_stored_scaffold(fi
     """DATASET-070."""
     metadata = parse_model(BEFORE_RECIPE.read_bytes()).metadata
     expected = {"epochs": 10, "batch_size": 128} | fields.get("hyperparams", {})
-    assert complete_hyperparams(fields, metadata)["hyperparams"] == expected
+    assert complete_hyperparams(partial_request(fields), metadata).hyperparams == expected
 
 
 @pytest.mark.parametrize("file", WITH_RECIPE, ids=lambda path: path.stem)
 def test_a_model_with_the_recorded_marker_trains_with_the_recipe(file):
     metadata = parse_model(file.read_bytes()).metadata
-    assert find_recipe({}, metadata) == {"clipping", "equal_steps", "scaffold"}
+    assert find_recipe(partial_request({}), metadata) == {"clipping", "equal_steps", "scaffold"}
 
 
 def test_a_recorded_round_of_the_recipe_keeps_its_settings():

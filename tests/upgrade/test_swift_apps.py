@@ -11,6 +11,7 @@ from roost.protocol.task.report import FailureReason
 from tests.ios_bridge import world as phones
 from tests.manager.core.test_runtimes import launch, started_images
 from tests.manager.world import EACH_BINDING, make_world
+from tests.support.partial_requests import partial_request
 
 BUILT_IN = {
     "d25cc5a": "701c8990fe104610366578c9f6c87e0348180241ebfdb78e589be62eab0f8445",
@@ -33,9 +34,9 @@ def test_a_default_request_runs_the_guest_that_a_released_app_contains(release, 
     bridge.do(phones.phone_status(**APP))
     asleep, *_, awake = bridge.take_published("proplets/phone/presence")
     presence = Presence.model_validate(awake if is_awake else asleep, strict=False)
-    request = add_fallback_guest_images(REQUEST, [presence])
+    request = add_fallback_guest_images(partial_request(REQUEST), [presence])
     manager.receive("proplets/phone/presence", awake)
-    launch(manager, request["task_wasm_image"], "phone")
+    launch(manager, request.task_wasm_image, "phone")
     attempt = 0
     while image := started_images(manager).get("phone"):
         attempt += 1

@@ -25,6 +25,7 @@ from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_comma
 from roost.supervisor.local_roost import build_process_specs as local_services
 
 from tests.support.cli import Roost, RunningRoost
+from tests.support.partial_requests import partial_request
 from tests.support.waiting import DEADLINE_S
 
 
@@ -259,16 +260,16 @@ def test_round_waits_for_a_newly_allowed_program(
     order = {"task_wasm_image": "program:late", "model_uri": "fl/models/any/0"}
     with BrokerConnection.connect(instance.broker) as wire:
         with pytest.raises(UsageError, match="`roost program allow late -- COMMAND`"):
-            ensure_program_model(wire, order)
+            ensure_program_model(wire, partial_request(order))
         allowed_programs.allow_program(
             running.state.programs, "late", allowed_programs.build_program_entry(["true"], place)
         )
         with monkeypatch.context() as busy:  # where a look takes longer than a second
             busy.setattr("roost.client.requests.initial_model_creation._ALLOWED_WITHIN_S", 60.0)
-            ensure_program_model(wire, order)
+            ensure_program_model(wire, partial_request(order))
         unlike = {"task_wasm_image": "program:early file:///a.wasm", "model_uri": "none"}
         with pytest.raises(UsageError, match=r"no model 'none'.*program:early to create it"):
-            ensure_program_model(wire, unlike)
+            ensure_program_model(wire, partial_request(unlike))
         allowed_programs.forbid_program(running.state.programs, "late")
 
 

@@ -7,7 +7,6 @@ from io import StringIO
 import pytest
 from roost.cli.output import CommandOutput
 from roost.client.errors import UsageError
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.device_warnings import report_secure_sum_requirements
 from roost.client.requests.secure_aggregation import (
     apply_secure_aggregation_policies,
@@ -17,6 +16,8 @@ from roost.client.requests.task_sums import require_enough_devices, use_secure_s
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.request import TaskRequest
+
+from tests.support.partial_requests import partial_request
 
 
 def card(name: str, **sums_of: int) -> Presence:
@@ -109,10 +110,10 @@ SUMMED = {**ALL, "update_type": "sum", "sum_of": 5}
     ],
 )  # fmt: skip
 def test_round_is_upgraded_to_secure_aggregation_if_devices_require_it(
-    given: RequestFields, becomes: RequestFields
+    given: dict[str, object], becomes: dict[str, object]
 ) -> None:
     """SUM-036."""
-    assert apply_secure_aggregation_policies(TRAINED, given) == becomes
+    assert apply_secure_aggregation_policies(TRAINED, partial_request(given)).fields == becomes
 
 
 @pytest.mark.parametrize(
@@ -122,19 +123,21 @@ def test_round_is_upgraded_to_secure_aggregation_if_devices_require_it(
         {**ALL, "hyperparams": {"dataset": "digits"}},
         {**ALL, "update_type": "F16"},
         {**ALL, "max_staleness": 2},
-        {**ALL, "hyperparams": 7},
-        {**SUMMED, "sum_of": "many"},
     ],
 )
-def test_round_is_unchanged_if_an_upgrade_is_unneeded_or_impossible(given: RequestFields) -> None:
+def test_round_is_unchanged_if_an_upgrade_is_unneeded_or_impossible(
+    given: dict[str, object],
+) -> None:
     """SUM-036."""
-    assert apply_secure_aggregation_policies(TRAINED, given) == given
+    assert apply_secure_aggregation_policies(TRAINED, partial_request(given)).fields == given
 
 
 def test_sum_of_conflicts_with_another_update_type() -> None:
     """Otherwise `--sum-of` would be ignored and individual updates would be readable."""
     with pytest.raises(UsageError, match="conflicts with update_type F16"):
-        apply_secure_aggregation_policies(TRAINED, {**ALL, "update_type": "F16", "sum_of": 5})
+        apply_secure_aggregation_policies(
+            TRAINED, partial_request({**ALL, "update_type": "F16", "sum_of": 5})
+        )
 
 
 def test_upgrade_to_secure_aggregation_is_reported_with_equivalent_options() -> None:
@@ -144,7 +147,7 @@ def test_upgrade_to_secure_aggregation_is_reported_with_equivalent_options() -> 
     order = RoundStart.model_validate({**SUMMED, **rest}, strict=False)
     for given, is_told in (({}, True), ({"update_type": "sum"}, True), ({"sum_of": 5}, False)):
         told = StringIO()
-        report_secure_sum_requirements(CommandOutput(err=told).note, order, given)
+        report_secure_sum_requirements(CommandOutput(err=told).note, order, partial_request(given))
         assert ("--secure-aggregation --sum-of 5" in told.getvalue()) is is_told
 
 

@@ -18,6 +18,7 @@ from roost.protocol.round.messages import ModelIndex
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, start, up
+from tests.support.partial_requests import partial_request
 from tests.support.ports import free_port
 from tests.support.waiting import DEADLINE_S
 
@@ -92,6 +93,6 @@ def test_max_staleness_requires_a_quorum() -> None:
     model = {"model_uri": BASE, "task_wasm_image": "program:fit"}
     fields = {**model, "participants": ["a", "b", "c"], "max_staleness": 2}
     with pytest.raises(UsageError, match=r"late updates need a quorum.*, such as 2"):
-        fill_round_defaults(cast("BrokerConnection", None), fields)
+        fill_round_defaults(cast("BrokerConnection", None), partial_request(fields))
     nobody = cast("BrokerConnection", SimpleNamespace(collect=lambda _filter: []))
-    assert fill_round_defaults(nobody, {**fields, "k_of_n": 1})["k_of_n"] == 1
+    assert fill_round_defaults(nobody, partial_request({**fields, "k_of_n": 1})).k_of_n == 1

@@ -19,6 +19,7 @@ from roost.client.requests.readiness_rule import (
 from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentState, RoundComplete
 
 from tests.support.cli import Roost, RunningRoost, kill_and_wait
+from tests.support.partial_requests import partial_request
 from tests.support.tutorial import Page
 from tests.support.waiting import DEADLINE_S
 
@@ -28,10 +29,15 @@ GUEST = "blob:operator/guest"
 
 def ordered(given: dict[str, Any], **filled: Any) -> dict[str, Any]:
     """Return what is sent for an order, if a and b are online."""
-    kept = save_device_selector(given)
-    whole = {"task_wasm_image": GUEST, "participants": ["a", "b"], "k_of_n": 2, **kept, **filled}
-    whole.pop("labels", None)
-    return restore_device_selector(whole, kept, GUEST)
+    kept = save_device_selector(partial_request(given))
+    whole = {
+        "task_wasm_image": GUEST,
+        "participants": ["a", "b"],
+        "k_of_n": 2,
+        **kept.fields,
+        **filled,
+    }
+    return restore_device_selector(partial_request(whole).replace(labels=None), kept, GUEST).fields
 
 
 def test_request_without_a_selection_rule_lists_its_participants() -> None:

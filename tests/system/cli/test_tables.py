@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, cast
 
 import numpy as np
 import pytest
 from roost.client.mqtt.broker_discovery import resolve_broker_url
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.tabular.model_builder import prepare_tabular_request
 from roost.protocol.round.formats.model import parse_model
 from roost.tables import schema_from_json
 from safetensors.numpy import save_file
@@ -153,12 +151,6 @@ def test_model_without_a_schema_rejects_a_different_column_order(
     answer = roost("round", "start", *order, *running.at)
     assert answer.code == 1
     assert "other_columns" in answer.out + answer.err
-
-
-def test_program_request_gains_only_the_dataset_name() -> None:
-    order = {"task_wasm_image": "program:pumps", "model_uri": "pumps"}
-    whole = prepare_tabular_request(cast("Any", None), "attic", order)
-    assert whole == {**order, "hyperparams": {"dataset": "attic"}}
 
 
 def test_script_model_is_rejected_for_the_default_guest_before_any_round(

@@ -21,6 +21,7 @@ from roost.simulation.digits_data import partition_digits
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, start, up
+from tests.support.partial_requests import partial_request
 from tests.support.ports import free_port
 from tests.support.waiting import DEADLINE_S
 
@@ -67,8 +68,11 @@ def test_step_report_lists_devices_with_the_fewest_steps_first() -> None:
 
 def test_default_round_timeout_scales_with_the_time_budget() -> None:
     """WORK-004."""
-    assert [with_default_timeout({"work_s": s})["timeout_s"] for s in (1, 600)] == [300, 6000]
-    assert with_default_timeout({"work_s": 600, "timeout_s": 700})["timeout_s"] == 700
+    assert [with_default_timeout(partial_request({"work_s": s})).timeout_s for s in (1, 600)] == [
+        300,
+        6000,
+    ]
+    assert with_default_timeout(partial_request({"work_s": 600, "timeout_s": 700})).timeout_s == 700
 
 
 @pytest.mark.system

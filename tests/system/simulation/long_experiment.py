@@ -22,6 +22,8 @@ from roost.protocol.round.topics import (
 )
 from roost.protocol.task.topics import SUM_AGREE, SUM_PART
 
+from tests.support.partial_requests import partial_request
+
 from . import scenario, services, sums
 from .broker import SimBroker
 from .devices import GuestError
@@ -120,7 +122,7 @@ class LongExperiment:
             "k_of_n": len(DEVICES),
             **({"update_type": "sum"} if self._is_summed else {}),
         }
-        return json.dumps(with_default_timeout(request)).encode()
+        return json.dumps(with_default_timeout(partial_request(request)).fields).encode()
 
     def _observe(self, _client: str, message: Publish) -> None:
         """Record results, and check that no sum gets two inputs of a device or two device lists."""

@@ -31,6 +31,7 @@ from roost.protocol.round.topics import (
 from roost.protocol.task.topics import PRESENCE, PROBLEMS
 from roost.wire.problems import ProblemList
 
+from tests.support.partial_requests import partial_request
 from tests.tables.test_model_extension import schema, survey
 
 from . import scenario, services
@@ -174,19 +175,21 @@ class NightlyExperiment:
     def _request(self) -> bytes:
         """Return the request of `roost experiment start --at 02:00 --at-least 3`."""
         given = save_device_selector(
-            {
-                "experiment_id": EXPERIMENT,
-                "rounds": self._calendar.rounds,
-                "cron": "02:00",
-                "zone": ZONE.key,
-                "at_least": len(DEVICES),
-                "hyperparams": {"dataset": "train"},
-            }
+            partial_request(
+                {
+                    "experiment_id": EXPERIMENT,
+                    "rounds": self._calendar.rounds,
+                    "cron": "02:00",
+                    "zone": ZONE.key,
+                    "at_least": len(DEVICES),
+                    "hyperparams": {"dataset": "train"},
+                }
+            )
         )
-        filled = given | {"model_uri": scenario.VERSION_0, "task_wasm_image": scenario.IMAGE}
-        del filled["labels"]  # The client replaces them with the matching devices.
+        filled = given.replace(model_uri=scenario.VERSION_0, task_wasm_image=scenario.IMAGE)
+        filled = filled.replace(labels=None)  # The client replaces them with the matching devices.
         request = restore_device_selector(filled, given, scenario.IMAGE)
-        return json.dumps(with_default_timeout(request)).encode()
+        return json.dumps(with_default_timeout(request).fields).encode()
 
     # -- days ----------------------------------------------------------------------------------
 

@@ -1,19 +1,19 @@
 """Building a request's fields from command-line options and a JSON file."""
 
 from pathlib import Path
+from typing import Any
 
 from roost.cli.hyperparams import apply_assignments, parse_assignments
 from roost.cli.options import parse_key_values
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.client.time_zone import local_time_zone
 from roost.wire.json import InvalidJsonError
 from roost.wire.json import read_json as parse_strict_json
 
 
-def read_json(file: Path) -> RequestFields:
+def read_json(file: Path) -> dict[str, Any]:
     """Read a JSON object from a file.
 
     Raises:
@@ -26,7 +26,7 @@ def read_json(file: Path) -> RequestFields:
     return parse_json(str(file), text)
 
 
-def parse_json(where: str, text: str) -> RequestFields:
+def parse_json(where: str, text: str) -> dict[str, Any]:
     """Parse a JSON object; `where` names its source in error messages.
 
     Raises:
@@ -41,7 +41,7 @@ def parse_json(where: str, text: str) -> RequestFields:
     return value
 
 
-def merge_request_fields(file: Path | None, options: RequestFields) -> RequestFields:
+def merge_request_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
     """Merge `--file` and the options into request fields. Options take precedence.
 
     Comma-separated names become lists, and `hyperparams` becomes an object, to which `--set` adds.

@@ -126,25 +126,25 @@ def start(
             "--tensorboard and --mlflow write only while this command runs; with --detach, pass "
             "them to `roost experiment watch` instead"
         )
-    fields = parse_request("experiment", merge_request_fields(file, options))
-    if options["until"] and (problem := find_accuracy_error(fields)):
+    given = parse_request("experiment", merge_request_fields(file, options))
+    if options["until"] and (problem := find_accuracy_error(given)):
         raise UsageError(problem)
-    experiment_id = fields["experiment_id"]
+    experiment_id = given.experiment_id
     with call.connect() as connection:
         if dry_run:
-            plan = plan_experiment(connection, fields, call.timeout_s, call.out.note)
+            plan = plan_experiment(connection, given, call.timeout_s, call.out.note)
             call.out.result(plan.model_dump(mode="json"), str(plan))
             return 0
         if (earlier := _final_state(connection, experiment_id)) is not None:
-            project, given = options["project"], fields.get("hyperparams", {})
-            if project and project.args and (values := project.add_variable_arguments(given)):
-                fields = {**fields, "hyperparams": values}
-            check_repeated_request(fields, earlier, connection)
+            project, hyperparams = given.project, given.hyperparams
+            if project and project.args and (values := project.add_variable_arguments(hyperparams)):
+                given = given.replace(hyperparams=values)
+            check_repeated_request(given.fields, earlier, connection)
             call.out.note(f"experiment {experiment_id} was started before; showing its outcome")
             with tracking.open(call.out, connection.url, experiment_id, _hyperparams(earlier)):
                 _RoundReporter(call, connection).report_record(earlier)
                 return _report_outcome(call, connection, earlier)
-        request = prepare_experiment(connection, fields, call.timeout_s, call.out.note)
+        request = prepare_experiment(connection, given, call.timeout_s, call.out.note)
         if request.experiment_id != experiment_id:
             experiment_id = request.experiment_id
             call.out.note(f"the same request is already waiting as experiment {experiment_id}")

@@ -66,14 +66,14 @@ def group() -> None:
 @with_broker_options
 def start(call: CommandContext, detach: bool, file: Path | None, **options: Any) -> int:
     """Start a round and watch it until it finishes."""
-    fields = parse_request("round", merge_request_fields(file, options))
-    round_id = fields["round_id"]
+    given = parse_request("round", merge_request_fields(file, options))
+    round_id = given.round_id
     with call.connect() as connection:
         if (earlier := _get_outcome(connection, round_id)) is not None:
-            check_repeated_request(fields, earlier, connection)
+            check_repeated_request(given.fields, earlier, connection)
             call.out.note(f"round {round_id} was started before; showing its outcome")
             return _report_outcome(call, connection, earlier)
-        request = prepare_round(connection, fields, call.timeout_s, call.out.note)
+        request = prepare_round(connection, given, call.timeout_s, call.out.note)
         subscribe_round(connection, round_id)
         with call.hint_on_interrupt(f"round watch {round_id}", None):
             end = wait_for_round(

@@ -21,15 +21,15 @@ from roost.client.formatting import chart
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.folder import read_project
-from roost.client.requests.defaults import RequestFields, select_trainers
+from roost.client.requests.defaults import select_trainers
+from roost.client.requests.parsing import read_request
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.device_rows import Row
-from roost.client.training_requests import DEFAULT_ROUNDS, complete_fields, parse_request
+from roost.client.training_requests import DEFAULT_ROUNDS, parse_request, run_plan
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.majority_baseline import BASELINE
-from roost.protocol.round.messages import RoundPolicy
-from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT
 from roost.protocol.round.unread_settings import describe_unread
 from roost.simulation.config import ROUND_S, SimulationConfig
 from roost.simulation.program_sources import read_program
@@ -168,15 +168,15 @@ def tune(
         request = _base_request(call, fields, len(settings) * seeds)
         tuning = Tuner(call, request)
         call.out.note(
-            f"training {len(settings)} settings for {request['rounds']} rounds, as experiments "
-            f"{request['experiment_id']}-1 to -{len(settings) * seeds}"
+            f"training {len(settings)} settings for {request.rounds} rounds, as experiments "
+            f"{request.experiment_id}-1 to -{len(settings) * seeds}"
         )
         tuning.run(settings, seeds, prune=not keep_all)
         assert tuning.metric is not None
         _report_results(call, tuning, tuning.metric, picture)
 
 
-def _has_version(fields: RequestFields) -> bool:
+def _has_version(fields: dict[str, Any]) -> bool:
     return not {"/", "@"}.isdisjoint(str(fields.get("model_uri")))
 
 
@@ -201,11 +201,11 @@ def _check_project(
 @contextmanager
 def _simulate(
     call: CommandContext,
-    fields: RequestFields,
+    fields: dict[str, Any],
     grid: list[Setting],
     python: str | None,
     **given: Any,
-) -> Iterator[tuple[CommandContext, RequestFields]]:
+) -> Iterator[tuple[CommandContext, dict[str, Any]]]:
     """Run a site with simulated devices; yield the context and request fields that address it.
 
     Raises:
@@ -240,9 +240,11 @@ def _simulate(
     if simulation.hyperparams:
         fields = {**fields, "hyperparams": simulation.hyperparams}
     site = StateDir(call.state.root / "tune")
-    own: RequestFields = {"experiment_id": "tune", "timeout_s": ROUND_S}
+    own: dict[str, Any] = {"experiment_id": "tune", "timeout_s": ROUND_S}
     if "labels" not in fields:
-        own["participants"] = select_trainers(simulation.proplets, fields)
+        own["participants"] = select_trainers(
+            simulation.proplets, read_request("experiment", fields)
+        )
     program = {"model_uri": simulation.name, "task_wasm_image": simulation.image}
     with lock_run(site.root):
         remove_tree(site.root)
@@ -260,26 +262,21 @@ def _simulate(
             yield SimulatedContext(call.out, site, None, call.timeout_s), own | fields | program
 
 
-def _base_request(call: CommandContext, fields: RequestFields, runs: int) -> RequestFields:
+def _base_request(call: CommandContext, fields: dict[str, Any], runs: int) -> PartialRequest:
     """Build the experiment request that all hyperparameter tuning trials share."""
     fresh = {} if _has_version(fields) else {"fresh": True}
-    fields = parse_request("experiment", {"experiment_id": generate_id("tune"), **fields, **fresh})
-    check_feature_conflicts(fields, _TUNING)
-    exact = {**fields, TIMEOUT_IS_DEFAULT: False}  # A hung trial must not hold up the others.
+    given = parse_request("experiment", {"experiment_id": generate_id("tune"), **fields, **fresh})
+    check_feature_conflicts(given, _TUNING)
+    exact = given.replace(timeout_is_default=False)  # A hung trial must not hold up the others.
     with call.connect() as connection:
-        request = complete_fields(connection, exact, call.timeout_s, call.out.note, _TUNING)
-    del request[TIMEOUT_IS_DEFAULT]
+        request = run_plan(connection, exact, call.timeout_s, call.out.note, _TUNING)
     # A device trains for the runs in turn, so scale the timeout by their number.
-    single_run_s = request.get("timeout_s", RoundPolicy.model_fields["timeout_s"].default)
-    scaled = {
-        name: min(_WEEK_S, seconds * runs)
-        for name, seconds in (
-            ("timeout_s", single_run_s),
-            ("deadline_s", request.get("deadline_s")),
-        )
-        if seconds is not None
-    }
-    return {"guest_s": single_run_s, **request, **scaled}
+    return request.replace(
+        timeout_is_default=None,
+        guest_s=request.guest_s if "guest_s" in request.model_fields_set else request.timeout_s,
+        timeout_s=min(_WEEK_S, request.timeout_s * runs),
+        deadline_s=request.deadline_s and min(_WEEK_S, request.deadline_s * runs),
+    )
 
 
 def _report_results(
@@ -312,8 +309,8 @@ def _report_results(
     if unread := sorted({*best.unread, *ineffective}):
         call.out.warn(describe_unread(unread, read))
     best, *_ = distinct = without_names(all_trials, ineffective)
-    notes = [*tuning_advice(distinct, measure, tuning.request["rounds"])]
-    applied = apply_trial_setting(tuning.request, best.setting)["hyperparams"]
+    notes = [*tuning_advice(distinct, measure, tuning.request.rounds)]
+    applied = apply_trial_setting(tuning.request, best.setting).hyperparams
     hyperparams = {name: value for name, value in applied.items() if name not in unread}
     strategy = ["--strategy", best.setting[STRATEGY]] if STRATEGY in best.setting else []
     options = shlex.join([*strategy, "--hyperparams", json.dumps(hyperparams)])

@@ -9,7 +9,6 @@ from roost.cli.hyperparams import find_privacy_option
 from roost.client.errors import RoostError
 from roost.client.requests.defaults import SITE_IMAGE
 from roost.client.requests.guest_compatibility import is_training_guest
-from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.protocol.round.messages import (
     DEFAULT_STRATEGY,
     MAX_PARTICIPANTS,
@@ -95,7 +94,8 @@ def _without_defaults(request: Mapping[str, Any]) -> dict[str, Any]:
         if name in fields and fields[name] == info.default and not is_exact_timeout:
             del fields[name]
     invited = len(fields.get("participants", ()))
-    everyone = MAX_PARTICIPANTS if has_readiness_rule(fields) else invited
+    # Every stored request with a readiness rule has `at_least`.
+    everyone = MAX_PARTICIPANTS if request.get("at_least") else invited
     is_default = fields.get("k_of_n") == fields.get("participants_per_round", everyone)
     if is_default and "max_staleness" not in fields:
         del fields["k_of_n"]

@@ -198,14 +198,17 @@ def _preview_experiment(watch: LiveModelDep, body: ExperimentBody) -> Disclosure
     aggregation and `epsilon` would not protect, even if the request cannot start yet.
     """
     from roost.client import dry_run, training_requests  # noqa: PLC0415 - load NumPy
-    from roost.client.requests import defaults, privacy_notices  # noqa: PLC0415
+    from roost.client.requests import parsing, privacy_notices  # noqa: PLC0415
 
     with limit_concurrency_and_map_errors(), watch.sharing.roost().wire() as connection:
-        fields = defaults.resolve_program(body.fields)
-        notes = tuple(privacy_notices.preview_disclosures(connection, fields, body.data))
         try:
-            fields = training_requests.parse_request("experiment", body.fields)
-            plan = dry_run.plan_experiment(connection, fields, RESPONSE_TIMEOUT_S)
+            request = parsing.read_request("experiment", body.fields)
+        except RoostError as error:
+            return DisclosurePreview(notes=(), plan=None, problem=str(error))
+        notes = tuple(privacy_notices.preview_disclosures(connection, request, body.data))
+        try:
+            request = training_requests.parse_request("experiment", body.fields)
+            plan = dry_run.plan_experiment(connection, request, RESPONSE_TIMEOUT_S)
         except RoostError as error:
             return DisclosurePreview(notes=notes, plan=None, problem=str(error))
     return DisclosurePreview(notes=notes, plan=plan, problem=None)

@@ -1,6 +1,7 @@
 """Dry runs: an experiment's plan, worked out without running a task or sending a request."""
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
@@ -9,10 +10,11 @@ from roost.client.models import inherit_spend
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.projects.requests import TrainingDelivery
-from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.defaults import build_request
 from roost.client.requests.draft import QueryContext
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.model_fit import find_base_version
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_notices import setup_notice
@@ -81,7 +83,7 @@ _LEFT_TO_COORDINATOR: Final = (
 
 
 def plan_experiment(
-    wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None = None
+    wire: BrokerConnection, given: PartialRequest, timeout_s: float, tell: Notify | None = None
 ) -> ExperimentPlan:
     """Return the plan that `prepare_experiment` and the coordinator would follow now (EXP-067).
 
@@ -96,12 +98,12 @@ def plan_experiment(
     """
     note, notes = _collect_notes(tell)
     context = QueryContext(wire, timeout_s, note)
-    with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
-        planned = plan_request(context, fields, may_submit=True)
-        request = build_request(ExperimentStart, planned.assume_success())
+    with sample_large_fleet(wire, resolve_alias(wire, given), note) as sampled:
+        planned = plan_request(context, sampled, may_submit=True)
+        request = build_request(ExperimentStart, planned.assume_success().fields)
         check_coordinator_accepts(wire, without_epsilon(request))
     report_experiment_notes(note, request, given)
-    if given.get("participants") and (offline := _list_offline(wire, request)):
+    if given.participants and (offline := _list_offline(wire, request)):
         note(f"offline now: {offline}. A round waits for the participants that it needs")
     base = _classify_base(model_index(wire) or ModelIndex(), request, given)
     steps, protection = planned.plan.steps, PrivacyProtection.of(dict(request))
@@ -118,7 +120,10 @@ def plan_experiment(
 
 
 def plan_resume(
-    context: QueryContext, state: ExperimentState, totals: RequestFields, selection: RequestFields
+    context: QueryContext,
+    state: ExperimentState,
+    totals: Mapping[str, Any],
+    selection: Mapping[str, Any],
 ) -> ExperimentPlan:
     """Return the plan that the coordinator would follow if it accepted a resume now (EXP-068).
 
@@ -226,7 +231,7 @@ def list_surveyed_devices(context: QueryContext, request: ExperimentStart) -> li
 
 def _list_holders(wire: BrokerConnection, request: ExperimentStart) -> list[Presence]:
     """Return the online devices that have a stored request's dataset, and that it selects."""
-    holders = list_table_holders(wire, dataset_name(request), dict(request))
+    holders = list_table_holders(wire, dataset_name(request), request)
     if holders and request.among is not None:
         matching = online_proplets(wire, labels=request.among.labels)
         holders = [holder for holder in holders if holder.proplet_id in matching]
@@ -273,13 +278,13 @@ def _list_offline(wire: BrokerConnection, request: ExperimentStart) -> str:
     return abbreviate_names([d.name for d in devices if d.status is PresenceStatus.OFFLINE])
 
 
-def _classify_base(index: ModelIndex, request: ExperimentStart, given: RequestFields) -> str:
+def _classify_base(index: ModelIndex, request: ExperimentStart, given: PartialRequest) -> str:
     """Return why a request starts from its base version, as in `ExperimentPlan.base`.
 
     Raises:
         UsageError: If the user named a version that is not stored.
     """
-    topic, named = unquantized_topic(request.model_uri), given.get("model_uri", "")
+    topic, named = unquantized_topic(request.model_uri), given.model_uri
     line = index.models.get(model_name(topic))
     if production_alias_name(named) is not None:
         return "production"
@@ -289,7 +294,7 @@ def _classify_base(index: ModelIndex, request: ExperimentStart, given: RequestFi
         return "named"
     if line is None:
         return "new"
-    if given.get("fresh"):
+    if given.fresh:
         return "first"
     return "production" if request.promote and line.production else "newest"
 

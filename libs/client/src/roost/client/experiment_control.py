@@ -1,7 +1,8 @@
 """The requests that stop and resume an experiment."""
 
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.dry_run import list_surveyed_devices
@@ -17,7 +18,6 @@ from roost.client.mqtt.connection import (
 )
 from roost.client.projects.packing import Project
 from roost.client.projects.requests import deliver_for_resume
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.draft import QueryContext
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.privacy_notices import model_schema
@@ -95,7 +95,7 @@ def resume_experiment(
     rounds: int | None,
     epsilon: float | None,
     timeout_s: float,
-    selection: RequestFields | None = None,
+    selection: Mapping[str, Any] | None = None,
     tell: Notify | None = None,
     project: Project | None = None,
 ) -> ExperimentState:

@@ -18,7 +18,6 @@ from roost.client.ids import require_id
 from roost.client.mqtt.connection import decode_received, get_retained
 from roost.client.projects.packing import Project
 from roost.client.projects.requests import print_note
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.idempotency import require_unused_id
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.results.record import ExperimentRecord, load_record
@@ -510,21 +509,21 @@ class Experiments:
             return plan_experiment(wire, parse_request("experiment", fields), RESPONSE_TIMEOUT_S)
 
     def submit(
-        self, fields: RequestFields, tell: Notify | None = None, *, detach: bool = False
+        self, fields: Mapping[str, Any], tell: Notify | None = None, *, detach: bool = False
     ) -> Experiment:
         """Start an experiment from the raw fields of an `fl/experiments/start` message.
 
         Defaults and exceptions are the same as for `start`. The `tell` callback receives the
         notes and warnings that the command would print, such as what `epsilon` means and costs.
         """
-        fields = parse_request("experiment", fields)
-        name = fields["experiment_id"]
+        given = parse_request("experiment", fields)
+        name = given.experiment_id
         with self._connect() as wire:
             known = get_retained(wire, EXPERIMENT_STATE, ExperimentState, experiment_id=name)
             if known is None or not (known.waiting or known.failed_while):
                 require_unused_id(wire, "experiment", name)
-            require_online_table(wire, fields)
-            request = prepare_experiment(wire, fields, RESPONSE_TIMEOUT_S, tell)
+            require_online_table(wire, given)
+            request = prepare_experiment(wire, given, RESPONSE_TIMEOUT_S, tell)
             name = request.experiment_id
             subscribe_experiment(wire, name)
             publish = lambda: publish_request(wire, request)  # noqa: E731
@@ -539,7 +538,7 @@ class Experiments:
         return Experiment(name, self._connect, continues)
 
 
-def _options_to_fields(options: Mapping[str, Any]) -> RequestFields:
+def _options_to_fields(options: Mapping[str, Any]) -> dict[str, Any]:
     """Convert the arguments of `Experiments.start` to the fields of a request."""
     parameters = inspect.signature(Experiments.start).parameters
     named = [name for name in parameters if name not in ("self", "policy")]

@@ -1,11 +1,12 @@
 """Deciding which type of model a request trains, and under which model name."""
 
-from typing import Any, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
 from roost.client.models import find_newest_trusted_version
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.queries import model_index
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelIndex
@@ -40,8 +41,8 @@ def check_masked_sum_size(sum_of: object) -> None:
 
 
 def resolve_architecture(
-    wire: BrokerConnection, given: dict[str, Any], tell: Notify
-) -> dict[str, Any]:
+    wire: BrokerConnection, given: PartialRequest, tell: Notify
+) -> PartialRequest:
     """Return a request that has an `architecture` only if its type is fitted, as trees are.
 
     Without an architecture, the model decides. If the model named like the dataset is of another
@@ -50,11 +51,10 @@ def resolve_architecture(
     Raises:
         UsageError: If the architecture is unknown, or contradicts a model that the user named.
     """
-    fields = dict(given)
-    wanted = fields.pop("architecture", None)
-    if wanted is None and fields.get("project"):
-        return fields  # Its model is named after the project.
-    model = str(fields.get("model_uri") or fields.get("data") or DEFAULT_MODEL_NAME)
+    request, wanted = given.replace(architecture=None), given.architecture
+    if wanted is None and given.project:
+        return request  # Its model is named after the project.
+    model = given.model_uri or given.data or DEFAULT_MODEL_NAME
     index = model_index(wire) or ModelIndex()
     stored = _find_type(index, model)
     if wanted is not None:
@@ -67,10 +67,10 @@ def resolve_architecture(
             f"has {stored.title}" if stored.is_fitted else f"does not have {model_type.title}"
         )
         is_taken = _excludes(_find_type(index, other) or model_type, model_type)
-        if fields.get("model_uri") or not fields.get("data") or is_taken:
+        if given.model_uri or not given.data or is_taken:
             raise UsageError(
                 f"{conflict}, and its architecture cannot change; omit --arch to continue it, or "
-                f"train a new model with --dataset {fields.get('data', 'NAME')} --arch {wanted} "
+                f"train a new model with --dataset {given.data or 'NAME'} --arch {wanted} "
                 f"--model {'NEW_NAME' if is_taken else other}"
             )
         if other not in index.models and _has_public_columns(wire, name):
@@ -79,12 +79,10 @@ def resolve_architecture(
                 f"init` with `--arch {wanted} --model {other}`, and then this command"
             )
         tell(f"{conflict}, so this experiment trains {other}")
-        fields["model_uri"] = other
-    return (
-        {**fields, "architecture": model_type.name}
-        if model_type and model_type.is_fitted
-        else fields
-    )
+        request = request.replace(model_uri=other)
+    if model_type and model_type.is_fitted:
+        return request.replace(architecture=model_type.name)
+    return request
 
 
 def _has_public_columns(wire: BrokerConnection, name: str) -> bool:

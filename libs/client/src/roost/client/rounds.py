@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
-from typing import Literal, TypeAlias, TypedDict, TypeVar, Unpack
+from typing import Any, Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.formatting.notices import NoticePrinter
@@ -13,7 +13,6 @@ from roost.client.formatting.text_table import TabularList, escape_control_chara
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.projects.packing import Project
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.idempotency import require_unused_id
 from roost.client.state.device_metrics import Metrics, read_device_metrics
 from roost.client.state.entities import Round
@@ -131,7 +130,7 @@ class Policy(TypedDict, total=False):
 _REQUEST_FIELD_NAMES = {"model": "model_uri", "image": "task_wasm_image", "k": "k_of_n"}
 
 
-def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -> RequestFields:
+def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -> dict[str, Any]:
     """Convert round options to the fields of a request.
 
     Args:
@@ -150,7 +149,7 @@ def round_options_to_fields(policy: Policy, other_options: Sequence[str] = ()) -
             hint = spelling_hint(name, [*other_options, *known])
             valid = ", ".join([*other_options, *known])
             raise UsageError(f"unknown option {name!r}; valid options: {valid}{hint}")
-    fields: RequestFields = {
+    fields: dict[str, Any] = {
         _REQUEST_FIELD_NAMES.get(name, name): value for name, value in policy.items()
     }
     for name in fields.keys() & {"participants", "reserve"}:
@@ -228,19 +227,19 @@ class Rounds:
         given = {} if round_id is None else {"round_id": round_id}
         return self.submit({**round_options_to_fields(policy), **given})
 
-    def submit(self, fields: RequestFields, tell: Notify | None = None) -> str:
+    def submit(self, fields: Mapping[str, Any], tell: Notify | None = None) -> str:
         """Start a round from the raw fields of an `fl/rounds/start` message, and return its ID.
 
         With the field `measure_on`, the round evaluates a model instead of training it
         (`fl/rounds/evaluate`). Defaults and exceptions are the same as for `start`. The `tell`
         callback receives the notes and warnings that the command would print.
         """
-        fields = parse_request("round", fields)
-        name: str = fields["round_id"]
+        given = parse_request("round", fields)
+        name = given.round_id
         with self._connect() as wire:
             require_unused_id(wire, "round", name)
-            require_online_table(wire, fields)
-            request = prepare_round(wire, fields, RESPONSE_TIMEOUT_S, tell)
+            require_online_table(wire, given)
+            request = prepare_round(wire, given, RESPONSE_TIMEOUT_S, tell)
             subscribe_round(wire, name)
             publish = lambda: publish_request(wire, request)  # noqa: E731
             first = next(round_changes(wire, name, RESPONSE_TIMEOUT_S, order=publish))

@@ -11,9 +11,10 @@ from roost.client.ids import GeneratedId, generate_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.delivery import send_project
 from roost.client.projects.requests import TrainingDelivery
-from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.defaults import build_request
 from roost.client.requests.differential_privacy import TooFewRowsWarning
 from roost.client.requests.draft import Draft
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.state.queries import experiment_states, model_index
 from roost.client.state.service_faults import Notify
@@ -30,33 +31,34 @@ _MAX_WAIT_S = 1e9
 
 
 def plan_submission(
-    draft: Draft, given: RequestFields, delivery: TrainingDelivery | None
+    draft: Draft, given: PartialRequest, delivery: TrainingDelivery | None
 ) -> Preparation:
     """Point a draft to the model that the coordinator will train, and return its preparation.
 
     `given` holds the user's options, which identify a resubmission. `submit` adds the project.
     """
-    wire, share = draft.context.wire, given.get("participants_per_round")
-    draft.model, rule = choose_model(
+    wire, share = draft.context.wire, given.participants_per_round
+    model, rule = choose_model(
         model_index(wire) or ModelIndex(),
         draft.model,
-        is_fresh=draft.is_fresh,
+        is_fresh=bool(given.fresh),
         project=ProjectRun(delivery.project.digest, delivery.project.values) if delivery else None,
     )
+    draft.update(model_uri=model)
     draft.is_new = rule == "new"
-    options = {**given, "experiment_id": None, "requester": name_of(wire.requester)}
+    options = {**given.fields, "experiment_id": None, "requester": name_of(wire.requester)}
     return Preparation(
         base=rule,
-        defaults=tuple(name for name in _OPEN_FIELDS if given.get(name) is None),
+        defaults=tuple(name for name in _OPEN_FIELDS if options.get(name) is None),
         share=share if isinstance(share, float) else None,
         nonce=generate_id("submission"),
-        fingerprint=hashlib.sha256(json.dumps(options, default=str).encode()).hexdigest(),
+        fingerprint=hashlib.sha256(json.dumps(options).encode()).hexdigest(),
     )
 
 
 def submit(
     wire: BrokerConnection,
-    filled: RequestFields,
+    filled: PartialRequest,
     preparation: Preparation,
     delivery: TrainingDelivery | None,
 ) -> ExperimentSubmission:
@@ -67,8 +69,8 @@ def submit(
     Raises:
         RoostError: If the coordinator would reject it. No owner has been asked then.
     """
-    name = _find_earlier(wire, filled["experiment_id"], preparation)
-    request = build_request(ExperimentSubmission, filled)
+    name = _find_earlier(wire, filled.experiment_id, preparation)
+    request = build_request(ExperimentSubmission, filled.fields)
     if name is None:
         check_coordinator_accepts(wire, without_epsilon(request))
     if delivery is not None:

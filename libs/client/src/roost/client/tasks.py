@@ -5,6 +5,7 @@ import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.client.errors import NotFound, RoostError, UsageError
@@ -20,7 +21,7 @@ from roost.client.mqtt.connection import (
 from roost.client.projects.packing import Project, names_folder
 from roost.client.projects.requests import UNPACKED_IMAGE, deliver_for_task
 from roost.client.requests import task_placement, task_sums
-from roost.client.requests.defaults import RequestFields, build_request, check_image_reference
+from roost.client.requests.defaults import build_request, check_image_reference
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.rounds import (
     LOOKUP_TIMEOUT_S,
@@ -56,7 +57,7 @@ _COLUMNS: Mapping[str, Callable[[TaskState], object]] = {
 }
 
 
-def parse_task(fields: RequestFields) -> TaskRequest:
+def parse_task(fields: dict[str, Any]) -> TaskRequest:
     """Build a task request, generating any missing IDs. Raise `UsageError` if it is invalid."""
     check_request_fields(fields, TaskRequest.known_fields())
     fields = {**fields, "task_id": require_id("task", fields.get("task_id") or generate_id("t"))}
@@ -317,7 +318,7 @@ class Tasks:
             image = Project(image)
         return self.submit({**request, "image": image, "task_id": task_id})
 
-    def submit(self, fields: RequestFields, tell: Notify | None = None) -> TaskState:
+    def submit(self, fields: dict[str, Any], tell: Notify | None = None) -> TaskState:
         """Launch a task from the fields of its request, and pass any warnings to `tell`."""
         project = image if isinstance(image := fields.get("image"), Project) else None
         request = parse_task(fields if project is None else {**fields, "image": UNPACKED_IMAGE})

@@ -4,10 +4,10 @@
 either this client runs them, or the coordinator does, or a dry run prints them (EXP-068).
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Final, Literal
+from typing import Any, Final
 
-from pydantic import ValidationError
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import GeneratedId, generate_id, require_id
@@ -15,16 +15,8 @@ from roost.client.model_choice import check_masked_sum_size, resolve_architectur
 from roost.client.model_references import split_model_reference
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.projects.packing import Project
 from roost.client.projects.requests import TrainingDelivery, await_approvals, plan_training_delivery
-from roost.client.requests.defaults import (
-    RequestFields,
-    build_request,
-    check_options,
-    parse_sample_size,
-    resolve_labels,
-    resolve_program,
-)
+from roost.client.requests.defaults import build_request, check_options, resolve_labels
 from roost.client.requests.device_warnings import (
     report_secure_sum_requirements,
     warn_offline_devices,
@@ -38,6 +30,8 @@ from roost.client.requests.initial_model_creation import (
 )
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
+from roost.client.requests.parsing import RequestKind, read_request
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.readiness_rule import save_device_selector
 from roost.client.requests.unknown_fields import check_request_fields
 from roost.client.requests.validation import TrainingRequest
@@ -78,7 +72,6 @@ from roost.protocol.round.topics import EXPERIMENT_START, MODEL, ROUND_EVALUATE,
 from roost.protocol.task.cron import find_misleading_steps
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.tables.model_extension import SurveyScope
-from roost.wire.message import summarize_validation_error
 from roost.wire.refusal import RejectedError
 from roost.wire.spelling import flat_fields
 
@@ -96,8 +89,8 @@ _TABLE_STEPS: Final = {
 }
 
 
-def parse_request(kind: Literal["round", "experiment"], given: RequestFields) -> RequestFields:
-    """Give a request an id, and resolve its program, sample size and schedule.
+def parse_request(kind: RequestKind, given: Mapping[str, Any]) -> PartialRequest:
+    """Convert a front end's fields to a typed request with an id, and resolve its schedule.
 
     Raises:
         UsageError: If an option is invalid.
@@ -109,30 +102,25 @@ def parse_request(kind: Literal["round", "experiment"], given: RequestFields) ->
     except RejectedError as error:
         raise UsageError(error.detail) from None
     check_request_fields(given, {**options, **message.known_fields()})
-    # Compatibility: 0.2.0
-    # Released programs may pass any value for these options, and any empty value for `labels`.
-    unchecked = {"fresh": None, "model_type": None, "labels": given.get("labels") or None}
-    try:
-        TrainingOptions.model_validate({**given, **unchecked})
-    except ValidationError as error:
-        raise UsageError(summarize_validation_error(error)) from None
     name = require_id(kind, given.get(f"{kind}_id", GeneratedId(generate_id(kind[0]))))
-    fields = {**resolve_program(given), f"{kind}_id": name}
-    if find_model_type(fields.get("architecture")).is_fitted:
-        check_tree_options(fields)
-    elif fields.get("project") or PROGRAM_SCHEME in str(fields.get("task_wasm_image")):
-        fields.pop("architecture", None)  # A script defines its own network.
-    return fields if kind == "round" else save_device_selector(parse_sample_size(fields))
+    request = read_request(kind, given)
+    if kind == "round":
+        return request.replace(round_id=name)
+    if find_model_type(request.architecture).is_fitted:
+        check_tree_options(request)
+    elif request.project or PROGRAM_SCHEME in request.task_wasm_image:
+        request = request.replace(architecture=None)  # A script defines its own network.
+    return save_device_selector(request.replace(experiment_id=name))
 
 
-def resolve_alias(connection: BrokerConnection, given: RequestFields) -> RequestFields:
+def resolve_alias(connection: BrokerConnection, given: PartialRequest) -> PartialRequest:
     """Replace `NAME@VERSION` with a topic, so that all devices get the same base model."""
-    reference = str(given.get("model_uri"))
+    reference = given.model_uri
     aliased = production_alias_name(reference)
     name, version = (aliased, PRODUCTION) if aliased else split_model_reference(reference)
     if version is None:
         return given
-    return {**given, "model_uri": find_version(connection, name, version).topic}
+    return given.replace(model_uri=find_version(connection, name, version).topic)
 
 
 @dataclass
@@ -156,8 +144,8 @@ class PlannedRequest:
         """The steps that precede the first round."""
         return plan_steps(self.facts)
 
-    def run(self) -> RequestFields:
-        """Run the steps in order, and return the fields of the completed request.
+    def run(self) -> PartialRequest:
+        """Run the steps in order, and return the completed request.
 
         Raises:
             RoostError: If a step fails, or the request is bound to fail.
@@ -168,32 +156,29 @@ class PlannedRequest:
                 assert self.delivery is not None
                 await_approvals(draft, self.delivery)
             elif step is Step.CREATE_MODEL:
-                fields = resolve_labels(context.wire, draft.fields)
-                ensure_program_model(context.wire, fields, context.tell)
+                request = resolve_labels(context.wire, draft.request)
+                ensure_program_model(context.wire, request, context.tell)
             elif step is Step.COUNT_ROWS:
                 completed = draft.complete().count_rows(context.wire, context.tell)
             else:
                 _TABLE_STEPS[step](draft, str(draft.dataset))
-        return (completed or draft.complete()).fields
+        return (completed or draft.complete()).request
 
-    def assume_success(self) -> RequestFields:
-        """Return the request's fields as if every step succeeded, without running any step."""
+    def assume_success(self) -> PartialRequest:
+        """Return the request as if every step succeeded, without running any step."""
         draft, delivery, steps = self.draft, self.delivery, self.plan.steps
         if delivery is not None and not draft.participants:
-            draft.options, draft.participants = (
-                {**draft.options, "labels": None},
-                delivery.receivers,
-            )
+            draft.update(labels=None, participants=tuple(delivery.receivers))
         if Step.BUILD_MODEL in steps or (Step.CHECK_TABLES in steps and not draft.participants):
             assume_tables_fit(draft, str(draft.dataset))
         if draft.is_new:
             draft.use_version(MODEL.format(name=draft.model, version=0))
-        return draft.complete().fields
+        return draft.complete().request
 
 
 def plan_request(
     context: QueryContext,
-    given: RequestFields,
+    given: PartialRequest,
     extra: Features = frozenset(),
     *,
     may_submit: bool = False,
@@ -203,40 +188,36 @@ def plan_request(
     Args:
         context: The settings for querying devices.
         given: The result of `parse_request`.
-        extra: Features that the fields do not show, such as tuning.
+        extra: Features that the request does not show, such as tuning.
         may_submit: Whether the coordinator may run the plan, as it can for an experiment.
 
     Raises:
         RoostError: If the request is invalid or bound to fail.
     """
     wire, note = context.wire, NoticeReporter.of(context.tell)
-    if (model_type := given.get("model_type")) not in (None, "F32", "I8"):
-        note.warn(f"ignoring model_type {model_type!r}; use 'F32' or 'I8'")
-    given, is_experiment = resolve_alias(wire, given), "experiment_id" in given
-    chosen = given.get("architecture") if is_experiment else None
-    given = resolve_architecture(wire, given, note) if is_experiment else given
-    model_type = find_model_type(given.get("architecture") if is_experiment else None)
-    rounds = {"rounds": model_type.default_rounds(given)} if is_experiment else {}
+    given, chosen = resolve_alias(wire, given), given.architecture
+    given = resolve_architecture(wire, given, note) if given.experiment_id else given
+    model_type = find_model_type(given.architecture)
+    if given.experiment_id and not given.rounds:
+        given = given.replace(rounds=model_type.default_rounds(given.fields))
     if model_type.is_fitted:
-        fit = draft_fit(context, rounds | given, extra)
+        fit = draft_fit(context, given, extra)
         warn_offline_devices(note, wire, given)
         return _plan_tables(fit, str(fit.dataset))
-    check_masked_sum_size(given.get("sum_of"))
+    check_masked_sum_size(given.sum_of)
     delivery = None
-    if isinstance(given.get("project"), Project):
-        delivery = plan_training_delivery(wire, given, note)
-        given = delivery.fields
+    if given.project is not None:
+        delivery = plan_training_delivery(wire, given, given.project, note)
+        given = delivery.request
     check_options(wire, given, extra)
     if delivery is None or delivery.is_online:  # Otherwise the offline devices are awaited.
         warn_offline_devices(note, wire, given)
-    is_script = PROGRAM_SCHEME in given.get("task_wasm_image", "")
-    if given.get("data") is not None and not is_script:
-        draft = Draft.of(
-            context, rounds | resolve_labels(wire, given), extra=extra, architecture=chosen
-        )
-        select_table_model(draft, given["data"])
-        return _plan_tables(draft, given["data"])
-    draft = Draft.of(context, rounds | given, extra=extra, awaits_approval=delivery is not None)
+    is_script = PROGRAM_SCHEME in given.task_wasm_image
+    if given.data is not None and not is_script:
+        draft = Draft.of(context, resolve_labels(wire, given), extra=extra, architecture=chosen)
+        select_table_model(draft, given.data)
+        return _plan_tables(draft, given.data)
+    draft = Draft.of(context, given, extra=extra, awaits_approval=delivery is not None)
     if delivery is not None:
         check_model_name(draft.model, delivery.project.image)
         draft.is_new = (
@@ -252,7 +233,7 @@ def plan_request(
         preparation = plan_submission(draft, given, delivery)
     base = preparation.base if preparation else "new" if draft.is_new else "exact"
     facts = PlanRequest.of(
-        Occasion.START, draft.fields, base=base, has_project=delivery is not None
+        Occasion.START, draft.request.fields, base=base, has_project=delivery is not None
     )
     return PlannedRequest(draft, facts, delivery, preparation)
 
@@ -260,16 +241,14 @@ def plan_request(
 def _plan_tables(draft: Draft, mount: str) -> PlannedRequest:
     """Plan a request in which a guest reads a dataset, from its model and its devices' terms."""
     context, base = draft.context, select_base_version(draft)
-    is_extensible = (
-        type_of_version(base).extension is not None and "measure_on" not in draft.options
-    )
+    is_extensible = type_of_version(base).extension is not None and not draft.request.measure_on
     table = None
     if base is not None and (is_extensible or not draft.participants):
         table = read_table_traits(base, draft.read_metadata(base))
-    holders = list_table_holders(context.wire, mount, draft.fields) if table is not None else []
+    holders = list_table_holders(context.wire, mount, draft.request) if table is not None else []
     facts = PlanRequest.of(
         Occasion.START,
-        draft.fields,
+        draft.request.fields,
         table if is_extensible or table is None else SurveyScope(),
         has_owner_terms=has_owner_terms(holders, mount),
         base="new" if draft.is_new else "exact",
@@ -284,14 +263,14 @@ def _plan_tables(draft: Draft, mount: str) -> PlannedRequest:
     return PlannedRequest(draft, facts)
 
 
-def complete_fields(
+def run_plan(
     wire: BrokerConnection,
-    given: RequestFields,
+    given: PartialRequest,
     timeout_s: float,
     tell: Notify | None,
     extra: Features = frozenset(),
-) -> RequestFields:
-    """Run a request's plan in this client, and return its completed fields; see `plan_request`.
+) -> PartialRequest:
+    """Run a request's plan in this client, and return the completed request; see `plan_request`.
 
     Devices get `timeout_s` to describe their tables. If `tell` is None, notes are logged or issued
     as Python warnings.
@@ -300,25 +279,25 @@ def complete_fields(
 
 
 def prepare_round(
-    wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
+    wire: BrokerConnection, given: PartialRequest, timeout_s: float, tell: Notify | None
 ) -> RoundStart:
-    """Build a round request, or with `measure_on` an evaluation request. See `complete_fields`."""
-    kind = EvaluationStart if "measure_on" in given else RoundStart
+    """Build a round request, or with `measure_on` an evaluation request. See `run_plan`."""
+    kind = EvaluationStart if given.measure_on else RoundStart
     note = NoticeReporter(tell)
-    request = build_request(kind, complete_fields(wire, given, timeout_s, note))
+    request = build_request(kind, run_plan(wire, given, timeout_s, note).fields)
     report_secure_sum_requirements(note, request, given)
     return request.with_notices(note.notices)
 
 
 def prepare_experiment(
-    wire: BrokerConnection, given: RequestFields, timeout_s: float, tell: Notify | None
+    wire: BrokerConnection, given: PartialRequest, timeout_s: float, tell: Notify | None
 ) -> ExperimentStart:
     """Build an experiment request, whose id may be that of an identical one that still waits."""
     note = NoticeReporter(tell)
-    with sample_large_fleet(wire, resolve_alias(wire, given), note) as fields:
-        planned = plan_request(QueryContext(wire, timeout_s, note), fields, may_submit=True)
+    with sample_large_fleet(wire, resolve_alias(wire, given), note) as sampled:
+        planned = plan_request(QueryContext(wire, timeout_s, note), sampled, may_submit=True)
         if planned.preparation is None:
-            request = build_request(ExperimentStart, planned.run())
+            request = build_request(ExperimentStart, planned.run().fields)
         else:
             request = submit(wire, planned.assume_success(), planned.preparation, planned.delivery)
     report_experiment_notes(note, request, given)
@@ -326,7 +305,7 @@ def prepare_experiment(
 
 
 def report_experiment_notes(
-    note: NoticeReporter, request: ExperimentStart, given: RequestFields
+    note: NoticeReporter, request: ExperimentStart, given: PartialRequest
 ) -> None:
     """Report the warnings about a completed experiment request."""
     problems = (*find_misleading_steps(str(request.cron)), find_accuracy_error(given))
@@ -337,10 +316,10 @@ def report_experiment_notes(
         report_secure_sum_requirements(note, request, given)
 
 
-def find_accuracy_error(fields: RequestFields) -> str | None:
+def find_accuracy_error(request: PartialRequest) -> str | None:
     """Explain why the built-in guest cannot reach an accuracy target. Others may use any scale."""
-    accuracy = (fields.get("until") or {}).get("accuracy")
-    if accuracy is None or accuracy <= 1 or fields.keys() & {"task_wasm_image", "project"}:
+    accuracy = request.until.accuracy if request.until else None
+    if accuracy is None or accuracy <= 1 or request.task_wasm_image or request.project:
         return None
     return (
         f"--until accuracy={accuracy:g}: accuracy cannot exceed 1; use accuracy="

@@ -26,6 +26,7 @@ from roost.client.model_download import fetch_header, open_version
 from roost.client.models import find_version, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.initial_model_creation import ensure_program_model
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.rounds import Policy, round_options_to_fields
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.tabular.device_queries import (
@@ -186,13 +187,14 @@ class SiteRound:
         name = DEFAULT_MODEL_NAME if self._name == SITE_PROGRAM else self._name
         if self.program is not None:
             image = f"{PROGRAM_SCHEME}{self.program}"
-            request = {
-                "model_uri": name,
-                "task_wasm_image": image,
-                "hyperparams": self._hyperparams,
-            }
+            request = PartialRequest().replace(
+                model_uri=name,
+                task_wasm_image=image,
+                hyperparams=self._hyperparams,
+                timeout_s=self._time_s,
+            )
             with self._connect() as connection:
-                ensure_program_model(connection, {**request, "timeout_s": self._time_s})
+                ensure_program_model(connection, request)
         if name not in self.roost.models():
             raise RoostError(
                 f"this site has no model {name!r} to start from. On the upstream Roost, create one "

@@ -15,7 +15,6 @@ from roost.client.projects.arguments import (
     merge_hyperparams,
     warn_unread_hyperparams,
 )
-from roost.client.requests.defaults import RequestFields
 from roost.projects.arguments import Arguments
 from roost.proplet.cgroup import cpu_count
 from roost.protocol.round.objective import check_objective
@@ -116,7 +115,7 @@ class SimulationConfig:
     hyperparams: Mapping[str, Any] = field(default_factory=dict)
     round_s: float | None = None
     model: str | Path | None = None
-    strategy: RequestFields = field(default_factory=dict)
+    strategy: dict[str, Any] = field(default_factory=dict)
     per_round: int | None = None
     update_type: str | None = None
     epsilon: float | None = None

@@ -6,10 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib import invalidate_caches
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from roost.client.errors import UsageError
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.coordinator.core import strategies
 from roost.coordinator.core.aggregation.strategy_loader import (
@@ -27,7 +26,7 @@ STRATEGIES_FOLDER: Final = "strategies"
 
 def resolve_strategy(
     strategy: str | Strategy | type[Strategy] | None,
-) -> tuple[RequestFields, dict[str, bytes]]:
+) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return a strategy's request fields, and the files that define it if it is a custom class.
 
     Raises:
@@ -39,7 +38,7 @@ def resolve_strategy(
     if Strategy not in kind.__mro__:
         raise UsageError(f"strategy must be a name or a subclass of Strategy, got {strategy!r:.80}")
     settings = {} if isinstance(strategy, type) else strategy.model_dump(exclude_unset=True)
-    fields: RequestFields = {"strategy_settings": settings} if settings else {}
+    fields: dict[str, Any] = {"strategy_settings": settings} if settings else {}
     package, _, module = kind.__module__.rpartition(".")
     if package == strategies.__name__:
         return {"strategy": module, **fields}, {}

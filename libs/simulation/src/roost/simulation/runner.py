@@ -6,6 +6,7 @@ import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.checkpoints.attachments import has_attachments
@@ -17,7 +18,6 @@ from roost.client.model_download import save_model
 from roost.client.model_storage import delete_model
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import RequestFields
 from roost.client.requests.initial_model_creation import create_initial_model
 from roost.client.results.record import ExperimentRecord
 from roost.client.results.summary import format_comparison
@@ -123,8 +123,8 @@ class SimulationRun:
             )
         out.step("training …")
         timeout_s = simulation.round_s or max(ROUND_S, default_timeout_s(first.size))
-        fields = parse_request("experiment", {**fields, "timeout_s": timeout_s})
-        request = prepare_experiment(connection, fields, _FETCH_S, out.note)
+        given = parse_request("experiment", {**fields, "timeout_s": timeout_s})
+        request = prepare_experiment(connection, given, _FETCH_S, out.note)
         self._journal.update(request=request.encode().decode())
         return request.with_notices(merge_notices(request.notices, notices)), timeout_s
 
@@ -267,7 +267,7 @@ def _memory_effects(simulation: SimulationConfig) -> Iterator[str]:
         )
 
 
-def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool) -> RequestFields:
+def _request_fields(simulation: SimulationConfig, model: str, *, is_small: bool) -> dict[str, Any]:
     """Return the fields of the experiment request, starting from `model`."""
     fields = {
         "experiment_id": simulation.experiment_id,  # A fixed id gives reproducible random numbers.

@@ -16,8 +16,9 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.delivery import deliver_project, require_possible, select_devices
 from roost.client.projects.packing import PackedProject, Project, pack_project
-from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.defaults import PLACEHOLDERS, build_request
 from roost.client.requests.draft import Draft
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.requests.resume import select_matching
 from roost.client.requests.validation import check_feature_conflicts
@@ -27,7 +28,6 @@ from roost.protocol.round.messages import ExperimentStart, RoundStart
 from roost.protocol.round.notices import NoticeCode
 from roost.protocol.round.planning.approvals import describe_late_devices
 from roost.protocol.round.planning.quorum import dataset_name
-from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.projects import project_digest
 from roost.protocol.task.request import TaskRequest
@@ -40,9 +40,9 @@ _MAX_NAMES_SUGGESTED: Final = 10
 
 
 class TrainingDelivery(NamedTuple):
-    """A packed project, the request fields that run it, and the devices that may train it."""
+    """A packed project, the request that runs it, and the devices that may train it."""
 
-    fields: RequestFields
+    request: PartialRequest
     project: PackedProject
     progress: ApprovalProgress
     trainers: list[str]
@@ -111,10 +111,10 @@ def await_approvals(draft: Draft, delivery: TrainingDelivery) -> None:
     note = NoticeReporter.of(draft.context.tell, fallback=print_note, records_info=False)
     deliver_project(draft.context.wire, delivery.project, delivery.progress, note)
     draft.awaits_approval, ready = False, set(delivery.progress.ready)
-    if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(draft.fields):
+    if (late := sorted(set(delivery.trainers) - ready)) and not _can_join(draft.request):
         note.warn(describe_late_devices(abbreviate_names(late)))
         if draft.participants:
-            draft.participants = [name for name in draft.participants if name in ready]
+            draft.update(participants=tuple(name for name in draft.participants if name in ready))
 
 
 def deliver_for_resume(
@@ -155,59 +155,61 @@ def deliver_for_resume(
 
 
 def plan_training_delivery(
-    wire: BrokerConnection, given: RequestFields, tell: Notify | None
+    wire: BrokerConnection, given: PartialRequest, project: Project, tell: Notify | None
 ) -> TrainingDelivery:
-    """Pack the `project` of a round or experiment, and select the devices that receive it."""
-    fields = {name: value for name, value in given.items() if name != "project"}
-    _check_before_review(fields)
-    names = fields.get("participants") or []
-    tests = [fields["test_on"]] if fields.get("test_on") else []
-    spare = [name for name in (*tests, *(fields.get("reserve") or ())) if name not in names]
-    selected = select_devices(wire, names, fields.get("labels") or {})
+    """Pack the project of a round or experiment, and select the devices that receive it."""
+    request = given.replace(project=None)
+    _check_before_review(request)
+    names = list(request.participants)
+    tests = [request.test_on] if request.test_on else []
+    spare = [name for name in (*tests, *(request.reserve or ())) if name not in names]
+    selected = select_devices(wire, names, request.labels or {})
     trainers = {name: device for name, device in selected.items() if name not in spare}
-    needed = _count_needed(fields, trainers)
-    if selects_once := not names and not _can_join(fields):
+    needed = _count_needed(request, trainers)
+    if selects_once := not names and not _can_join(request):
         trainers = _prefer_online(trainers, needed)
     devices = trainers | (select_devices(wire, spare, {}) if spare else {})
-    dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset", "train")
+    dataset = request.data or dataset_name(request)
     note = NoticeReporter.of(tell, fallback=print_note, records_info=False)
     packed = pack_project(
-        given["project"],
-        [str(dataset)],
+        project,
+        [dataset],
         note,
         must_train=True,
-        hyperparams=fields.get("hyperparams"),
+        hyperparams=request.hyperparams,
         installed=_list_programs(devices),
     )
     if packed.left_out_warning:
         note.warn(packed.left_out_warning, code=NoticeCode.LEFT_OUT)
     if packed.uses_data_folder and selects_once:
-        others = _omit_empty_built_in_devices(note, fields, str(dataset), trainers)
+        others = _omit_empty_built_in_devices(note, request, dataset, trainers)
         if len(others) < len(trainers):
             devices = {name: devices[name] for name in (*others, *spare)}
-            trainers, needed = others, _count_needed(fields, others)
+            trainers, needed = others, _count_needed(request, others)
             names = [name for name, device in others.items() if PROJECTS in device.runtimes]
-            fields = {**fields, "labels": None, "participants": names}
+            request = request.replace(labels=None, participants=tuple(names))
     if packed.uses_data_folder:
-        _warn_missing_dataset(note, str(dataset), devices)
+        _warn_missing_dataset(note, dataset, devices)
     progress = ApprovalProgress(packed.digest, devices, needed, tests, spare)
     require_possible(packed, progress)
-    fields = {"model_uri": packed.name, **fields, "task_wasm_image": packed.image}
+    request = request.replace(
+        model_uri=request.model_uri or packed.name, task_wasm_image=packed.image
+    )
     if packed.values:
-        fields["hyperparams"] = dict(packed.values)
-    return TrainingDelivery(fields, packed, progress, list(trainers))
+        request = request.replace(hyperparams=dict(packed.values))
+    return TrainingDelivery(request, packed, progress, list(trainers))
 
 
-def _count_needed(fields: RequestFields, trainers: Mapping[str, Presence]) -> int:
+def _count_needed(request: PartialRequest, trainers: Mapping[str, Presence]) -> int:
     """Return the number of trainers that must have approved a project before its first round."""
-    everyone = len(fields.get("participants") or ()) or _count_online(trainers)
-    quorum = fields.get("at_least") or fields.get("k_of_n") or everyone
-    minimums = (quorum, fields.get("sum_of"), fields.get("participants_per_round"))
+    everyone = len(request.participants) or _count_online(trainers)
+    quorum = request.at_least or request.k_of_n or everyone
+    minimums = (quorum, request.sum_of, request.participants_per_round)
     return max(count for count in minimums if isinstance(count, int))
 
 
 def _omit_empty_built_in_devices(
-    note: NoticeReporter, fields: RequestFields, dataset: str, trainers: dict[str, Presence]
+    note: NoticeReporter, request: PartialRequest, dataset: str, trainers: dict[str, Presence]
 ) -> dict[str, Presence]:
     """Omit the devices of `roost up` that lack a dataset, if the other trainers suffice.
 
@@ -216,7 +218,7 @@ def _omit_empty_built_in_devices(
     empty = sorted(n for n, d in trainers.items() if d.built_in and dataset not in d.mounts)
     others = {name: device for name, device in trainers.items() if name not in empty}
     receivers = sum(PROJECTS in device.runtimes for device in others.values())
-    if not empty or receivers < _count_needed(fields, others):
+    if not empty or receivers < _count_needed(request, others):
         return trainers
     note(f"leaving out the server's built-in {abbreviate_names(empty)}: no dataset {dataset!r}")
     return others
@@ -226,22 +228,21 @@ def _list_programs(devices: Mapping[str, Presence]) -> set[str]:
     return {name for device in devices.values() for name in device.programs}
 
 
-def _can_join(fields: RequestFields) -> bool:
-    return "experiment_id" in fields and has_readiness_rule(fields)
+def _can_join(request: PartialRequest) -> bool:
+    return bool(request.experiment_id) and has_readiness_rule(request)
 
 
-def _check_before_review(fields: RequestFields) -> None:
+def _check_before_review(request: PartialRequest) -> None:
     """Reject an invalid request before any owner is asked to review its project."""
-    if "task_wasm_image" in fields:
+    if request.task_wasm_image:
         raise UsageError("specify either a project folder, or --program and --image")
-    preview = {**fields, "task_wasm_image": UNPACKED_IMAGE}
-    check_feature_conflicts(preview)
-    preview |= {
-        "model_uri": MODEL.format(name="project", version=0),
-        "participants_per_round": None,
-    }
-    kind = ExperimentStart if "experiment_id" in fields else RoundStart
-    build_request(kind, {"participants": ["device"], "k_of_n": 1, "rounds": 1, **preview})
+    preview = request.replace(
+        task_wasm_image=UNPACKED_IMAGE, model_uri=None, participants_per_round=None
+    )
+    check_feature_conflicts(preview.replace(model_uri=request.model_uri))
+    build_request(
+        ExperimentStart if request.experiment_id else RoundStart, PLACEHOLDERS | preview.fields
+    )
 
 
 def _warn_missing_dataset(

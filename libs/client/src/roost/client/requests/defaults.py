@@ -2,37 +2,30 @@
 
 import json
 import math
-import re
 import shlex
-from numbers import Integral, Real
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
-from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.requests.differential_privacy import (
-    calibrate_hyperparams,
-    check_epsilon,
+    check_dp_hyperparams,
     count_rows,
     plan_row_count,
 )
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
 from roost.client.requests.guest_compatibility import add_fallback_guest_images, is_training_guest
-from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.client.requests.model_defaults import apply_model_defaults
 from roost.client.requests.model_fit import find_base_version, find_fit_problems
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners
 from roost.client.requests.privacy_notices import (
     model_schema,
     report_disclosures,
     report_lost_guarantee,
 )
-from roost.client.requests.readiness_rule import (
-    AMONG_FIELD,
-    restore_device_selector,
-    save_device_selector,
-)
+from roost.client.requests.readiness_rule import restore_device_selector
 from roost.client.requests.recipe import apply_recipe
 from roost.client.requests.secure_aggregation import apply_secure_aggregation_policies
 from roost.client.requests.sum_encoding import choose_sum_encoding
@@ -57,12 +50,12 @@ from roost.protocol.round.formats.non_trainable import declared_frozen
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
-    MAX_RESERVE,
     EvaluationStart,
     ExperimentStart,
     ModelIndex,
     ModelVersion,
     RoundStart,
+    UpdateType,
 )
 from roost.protocol.round.model_types.registry import find_base_conflict, type_of_version
 from roost.protocol.round.planning.base_version import restarts_accounting, select_base_topic
@@ -70,7 +63,7 @@ from roost.protocol.round.planning.device_speeds import find_step_budget_error
 from roost.protocol.round.planning.quorum import choose_quorum, dataset_name, exclude_spare_devices
 from roost.protocol.round.planning.row_count import RowCount
 from roost.protocol.round.protection import describe_skipped_proposal
-from roost.protocol.round.topics import quantized_topic, unquantized_topic
+from roost.protocol.round.topics import MODEL, quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.tables.series_rows import is_series_label
@@ -78,22 +71,30 @@ from roost.wire.message import Message
 from roost.wire.refusal import TOO_LARGE, RejectedError
 
 AnyRequest = TypeVar("AnyRequest", bound=Message)
-RequestFields = dict[str, Any]
 
 SITE_IMAGE: Final = feature_compatibility.SITE_IMAGE
 """The image that a whole site runs when it acts as one participant."""
-_PERCENTAGE: Final = re.compile(r"([0-9]{1,3})%")
+PLACEHOLDERS: Final[dict[str, Any]] = {
+    "round_id": "preview",
+    "experiment_id": "preview",
+    "rounds": 1,
+    "model_uri": MODEL.format(name="preview", version=0),
+    "task_wasm_image": SITE_IMAGE,
+    "participants": ["device"],
+    "k_of_n": 1,
+}
+"""Values for the fields that a message requires, with which an incomplete request is validated."""
 
 
 class CompletedRequest(NamedTuple):
     """A request with all its defaults.
 
     Attributes:
-        fields: The fields of its message. They have `epsilon` until the rows are counted.
+        request: The request, which has `epsilon` until the rows are counted.
         row_count: The count that calibrates its noise, or None if it has no epsilon.
     """
 
-    fields: RequestFields
+    request: PartialRequest
     row_count: RowCount | None = None
 
     def count_rows(self, wire: BrokerConnection, tell: Notify | None) -> "CompletedRequest":
@@ -101,41 +102,21 @@ class CompletedRequest(NamedTuple):
         if self.row_count is None:
             return self
         hyperparams = count_rows(wire, self.row_count, tell)
-        return CompletedRequest({**_drop_epsilon(self.fields), "hyperparams": hyperparams})
+        return CompletedRequest(self.request.replace(epsilon=None, hyperparams=hyperparams))
 
 
-# Compatibility: 0.2.0
-def apply_defaults(
-    wire: BrokerConnection,
-    given: RequestFields,
-    *,
-    model_is_checked: bool = False,
-    tell: Notify | None = None,
-    extra: Features = frozenset(),
-) -> RequestFields:
-    """Complete a request that has no project or `data`, for programs of earlier releases.
-
-    Roost itself runs a plan; see `roost.client.training_requests`. The arguments are those of
-    `complete_request`.
-    """
-    check_options(wire, given, extra)
-    ensure_program_model(wire, resolve_labels(wire, given), tell)
-    request = complete_request(wire, given, tell, extra, model_is_checked=model_is_checked)
-    return request.count_rows(wire, tell).fields
-
-
-def check_options(wire: BrokerConnection, given: RequestFields, extra: Features) -> None:
+def check_options(wire: BrokerConnection, given: PartialRequest, extra: Features) -> None:
     """Raise `RoostError` for the mistakes that show before any device is asked."""
     check_feature_conflicts(given, extra)
-    check_test_device(wire, given.get("test_on"))
-    check_reserve_devices(wire, given.get("reserve"))
-    if given.get("epsilon") is not None:
-        check_epsilon(given)
+    check_test_device(wire, given.test_on)
+    check_reserve_devices(wire, given.reserve or ())
+    if given.epsilon is not None:
+        check_dp_hyperparams(given.hyperparams)
 
 
 def complete_request(
     wire: BrokerConnection,
-    given: RequestFields,
+    given: PartialRequest,
     tell: Notify | None,
     extra: Features,
     *,
@@ -146,7 +127,7 @@ def complete_request(
 
     Args:
         wire: The broker connection.
-        given: The fields of a round or experiment request that has passed `check_options`.
+        given: A round or experiment request that has passed `check_options`.
         tell: Receives notes on what `epsilon` means, which devices cannot take part, and what a
             private request leaves unprotected.
         extra: Features from the compatibility table that the fields do not show.
@@ -159,16 +140,14 @@ def complete_request(
             built-in guest cannot train the model.
         RoostError: If the request conflicts with its devices' policies or budgets.
     """
-    is_experiment = "experiment_id" in given
-    given = save_device_selector(parse_sample_size(given)) if is_experiment else given
     chosen = resolve_labels(wire, given)
     filled = request_objective_metric(fill_round_defaults(wire, chosen))
-    base = find_base_version(wire, str(filled["model_uri"]))
+    base = find_base_version(wire, filled.model_uri)
     model_type = type_of_version(base)
     _report_skipped_proposal(wire, base, filled, tell)
     if base is not None or model_is_checked:
         filled = apply_recipe(wire, filled, base, extra, tell if model_is_checked else None)
-    if "task_wasm_image" not in given:
+    if not given.task_wasm_image:
         cards = list_retained(wire, PRESENCE, Presence)
         filled = add_fallback_guest_images(
             filled,
@@ -177,49 +156,53 @@ def complete_request(
             model_feature=model_type.guest_feature,
             is_series=base is not None and _is_for_series(wire, base, is_table=model_is_checked),
         )
-    is_private = Feature.DP in feature_compatibility.request_features(filled)
-    if problem := find_base_conflict(base, filled):
+    is_private = Feature.DP in feature_compatibility.request_features(filled.fields)
+    if problem := find_base_conflict(base, filled.fields):
         raise UsageError(problem)
-    guest_trains = given.get("task_wasm_image", default_image()) == default_image()
+    guest_trains = given.task_wasm_image in ("", default_image())
     if base is not None and model_type.takes_samples:
         filled = apply_model_defaults(wire, filled, base)
         if is_private:
             check_graph_allows_dp(check_guest_can_train(wire, base.topic) or {}, base.topic)
-    elif guest_trains and not (
-        model_is_checked or (model_type.is_fitted and "measure_on" in filled)
-    ):
-        check_guest_can_train(wire, unquantized_topic(str(filled["model_uri"])))
+    elif guest_trains and not (model_is_checked or (model_type.is_fitted and filled.measure_on)):
+        check_guest_can_train(wire, unquantized_topic(filled.model_uri))
     filled = apply_time_budget(wire, filled)
-    image = str(filled["task_wasm_image"])
+    image = filled.task_wasm_image
     guest = image if is_training_guest(image) else default_image()
     preview, presences = _preview(filled, given, guest), list_retained(wire, PRESENCE, Presence)
     presences = assume_approved(preview, presences) if assumes_approval else presences
     check_guest_request(wire, preview, base)
-    check_sum_quorum(preview, tell, is_at_least_explicit=given.get("at_least") is not None)
+    check_sum_quorum(preview, tell, is_at_least_explicit=given.at_least is not None)
     check_required_secure_aggregation(preview, presences, extra)
     check_devices(preview, presences, extra, tell, find_fit_problems(wire, preview, presences))
     check_training_partners(wire, preview, presences, dataset_name(preview))
     report_disclosures(wire, filled, tell)
     report_lost_guarantee(base, filled, tell)
     row_count = None
-    if filled.get("epsilon") is not None:
-        order, epsilon = _build_without_epsilon(filled), check_epsilon(filled)
+    if filled.epsilon is not None:
+        check_dp_hyperparams(filled.hyperparams)
+        plain, epsilon = filled.replace(epsilon=None).fields, filled.epsilon
+        order = (
+            build_request(ExperimentStart, plain)
+            if filled.experiment_id
+            else build_request(RoundStart, plain)
+        )
         is_fresh = _is_fresh(given)
         row_count = plan_row_count(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
     filled = _with_sum_encoding(wire, filled, given, base, dataset_name(preview), tell)
-    guest = str(filled["task_wasm_image"]) if is_training_guest(image) else guest
-    filled = restore_device_selector(filled, given, guest) if is_experiment else filled
+    guest = filled.task_wasm_image if is_training_guest(image) else guest
+    filled = restore_device_selector(filled, given, guest) if filled.experiment_id else filled
     return CompletedRequest(filled, row_count)
 
 
 def _with_sum_encoding(
     wire: BrokerConnection,
-    filled: RequestFields,
-    given: RequestFields,
+    filled: PartialRequest,
+    given: PartialRequest,
     base: ModelVersion | None,
     mount: str,
     tell: Notify | None,
-) -> RequestFields:
+) -> PartialRequest:
     """Choose the encoding for secure aggregation. Only the wide one omits a frozen backbone."""
 
     def has_frozen_backbone() -> bool:
@@ -228,7 +211,7 @@ def _with_sum_encoding(
         return bool(declared_frozen(check_guest_can_train(wire, base.topic) or {}))
 
     presences = list_retained(wire, PRESENCE, Presence)
-    has_fallbacks = "task_wasm_image" not in given
+    has_fallbacks = not given.task_wasm_image
     chosen = choose_sum_encoding(
         filled,
         presences,
@@ -237,9 +220,10 @@ def _with_sum_encoding(
         has_fallbacks=has_fallbacks,
         parameters=(base.parameters if base else 0) or 0,
     )
-    is_undecided = {"sum_encoding", "measure_on"}.isdisjoint(chosen)
-    # Compatibility: 0.2.0
-    if tell and chosen.get("update_type") == "sum" and is_undecided and has_frozen_backbone():
+    is_undecided = not (chosen.sum_encoding or chosen.measure_on)
+    # Stored: 0.2.0
+    # An owner's terms may allow only a guest of that release.
+    if tell and chosen.update_type == UpdateType.SUM and is_undecided and has_frozen_backbone():
         NoticeReporter.of(tell).warn(
             "a participant may run a program from before Roost 0.3.0, so all will also "
             "upload the frozen parameters, at 16 bytes each. If none does, add --sum-encoding wide"
@@ -247,156 +231,98 @@ def _with_sum_encoding(
     return chosen
 
 
-def parse_sample_size(given: RequestFields) -> RequestFields:
-    """Convert a `participants_per_round` such as `"50%"` to a fraction, and validate it.
-
-    Raises:
-        UsageError: If it is not a count, a fraction below 1 or a percentage.
-    """
-    value = given.get("participants_per_round")
-    is_count = isinstance(value, Integral) and not isinstance(value, bool) and int(value) > 0
-    if value is None or is_count:
-        return given
-    percentage = _PERCENTAGE.fullmatch(value) if isinstance(value, str) else None
-    share = int(percentage[1]) / 100 if percentage else value
-    if percentage and share == 1:
-        return {**given, "participants_per_round": None}
-    if isinstance(share, Real) and 0 < float(share) < 1:
-        return {**given, "participants_per_round": float(share)}
-    raise UsageError(
-        "--per-round (`per_round`, `participants_per_round`) must be a count such as 5, a fraction "
-        f"such as 0.2 or a percentage such as '20%', got {value!r}"
-    )
-
-
-def _preview(filled: RequestFields, given: RequestFields, guest: str) -> TrainingRequest:
+def _preview(filled: PartialRequest, given: PartialRequest, guest: str) -> TrainingRequest:
     """Build a training request as it will be sent, but listing the devices that match it now."""
-    if "experiment_id" in filled:
-        names = {"participants": filled["participants"]}
-        return build_request(
-            ExperimentStart, {**restore_device_selector(filled, given, guest), **names}
-        )
-    kind = EvaluationStart if "measure_on" in filled else RoundStart
-    return build_request(kind, {"round_id": "preview", **filled})
+    if filled.experiment_id:
+        sent = restore_device_selector(filled, given, guest)
+        return build_request(ExperimentStart, sent.replace(participants=filled.participants).fields)
+    return build_request(EvaluationStart if filled.measure_on else RoundStart, filled.fields)
 
 
-def _is_fresh(given: RequestFields) -> bool:
+def _is_fresh(given: PartialRequest) -> bool:
     """Return whether a request asks to train from version 0 again."""
-    model = str(given.get("model_uri"))
-    return "measure_on" not in given and restarts_accounting(
-        model, "fresh" if given.get("fresh") else "exact"
-    )
+    rule: Final = "fresh" if given.fresh else "exact"
+    return not given.measure_on and restarts_accounting(given.model_uri, rule)
 
 
-def apply_time_budget(wire: BrokerConnection, filled: RequestFields) -> RequestFields:
+def apply_time_budget(wire: BrokerConnection, filled: PartialRequest) -> PartialRequest:
     """Give a request its default timeout and, for one round with `work_s`, step counts.
 
     Raises:
         UsageError: If the work cannot fit into the time allowed.
     """
-    if "timeout_s" not in filled:
-        version = find_base_version(wire, str(filled.get("model_uri")))
+    if not filled.has_timeout:
+        version = find_base_version(wire, filled.model_uri)
         filled = with_default_timeout(filled, version.size if version else 0)
-    if filled.get("work_s") is None or "measure_on" in filled:
+    if filled.work_s is None or filled.measure_on:
         return filled
-    if "experiment_id" in filled:
-        problem = find_step_budget_error(build_request(ExperimentStart, filled))
+    if filled.experiment_id:
+        problem = find_step_budget_error(build_request(ExperimentStart, filled.fields))
     else:
-        filled = {
-            **filled,
-            **step_count_fields(wire, build_request(RoundStart, filled), filled["work_s"]),
-        }
-        problem = find_step_budget_error(build_request(RoundStart, filled))
+        start = build_request(RoundStart, filled.fields)
+        filled = filled.replace(**step_count_fields(wire, start, filled.work_s))
+        problem = find_step_budget_error(build_request(RoundStart, filled.fields))
     if problem is not None:
         raise UsageError(problem)
     return filled
 
 
-def apply_epsilon(
-    wire: BrokerConnection,
-    filled: RequestFields,
-    tell: Notify | None = None,
-    *,
-    preview: TrainingRequest | None = None,
-    is_fresh: bool = False,
-) -> RequestFields:
-    """Replace a request's `epsilon`, if any, with the result of `calibrate_hyperparams`."""
-    if filled.get("epsilon") is None:
-        return filled
-    order, epsilon = _build_without_epsilon(filled), check_epsilon(filled)
-    noisy = calibrate_hyperparams(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
-    return {**_drop_epsilon(filled), "hyperparams": noisy}
-
-
-def _drop_epsilon(fields: RequestFields) -> RequestFields:
-    return {name: value for name, value in fields.items() if name != "epsilon"}
-
-
-def _build_without_epsilon(filled: RequestFields) -> TrainingRequest:
-    if "experiment_id" in filled:
-        return build_request(ExperimentStart, _drop_epsilon(filled))
-    return build_request(RoundStart, _drop_epsilon(filled))
-
-
-def resolve_labels(wire: BrokerConnection, given: RequestFields) -> RequestFields:
+def resolve_labels(wire: BrokerConnection, given: PartialRequest) -> PartialRequest:
     """Replace a request's label selector, if any, with the online proplets that match it.
 
     Raises:
         UsageError: If no matching proplet can train, or the request also names participants.
     """
-    request = dict(given)
-    labels = request.pop("labels", None)
-    if not labels:
-        return request
-    if "participants" in request:
+    if not (labels := given.labels):
+        return given.replace(labels=None)
+    if given.has_participants:
         raise UsageError("specify either labels or participants, not both")
-    image = request.get("task_wasm_image")
+    image = given.task_wasm_image or None
     matching = select_trainers(
-        online_proplets(wire, draining=False, image=image, labels=labels), request
+        online_proplets(wire, draining=False, image=image, labels=labels), given
     )
-    if not matching and AMONG_FIELD not in request:
+    if not matching and given.selector is None:
         selector = ", ".join(f"{name}={value}" for name, value in labels.items())
         raise UsageError(f"no online proplet with {selector} can accept this task")
-    return {**request, "participants": matching}
+    return given.replace(labels=None, participants=tuple(matching))
 
 
-def check_test_device(wire: BrokerConnection, name: object) -> None:
+def check_test_device(wire: BrokerConnection, name: str | None) -> None:
     """Reject an unknown test device early; the coordinator would notice only after one round.
 
     Raises:
         UsageError: If no proplet with that name has ever connected.
     """
-    if name is None or wire.retained(PRESENCE.format(proplet_id=require_id("proplet", name))):
+    if name is None or wire.retained(PRESENCE.format(proplet_id=name)):
         return
     raise UsageError(
         f"unknown proplet {name!r} as the test device; run `roost device list` to see all proplets"
     )
 
 
-def check_reserve_devices(wire: BrokerConnection, names: object) -> None:
+def check_reserve_devices(wire: BrokerConnection, names: Sequence[str]) -> None:
     """Reject an unknown reserve device early, rather than when the reserve is first needed.
 
     Raises:
         UsageError: If no proplet with one of the names has ever connected.
     """
-    for name in names[:MAX_RESERVE] if isinstance(names, list) else ():
-        if not wire.retained(PRESENCE.format(proplet_id=require_id("proplet", name))):
+    for name in names:
+        if not wire.retained(PRESENCE.format(proplet_id=name)):
             raise UsageError(
                 f"unknown proplet {name!r} in the reserve; run `roost device list` to see all "
                 "proplets"
             )
 
 
-def select_trainers(online: list[str], order: RequestFields) -> list[str]:
+def select_trainers(online: list[str], request: PartialRequest) -> list[str]:
     """Select the online devices for training, excluding reserve devices and the test device.
 
     Raises:
         UsageError: If only the test device remains.
     """
-    test, reserve = order.get("test_on"), order.get("reserve")
-    reserve = reserve if isinstance(reserve, list) else []
+    test, reserve = request.test_on, request.reserve or ()
     others = exclude_spare_devices(online, test, reserve)
-    if not others and test in online and test not in reserve and AMONG_FIELD not in order:
+    if not others and test in online and test not in reserve and request.selector is None:
         raise UsageError(
             f"only the test device {test} is online: start other proplets, or list it in "
             "--on to train on its data as well"
@@ -404,77 +330,56 @@ def select_trainers(online: list[str], order: RequestFields) -> list[str]:
     return others
 
 
-def fill_round_defaults(wire: BrokerConnection, given: RequestFields) -> RequestFields:
+def fill_round_defaults(wire: BrokerConnection, given: PartialRequest) -> PartialRequest:
     """Fill in a round request's missing model, image, participants and quorum (`k_of_n`).
 
     Raises:
         UsageError: If the model does not exist, no proplet is online, the image is a path, or
             stale updates are allowed without `k`, so that none can occur.
     """
-    filled = dict(given)
-    model, fresh = filled.get("model_uri", DEFAULT_MODEL_NAME), filled.pop("fresh", False)
-    if isinstance(model, str) and "/" not in model:
-        filled["model_uri"] = _find_base_topic(
-            wire, model, is_fresh=bool(fresh), promote=bool(filled.get("promote"))
+    model = given.model_uri or DEFAULT_MODEL_NAME
+    if "/" not in model:
+        model = _find_base_topic(
+            wire, model, is_fresh=bool(given.fresh), promote=bool(given.promote)
         )
-    elif fresh:
+    elif given.fresh:
         raise UsageError(
             f"to restart from the first version, specify a model name, not the version {model}"
         )
-    if filled.pop("model_type", None) == "I8":
-        filled["model_uri"] = quantized_topic(str(filled["model_uri"]))
-    if "task_wasm_image" not in filled:
+    if given.model_type == "I8":
+        model = quantized_topic(model)
+    if not (image := given.task_wasm_image):
         sites = [SITE_IMAGE] if online_proplets(wire, image=SITE_IMAGE) else []
-        filled["task_wasm_image"] = " ".join([*sites, default_image()])
-    check_image_reference(filled["task_wasm_image"])
-    if "participants" not in filled:
-        image = str(filled["task_wasm_image"])
+        image = " ".join([*sites, default_image()])
+    check_image_reference(image)
+    filled = given.replace(model_uri=model, task_wasm_image=image, fresh=None, model_type=None)
+    if not filled.has_participants:
         online = online_proplets(wire, draining=False, image=image)
-        filled["participants"] = select_trainers(online, filled)
-        if not filled["participants"] and AMONG_FIELD not in filled:
-            but = " outside the reserve" if filled.get("reserve") else ""
+        filled = filled.replace(participants=tuple(select_trainers(online, filled)))
+        if not filled.participants and filled.selector is None:
+            but = " outside the reserve" if filled.reserve else ""
             raise UsageError(
                 f"no proplet{but} is online and accepting tasks: start one, undo a drain, or list "
                 "proplets with --on"
             )
-    if isinstance(filled["participants"], list):
-        filled = _with_quorum(filled)
-        filled = apply_secure_aggregation_policies(list_retained(wire, PRESENCE, Presence), filled)
-    return filled
+    filled = _with_quorum(filled)
+    return apply_secure_aggregation_policies(list_retained(wire, PRESENCE, Presence), filled)
 
 
-def _with_quorum(filled: RequestFields) -> RequestFields:
+def _with_quorum(filled: PartialRequest) -> PartialRequest:
     """Fill in the sample size and the quorum of a request that lists its participants."""
-    sample, least = filled.get("participants_per_round"), filled.get("at_least")
-    count = max(len(filled["participants"]), least if isinstance(least, int) else 0)
-    is_number = isinstance(sample, Real) and math.isfinite(sample)
-    quorum = choose_quorum(max(count, AMONG_FIELD in filled), sample if is_number else None, None)
-    if filled.get("max_staleness") is not None and "k_of_n" not in filled:
+    sample = filled.participants_per_round
+    count = max(len(filled.participants), filled.at_least or 0, filled.selector is not None)
+    quorum = choose_quorum(count, sample, None)
+    if filled.max_staleness is not None and not filled.k_of_n:
         raise UsageError(
             "late updates need a quorum, because otherwise a round waits for every device: set "
             f"the number of updates that closes a round (`-k`, in Python `k`), such as "
             f"{math.ceil(quorum.k_of_n / 2)}"
         )
-    if isinstance(sample, float) and 0 < sample < 1:
-        filled = {**filled, "participants_per_round": quorum.participants_per_round}
-    return filled if "k_of_n" in filled else {**filled, "k_of_n": quorum.k_of_n}
-
-
-def resolve_program(given: RequestFields) -> RequestFields:
-    """Translate a request's `program` into the image and model fields that the coordinator reads.
-
-    The program takes precedence over other images, and its name is the default model name.
-
-    Raises:
-        UsageError: If the program's name is invalid.
-    """
-    request = dict(given)
-    program = request.pop("program", None)
-    if program is None:
-        return request
-    images = [f"program:{require_id('program', program)}"]
-    images += [request["task_wasm_image"]] if "task_wasm_image" in request else []
-    return {"model_uri": program, **request, "task_wasm_image": " ".join(images)}
+    if isinstance(sample, float):
+        filled = filled.replace(participants_per_round=quorum.participants_per_round)
+    return filled if filled.k_of_n else filled.replace(k_of_n=quorum.k_of_n)
 
 
 def default_image() -> str:
@@ -506,9 +411,9 @@ def check_image_reference(image: object) -> None:
 
 
 def _report_skipped_proposal(
-    wire: BrokerConnection, base: ModelVersion | None, request: RequestFields, tell: Notify | None
+    wire: BrokerConnection, base: ModelVersion | None, request: PartialRequest, tell: Notify | None
 ) -> None:
-    if base is None or tell is None or "measure_on" in request:
+    if base is None or tell is None or request.measure_on:
         return
     index = model_index(wire) or ModelIndex()
     if text := describe_skipped_proposal(index, base.topic, wire.requester):
@@ -541,7 +446,7 @@ def _find_base_topic(wire: BrokerConnection, name: str, *, is_fresh: bool, promo
     return topic
 
 
-def build_request(kind: type[AnyRequest], fields: RequestFields) -> AnyRequest:
+def build_request(kind: type[AnyRequest], fields: Mapping[str, Any]) -> AnyRequest:
     """Build a request message from `fields`, validating it as the receiving service would.
 
     Raises:

@@ -1,11 +1,9 @@
 """Notes about offline devices and about how many devices secure aggregation needs."""
 
-from collections.abc import Mapping
-from typing import Any
-
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
 from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client.state.queries import list_proplets
 from roost.client.state.service_faults import Notify
@@ -17,19 +15,17 @@ from roost.sums.plan import MAX_COMMITTEE_SIZE, unmask_threshold
 from roost.wire.name_lists import abbreviate_names
 
 
-def warn_offline_devices(
-    tell: Notify, connection: BrokerConnection, user_fields: Mapping[str, Any]
-) -> None:
+def warn_offline_devices(tell: Notify, connection: BrokerConnection, given: PartialRequest) -> None:
     """Warn about offline reserve devices, and offline devices that a fleet-wide request skips.
 
     Args:
         tell: Receives the notes.
         connection: The broker connection.
-        user_fields: The request fields that the user specified.
+        given: The request as the user gave it.
     """
-    reserve = user_fields["reserve"] if isinstance(user_fields.get("reserve"), list) else []
-    invites_all = not (
-        "participants" in user_fields or "labels" in user_fields or has_readiness_rule(user_fields)
+    reserve = given.reserve or ()
+    invites_all = (
+        not given.has_participants and given.labels is None and not has_readiness_rule(given)
     )
     if not (invites_all or reserve):
         return
@@ -67,18 +63,18 @@ def warn_unknown_dataset(tell: Notify, connection: BrokerConnection, dataset: st
 
 
 def report_secure_sum_requirements(
-    tell: Notify, request: RoundStart | ExperimentStart, user_fields: Mapping[str, Any]
+    tell: Notify, request: RoundStart | ExperimentStart, given: PartialRequest
 ) -> None:
     """Report how many devices must stay online if the request uses secure aggregation.
 
     Args:
         tell: Receives the notes.
         request: The complete request.
-        user_fields: The fields that the user specified, which may not include secure aggregation.
+        given: The request as the user gave it, which may not include secure aggregation.
     """
     if request.update_type is not UpdateType.SUM:
         return
-    if request.sum_of != user_fields.get("sum_of"):
+    if request.sum_of != given.sum_of:
         tell(
             f"the device owners require secure aggregation over at least {request.sum_of} devices "
             f"for this data, so the request uses --secure-aggregation --sum-of {request.sum_of}"

@@ -66,16 +66,19 @@ class TooFewRowsWarning(UserWarning):
     """A warning that devices have too few rows for the DP noise, so accuracy will suffer badly."""
 
 
-def check_epsilon(given: Mapping[str, Any]) -> float:
-    """Validate a request's epsilon and related hyperparameters, and return the epsilon.
+def require_epsilon(value: object) -> float:
+    """Return an epsilon unchanged, or raise `UsageError` unless it is a number in range."""
+    return _require_number("epsilon", value, MIN_EPSILON, MAX_EPSILON)
+
+
+def check_dp_hyperparams(hyperparams: Mapping[str, Any]) -> None:
+    """Validate the hyperparameters of a request with an epsilon.
 
     Raises:
         UsageError: If a value is out of range, or the request sets DP-SGD options other than
             `clip` and `delta`.
     """
-    epsilon = _require_number("epsilon", given["epsilon"], MIN_EPSILON, MAX_EPSILON)
-    hyperparams = given.get("hyperparams", {})
-    dp_options = hyperparams.get(DP_SGD, {}) if isinstance(hyperparams, Mapping) else None
+    dp_options = hyperparams.get(DP_SGD, {})
     if not isinstance(dp_options, Mapping) or dp_options.keys() - _DP_OPTION_RANGES:
         raise UsageError(
             f"with epsilon, the hyperparameter {DP_SGD} is calibrated automatically: set only its "
@@ -84,27 +87,12 @@ def check_epsilon(given: Mapping[str, Any]) -> float:
     for limits, values in ((_HYPERPARAM_RANGES, hyperparams), (_DP_OPTION_RANGES, dp_options)):
         for name in limits.keys() & values.keys():
             _require_number(name, values[name], *limits[name])
-    return epsilon
 
 
 def _require_number(name: str, value: object, least: float, most: float) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value <= most:
         raise UsageError(f"{name} must be a number from {least:g} to {most:g}, got {value!r:.40}")
     return value
-
-
-def calibrate_hyperparams(
-    wire: BrokerConnection,
-    order: TrainingRequest,
-    epsilon: float,
-    tell: Notify | None = None,
-    *,
-    preview: TrainingRequest | None = None,
-    is_fresh: bool = False,
-) -> dict[str, Any]:
-    """Return hyperparameters within `epsilon`, by calling `plan_row_count` and `count_rows`."""
-    count = plan_row_count(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
-    return count_rows(wire, count, tell)
 
 
 def plan_row_count(
@@ -124,7 +112,7 @@ def plan_row_count(
     Args:
         wire: The broker connection.
         order: The request, complete except for its noise.
-        epsilon: The target, as returned by `check_epsilon`.
+        epsilon: The target, as returned by `require_epsilon`.
         tell: Receives notes for the user.
         preview: The request with its readiness rule filled in, if it has one.
         is_fresh: Whether to restart accounting, ignoring what earlier runs spent on version 0.

@@ -8,7 +8,8 @@ from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
-from roost.client.requests.defaults import CompletedRequest, RequestFields, complete_request
+from roost.client.requests.defaults import CompletedRequest, complete_request
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.feature_compatibility import Features
 from roost.protocol.round.messages import ModelVersion
@@ -37,26 +38,20 @@ class Draft:
 
     Attributes:
         context: The settings for querying devices.
-        options: The user's other options, which no step changes.
-        model: A model's name or a version's topic; empty for the default model.
-        participants: The devices that train; None for all that match once the request is completed.
+        request: The request so far. A step replaces it with a changed copy, through `update`.
         dataset: The dataset that the user named, or None.
-        is_fresh: Whether training restarts from the first version of the model.
         names_version: Whether the user named an exact version instead of a model.
         is_new: Whether a step must create the model.
         architecture: The type of a table model that a step builds; None for the default.
         awaits_approval: Whether the devices have yet to approve the request's project.
-        extra: Features that the options do not show, such as tuning.
+        extra: Features that the request does not show, such as tuning.
         unchecked: The devices whose tables are assumed to fit, because they would refuse a check.
         metadata: The metadata of the versions that were downloaded so far, by topic.
     """
 
     context: QueryContext
-    options: Mapping[str, Any]
-    model: str
-    participants: Sequence[str] | None
+    request: PartialRequest
     dataset: str | None
-    is_fresh: bool
     names_version: bool = False
     is_new: bool = False
     architecture: str | None = None
@@ -66,39 +61,40 @@ class Draft:
     metadata: dict[str, Mapping[str, Any]] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, context: QueryContext, given: RequestFields, **others: Any) -> Self:
+    def of(cls, context: QueryContext, given: PartialRequest, **others: Any) -> Self:
         """Create a draft from the result of `parse_request`, and values for other attributes.
 
         Raises:
             UsageError: If the options name two datasets.
         """
-        options = dict(given)
-        if (dataset := options.pop("data", None)) is not None:
-            options["hyperparams"] = {"dataset": dataset, **options.get("hyperparams", {})}
-            if (other := options["hyperparams"]["dataset"]) != dataset:
+        if (dataset := given.data) is not None:
+            hyperparams = {"dataset": dataset, **given.hyperparams}
+            if (other := hyperparams["dataset"]) != dataset:
                 raise UsageError(
                     f"--dataset is {dataset!r}, but the hyperparams name the dataset {other!r}"
                 )
-        model, participants = options.pop("model_uri", ""), options.pop("participants", None)
-        is_fresh = bool(options.pop("fresh", None))
-        others.setdefault("architecture", options.get("architecture"))
-        return cls(context, options, model, participants, dataset, is_fresh, "/" in model, **others)
+            given = given.replace(data=None, hyperparams=hyperparams)
+        others.setdefault("architecture", given.architecture)
+        return cls(context, given, dataset, "/" in given.model_uri, **others)
+
+    def update(self, **changes: Any) -> None:
+        """Continue with a changed copy of the request; see `PartialRequest.replace`."""
+        self.request = self.request.replace(**changes)
 
     @property
-    def fields(self) -> RequestFields:
-        """The request's fields so far."""
-        names = None if self.participants is None else [*self.participants]
-        own = {
-            "model_uri": self.model or None,
-            "participants": names,
-            "fresh": self.is_fresh or None,
-        }
-        return {**self.options, **{name: value for name, value in own.items() if value is not None}}
+    def model(self) -> str:
+        """A model's name or a version's topic; empty for the default model."""
+        return self.request.model_uri
+
+    @property
+    def participants(self) -> Sequence[str] | None:
+        """The devices that train; None for all that match once the request is completed."""
+        return self.request.participants if self.request.has_participants else None
 
     @property
     def protection(self) -> PrivacyProtection:
         """The privacy protection that limits what devices report about their tables."""
-        return PrivacyProtection.of(self.options)
+        return PrivacyProtection.of(dict(self.request))
 
     def read_metadata(self, version: ModelVersion) -> Mapping[str, Any]:
         """Return a version's metadata, which is downloaded only once."""
@@ -114,13 +110,13 @@ class Draft:
     def use_version(self, topic: str) -> None:
         """Train exactly this version, in its quantized form if the user asked for that."""
         is_quantized = unquantized_topic(self.model) != self.model
-        self.model, self.is_fresh = quantized_topic(topic) if is_quantized else topic, False
+        self.update(model_uri=quantized_topic(topic) if is_quantized else topic, fresh=None)
 
     def complete(self) -> CompletedRequest:
         """Fill in the remaining defaults, and check the request. No device is asked."""
         return complete_request(
             self.context.wire,
-            self.fields,
+            self.request,
             self.context.tell,
             self.extra,
             model_is_checked=self.dataset is not None,

@@ -1,12 +1,13 @@
 """Rejects requests that the built-in training guest cannot fulfill (ROUND-064)."""
 
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.guest_compatibility import is_training_guest
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.privacy_notices import model_schema
 from roost.client.requests.validation import TrainingRequest
 from roost.datasets.errors import DatasetError
@@ -28,13 +29,12 @@ class InvalidHyperparamsError(UsageError):
     """The training guest rejects a request's hyperparameters."""
 
 
-def request_objective_metric(request: dict[str, Any]) -> dict[str, Any]:
+def request_objective_metric(request: PartialRequest) -> PartialRequest:
     """Ask the built-in guest for an AUC if that is the objective; it sends none unasked."""
-    hyperparams = request.get("hyperparams", {})
-    is_wanted = metric_of(str(request.get("objective"))) == AUC and isinstance(hyperparams, dict)
-    if not (is_wanted and is_training_guest(str(request["task_wasm_image"]))):
+    is_wanted = metric_of(str(request.objective)) == AUC
+    if not (is_wanted and is_training_guest(request.task_wasm_image)):
         return request
-    return {**request, "hyperparams": {**hyperparams, AUC: True}}
+    return request.replace(hyperparams={**request.hyperparams, AUC: True})
 
 
 def check_guest_request(

@@ -15,7 +15,8 @@ from roost.chassis.transfer.blobs import file_sha256
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import image_reference
-from roost.client.requests.readiness_rule import AMONG_FIELD, has_readiness_rule
+from roost.client.requests.partial_request import PartialRequest
+from roost.client.requests.readiness_rule import has_readiness_rule
 from roost.client_wasm import (
     guest_digest,
     released_guests,
@@ -137,17 +138,15 @@ def is_training_guest(images: str) -> bool:
 
 
 def find_earlier_guests(
-    request: Mapping[str, Any], devices: Iterable[Presence]
+    request: PartialRequest, devices: Iterable[Presence]
 ) -> Iterator[GuestCapabilities]:
     """Yield the earlier guests that a request for a table names, or that its devices may run.
 
     A device that does not announce its guest is assumed to run the oldest one that reads tables.
     """
     earlier, current = earlier_guest_images(), image_reference(guest_digest())
-    yield from (
-        earlier[name] for name in str(request["task_wasm_image"]).split() if name in earlier
-    )
-    mount = str(request.get("hyperparams", {}).get("dataset", "train"))
+    yield from (earlier[name] for name in request.task_wasm_image.split() if name in earlier)
+    mount = str(request.hyperparams.get("dataset", "train"))
     for card in devices:
         is_allowed = card.may_read(mount, current)
         if is_allowed is None or _hides_guest(card, mount):
@@ -157,14 +156,14 @@ def find_earlier_guests(
 
 
 def add_fallback_guest_images(
-    request: dict[str, Any],
+    request: PartialRequest,
     cards: Iterable[Presence],
     tell: Callable[[str], object] | None = None,
     *,
     is_graph: bool = False,
     model_feature: str | None = None,
     is_series: bool = False,
-) -> dict[str, Any]:
+) -> PartialRequest:
     """Add training guests of earlier releases as fallbacks if a device may refuse the default one.
 
     Args:
@@ -179,23 +178,16 @@ def add_fallback_guest_images(
         UsageError: If the request needs a device whose owner allows only guests that lack one of
             the requested features.
     """
-    hyperparams = request.get("hyperparams", {})
-    participants, reserve = request["participants"], request.get("reserve") or ()
-    if not (
-        isinstance(hyperparams, Mapping)
-        and isinstance(participants, list | tuple)
-        and isinstance(reserve, list | tuple)
-    ):
-        return request  # Validation reports this.
+    hyperparams, participants = request.hyperparams, request.participants
     mount, current = str(hyperparams.get("dataset", "train")), image_reference(guest_digest())
-    named = find_model_type(request.get("architecture")).guest_feature
+    named = find_model_type(request.architecture).guest_feature
     own = GuestFeature.GRAPHS if is_graph else model_feature or named
     needed = [*filter(None, [own]), *_features(request)]
-    if RecipePart.CLIPPING in (request.get("recipe") or ()):
+    if RecipePart.CLIPPING in (request.recipe or ()):
         hyperparams = {"max_grad_norm": None, **hyperparams}
-    names = [*participants, *reserve, request.get("test_on")]
+    names = [*participants, *(request.reserve or ()), request.test_on]
     devices = [card for card in cards if card.proplet_id in names]
-    is_open = has_readiness_rule(request) or len(devices) < len({*map(str, participants)})
+    is_open = has_readiness_rule(request) or len(devices) < len({*participants})
     needs_fallback = is_open or any(_might_refuse(card, mount, current) for card in devices)
     if is_series and GuestFeature.SERIES not in needed:
         # An earlier guest would hold out random windows.
@@ -220,8 +212,8 @@ def add_fallback_guest_images(
     recent = recent_guest_images()
     if not is_open and all(any(not _might_refuse(c, mount, i) for i in recent) for c in devices):
         usable = [image for image in usable if image in recent]  # They share the wide sums.
-    images = _join_images([*request["task_wasm_image"].split(" "), *usable])
-    return {**request, "task_wasm_image": images}
+    images = _join_images([*request.task_wasm_image.split(" "), *usable])
+    return request.replace(task_wasm_image=images)
 
 
 def explain_guest_not_allowed(card: Presence, mount: str, feature: str) -> str | None:
@@ -249,8 +241,8 @@ def _unsupported(
     return features or [f"the hyperparameter {name}" for name in sorted(unknown)]
 
 
-def _features(request: Mapping[str, Any]) -> Iterator[GuestFeature]:
-    update_type, model = request.get("update_type"), str(request["model_uri"])
+def _features(request: PartialRequest) -> Iterator[GuestFeature]:
+    update_type, model = request.update_type, request.model_uri
     if update_type == UpdateType.SUM:
         yield GuestFeature.SECURE_AGGREGATION
     if (
@@ -258,11 +250,11 @@ def _features(request: Mapping[str, Any]) -> Iterator[GuestFeature]:
         or unquantized_topic(model) != model
     ):
         yield GuestFeature.COMPRESSION
-    if request.get("epsilon") is not None or DP_SGD in request.get("hyperparams", {}):
+    if request.epsilon is not None or DP_SGD in request.hyperparams:
         yield GuestFeature.DIFFERENTIAL_PRIVACY
-    if request.get("work_s") is not None or request.get("steps"):
+    if request.work_s is not None or request.steps:
         yield GuestFeature.STEPS
-    if any(request.get(name) for name in ("evaluate_every", "test_on", "measure_on", "promote")):
+    if request.evaluate_every or request.test_on or request.measure_on or request.promote:
         yield GuestFeature.HELD_OUT
 
 
@@ -279,16 +271,16 @@ def _hides_guest(card: Presence, mount: str) -> bool:
     return card.labels.get("kind") == "phone" or (card.release is None and mount in card.mounts)
 
 
-def _depends_on(request: Mapping[str, Any], blocked: Mapping[str, str]) -> bool:
+def _depends_on(request: PartialRequest, blocked: Mapping[str, str]) -> bool:
     """Return whether a request would lose its quorum or test device without the blocked devices."""
-    if request.get("test_on") in blocked:
+    if request.test_on in blocked:
         return True
-    others = [name for name in request["participants"] if name not in blocked]
-    quorum = request.get("k_of_n")
-    if AMONG_FIELD in request and isinstance(request.get("at_least"), int):
-        quorum = request["at_least"]
-    spare = [name for name in request.get("reserve") or () if name not in blocked]
-    return isinstance(quorum, int) and len(others) + len(spare) < quorum
+    others = [name for name in request.participants if name not in blocked]
+    quorum = request.k_of_n
+    if request.selector is not None and request.at_least is not None:
+        quorum = request.at_least
+    spare = [name for name in request.reserve or () if name not in blocked]
+    return len(others) + len(spare) < quorum
 
 
 def _explain(card: Presence, mount: str, missing: list[str]) -> str:

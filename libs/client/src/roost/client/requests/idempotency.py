@@ -14,6 +14,7 @@ from roost.client.formatting.text_table import to_json_line
 from roost.client.model_references import split_model_reference
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.model_defaults import read_model_defaults
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.version_selection import production_alias_name
 from roost.protocol.round.messages import (
     ExperimentStart,
@@ -64,7 +65,8 @@ def check_repeated_request(
         and isinstance(now, Mapping)
         and first.keys() - now.keys() - {"dataset"}
     ):
-        defaults = read_model_defaults(wire, {**original, "hyperparams": {**now}})
+        stored: dict[str, Any] = {**original, "hyperparams": {**now}}
+        defaults = read_model_defaults(wire, PartialRequest.model_construct(**stored))
         added = {name: value for name, value in defaults.items() if first.get(name) == value}
         fields = {**fields, "hyperparams": {**added, **now}}
     normalized = normalize_request(fields.get("data"), fields, original)

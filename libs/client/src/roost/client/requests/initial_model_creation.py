@@ -14,6 +14,7 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.models import publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
@@ -31,6 +32,7 @@ from roost.protocol.round.initial_model import (
 )
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.notices import NoticeCode
+from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.preparation import INITIAL_MODEL_TIMEOUT_S
 from roost.protocol.round.topics import INITIAL_MODEL, INITIAL_MODEL_START
 from roost.protocol.task.presence import Presence
@@ -56,7 +58,7 @@ class _DeviceFailedError(RoostError):
 
 
 def ensure_program_model(
-    wire: BrokerConnection, given: Mapping[str, Any], tell: Notify | None = None
+    wire: BrokerConnection, given: PartialRequest, tell: Notify | None = None
 ) -> None:
     """Create the model for a request that names an owner-approved program, unless it exists.
 
@@ -76,11 +78,11 @@ def ensure_program_model(
         try:
             create_initial_model(
                 wire,
-                given["model_uri"],
+                given.model_uri,
                 program,
                 [device],
-                hyperparams=given.get("hyperparams", {}),
-                timeout_s=float(given.get("timeout_s") or INITIAL_MODEL_TIMEOUT_S),
+                hyperparams=given.hyperparams,
+                timeout_s=given.timeout_s if given.has_timeout else INITIAL_MODEL_TIMEOUT_S,
                 tell=partial(reporter.warn, devices=[device], code=NoticeCode.SCRIPT),
             )
         except _DeviceFailedError as error:
@@ -93,7 +95,7 @@ def ensure_program_model(
 
 
 def find_model_creators(
-    wire: BrokerConnection, given: Mapping[str, Any]
+    wire: BrokerConnection, given: PartialRequest
 ) -> tuple[str, list[str]] | None:
     """Return the program that creates a request's model, and the devices to try, in order.
 
@@ -103,19 +105,19 @@ def find_model_creators(
     Raises:
         UsageError: If no online device can run the program.
     """
-    image, name = given.get("task_wasm_image"), given.get("model_uri")
-    program = find_program(image) if isinstance(image, str) else None
+    image, name = given.task_wasm_image, given.model_uri
+    program = find_program(image)
     if program is None:
         return None
     check_model_name(name, program)
     capable = _capable_proplets(wire, program)
-    proplets = given.get("participants") or online_proplets(wire, draining=False, image=image)
+    proplets = given.participants or online_proplets(wire, draining=False, image=image)
     if not proplets:
         raise UsageError(f"no online proplet can run {image}. {_allow_hint(program)}")
     index = model_index(wire)
     model_exists = index is not None and name in index.models
-    if isinstance(name, str) and "/" not in name and not model_exists:
-        guarded = _devices_with_policy(wire, given.get("hyperparams", {}))
+    if name and "/" not in name and not model_exists:
+        guarded = _devices_with_policy(wire, dataset_name(given))
         devices = rank_creators([proplet for proplet in proplets if proplet in capable], guarded)
         if not devices:
             raise UsageError(
@@ -126,23 +128,22 @@ def find_model_creators(
     return None
 
 
-def check_model_name(name: object, program: str) -> None:
+def check_model_name(name: str, program: str) -> None:
     """Raise `UsageError` if a program's model cannot have this name."""
-    if isinstance(name, str) and "/" not in name and not re.fullmatch(MODEL_NAME_PATTERN, name):
+    if name and "/" not in name and not re.fullmatch(MODEL_NAME_PATTERN, name):
         raise UsageError(
             f"{name!r} is not a valid name for the model of {program}: choose one of up to 32 "
             "letters, digits and dashes with --model (in Python, `model`)"
         )
 
 
-def _devices_with_policy(wire: BrokerConnection, hyperparams: object) -> set[str]:
+def _devices_with_policy(wire: BrokerConnection, mount: str) -> set[str]:
     """Return the devices whose owners release the request's data only in sums or with noise."""
-    mount = hyperparams.get("dataset", "train") if isinstance(hyperparams, Mapping) else None
     presences = list_retained(wire, PRESENCE, Presence)
     return {
         presence.proplet_id
         for presence in presences
-        if str(mount) in {*presence.sums_of, *presence.budgets}
+        if mount in {*presence.sums_of, *presence.budgets}
     }
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.guest_compatibility import is_training_guest
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.queries import model_index
 from roost.modeling.default_hyperparams import with_model_defaults
 from roost.protocol.round.feature_compatibility import (
@@ -24,46 +25,44 @@ _WITHOUT_MOMENTUM: Final = {Feature.SCAFFOLD, Feature.WORK, Feature.PER_UPDATE_S
 
 
 def apply_model_defaults(
-    wire: BrokerConnection, request: dict[str, Any], base: ModelVersion
-) -> dict[str, Any]:
+    wire: BrokerConnection, request: PartialRequest, base: ModelVersion
+) -> PartialRequest:
     """Add a graph model's default hyperparameters, if the built-in guest trains it without DP."""
-    images = str(request["task_wasm_image"]).split()
+    images = request.task_wasm_image.split()
     if not (any(map(is_training_guest, images)) and _takes_defaults(request)):
         return request
     return complete_hyperparams(request, fetch_header(wire, base, _FETCH_TIMEOUT_S).metadata)
 
 
-def read_model_defaults(wire: BrokerConnection, request: dict[str, Any]) -> Mapping[str, Any]:
+def read_model_defaults(wire: BrokerConnection, request: PartialRequest) -> Mapping[str, Any]:
     """Return a request's hyperparameters with the defaults of its model's newest version."""
-    name = model_name(unquantized_topic(str(request.get("model_uri"))))
+    name = model_name(unquantized_topic(request.model_uri))
     line = (model_index(wire) or ModelIndex()).models.get(name)
     newest = line.versions[-1] if line and line.versions else None
     if newest is None or not type_of_version(newest).is_built_in:
         return {}
     metadata = fetch_header(wire, newest, _FETCH_TIMEOUT_S).metadata
-    given = {field: value for field, value in request.items() if value is not None}
-    return dict(complete_hyperparams(given, metadata)["hyperparams"])
+    return complete_hyperparams(request, metadata).hyperparams
 
 
 def complete_hyperparams(
-    request: dict[str, Any], metadata: Mapping[str, Any], extra: Features = frozenset()
-) -> dict[str, Any]:
+    request: PartialRequest, metadata: Mapping[str, Any], extra: Features = frozenset()
+) -> PartialRequest:
     """Add the defaults in a model's metadata to a request for the built-in guest.
 
     `extra` has the features that the request's fields do not show, such as tuning.
     """
     if not _takes_defaults(request):
         return request
-    given, features = request.get("hyperparams", {}), request_features(request) | extra
+    given, features = request.hyperparams, request_features(request.fields) | extra
     completed = with_model_defaults(
         given,
         metadata,
         allows_momentum=not features & _WITHOUT_MOMENTUM,
-        is_plain_fedavg=WITHOUT_SCAFFOLD.isdisjoint({*features, *request_options(request)}),
+        is_plain_fedavg=WITHOUT_SCAFFOLD.isdisjoint({*features, *request_options(request.fields)}),
     )
-    return request if completed == given else {**request, "hyperparams": completed}
+    return request if completed == given else request.replace(hyperparams=completed)
 
 
-def _takes_defaults(request: Mapping[str, Any]) -> bool:
-    is_plain = "measure_on" not in request and Feature.DP not in request_features(request)
-    return is_plain and isinstance(request.get("hyperparams", {}), dict)
+def _takes_defaults(request: PartialRequest) -> bool:
+    return not request.measure_on and Feature.DP not in request_features(request.fields)

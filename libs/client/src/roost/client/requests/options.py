@@ -6,8 +6,8 @@ from pydantic import BaseModel, Field
 from roost.wire.ids import Id
 
 
-class TrainingOptions(BaseModel):
-    """The options that are not fields of the message, and the fields that they resolve to."""
+class ClientOptions(BaseModel):
+    """The options that are not fields of the message."""
 
     program: str | None = Field(
         default=None,
@@ -25,6 +25,11 @@ class TrainingOptions(BaseModel):
         description="dataset to train on; the model defaults to the same name, and for tables "
         "is created if it does not exist",
     )
+
+
+class TrainingOptions(ClientOptions):
+    """The client's options, and the fields of the message that they resolve to."""
+
     model_uri: str = ""
     task_wasm_image: str = ""
     participants: list[str] = []

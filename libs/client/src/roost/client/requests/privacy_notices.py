@@ -1,18 +1,18 @@
 """Notices that name what a private request leaves unprotected, before it starts."""
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from roost.client.formatting.notices import format_notice
 from roost.client.formatting.reporter import NoticeReporter, log_notice
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.secure_aggregation import apply_secure_aggregation_policies
 from roost.client.requests.tree_notices import histogram_notice
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion, UpdateType
 from roost.protocol.round.model_types.registry import find_model_type, type_of_version
 from roost.protocol.round.objective import metric_of
 from roost.protocol.round.planning.base_version import select_base_topic
@@ -53,30 +53,28 @@ _IN_MODEL: Final = {
 
 
 def report_disclosures(
-    wire: BrokerConnection, request: Mapping[str, Any], tell: Notify | None
+    wire: BrokerConnection, request: PartialRequest, tell: Notify | None
 ) -> None:
     """Report what a fully prepared private request leaves unprotected; ignore other requests.
 
     Args:
         wire: The connection.
-        request: The fields of a round or experiment, with a model and participants.
+        request: A round or experiment request, with a model and participants.
         tell: Receives each notice; None logs them.
     """
-    if PrivacyProtection.of(request).is_private:
-        for notice in disclosure_notices(
-            request, model_schema(wire, str(request.get("model_uri")))
-        ):
+    if PrivacyProtection.of(dict(request)).is_private:
+        for notice in disclosure_notices(request, model_schema(wire, request.model_uri)):
             (tell or log_notice)(notice)
 
 
 def report_lost_guarantee(
-    base: ModelVersion | None, request: Mapping[str, Any], tell: Notify | None
+    base: ModelVersion | None, request: PartialRequest, tell: Notify | None
 ) -> None:
     """Warn if a request trains a differentially private model without noise (DP-011)."""
-    if base is None or base.privacy is None or "measure_on" in request:
+    if base is None or base.privacy is None or request.measure_on:
         return
     # A configured or extended copy of an untrained version has spent nothing, and loses nothing.
-    if base.privacy.gaussian and not PrivacyProtection.of(request).has_noise:
+    if base.privacy.gaussian and not PrivacyProtection.of(dict(request)).has_noise:
         NoticeReporter.of(tell).warn(
             f"{base.topic} is differentially private (epsilon "
             f"{format_epsilon(base.privacy.epsilon)}), but this request adds no noise, so the new "
@@ -85,37 +83,37 @@ def report_lost_guarantee(
 
 
 def preview_disclosures(
-    wire: BrokerConnection, request: Mapping[str, Any], mount: str | None
+    wire: BrokerConnection, request: PartialRequest, mount: str | None
 ) -> list[str]:
     """Return worst-case notices of what a request would leave unprotected, without sending it.
 
     Args:
         wire: The connection.
-        request: The fields of a round or experiment, as the user gave them.
+        request: A round or experiment request, as the user gave it.
         mount: The tables to train on, for which a missing model would be built.
     """
-    name = str(request.get("model_uri", mount or DEFAULT_MODEL_NAME))
+    name = request.model_uri or mount or DEFAULT_MODEL_NAME
     index = model_index(wire)
     if index is not None and name in index.models:
-        is_fresh, promote = bool(request.get("fresh")), bool(request.get("promote"))
+        is_fresh, promote = bool(request.fresh), bool(request.promote)
         line = index.models[name]
         name = select_base_topic(name, line, wire.requester, is_fresh=is_fresh, promote=promote)
     version = index.find(name) if index else None
     stored = type_of_version(version)
-    model_type = find_model_type(request.get("architecture") or stored.name)
+    model_type = find_model_type(request.architecture or stored.name)
     if model_type.is_fitted:
         return _preview_fit(request, model_schema(wire, name) if stored is model_type else None)
     is_new = mount is not None and "/" not in name
     if not is_new:
         cards = list_retained(wire, PRESENCE, Presence)
-        invited = request.get("participants") or online_proplets(wire, draining=False)
-        hyperparams = {**({"dataset": mount} if mount else {}), **request.get("hyperparams", {})}
-        fields = {**request, "participants": invited, "hyperparams": hyperparams}
-        request = apply_secure_aggregation_policies(cards, fields)
-    protection = PrivacyProtection.of(request)
+        invited = request.participants or online_proplets(wire, draining=False)
+        hyperparams = {**({"dataset": mount} if mount else {}), **request.hyperparams}
+        request = request.replace(participants=tuple(invited), hyperparams=hyperparams)
+        request = apply_secure_aggregation_policies(cards, request)
+    protection = PrivacyProtection.of(dict(request))
     if not protection.is_private:
         return ["this request has no privacy protection: the server sees each device's update"]
-    if not is_new or PROGRAM_SCHEME in str(request.get("task_wasm_image")):
+    if not is_new or PROGRAM_SCHEME in request.task_wasm_image:
         return disclosure_notices(request, model_schema(wire, name))
     has_secure_sum = protection.sum_of is not None
     return [
@@ -124,22 +122,21 @@ def preview_disclosures(
     ]
 
 
-def _preview_fit(request: Mapping[str, Any], schema: Schema | None) -> list[str]:
+def _preview_fit(request: PartialRequest, schema: Schema | None) -> list[str]:
     """Describe what a fit of boosted trees reveals. `schema` is None if it builds its model."""
-    size = request.get("sum_of")
-    is_small = isinstance(size, int) and size < MIN_SUM_DEVICES
-    is_masked = not (is_small or request.get("unmasked_histograms"))
-    fields = {
-        **request,
-        "update_type": "sum" if is_masked else None,
-        "sum_of": MIN_SUM_DEVICES if is_masked else None,
-        "evaluate_every": request.get("evaluate_every") or request.get("cron"),
-    }
-    setup = setup_notice(PrivacyProtection.of(fields), has_secure_sum=is_masked)
+    size = request.sum_of
+    is_small = size is not None and size < MIN_SUM_DEVICES
+    is_masked = not (is_small or request.unmasked_histograms)
+    fit = request.replace(
+        update_type=UpdateType.SUM if is_masked else None,
+        sum_of=MIN_SUM_DEVICES if is_masked else None,
+        evaluate_every=request.evaluate_every or (1 if request.cron else None),
+    )
+    setup = setup_notice(PrivacyProtection.of(dict(fit)), has_secure_sum=is_masked)
     return [
         *([setup] if schema is None else []),
         format_notice(histogram_notice(request)),
-        *evaluation_notices(fields, schema),
+        *evaluation_notices(fit, schema),
     ]
 
 
@@ -166,21 +163,21 @@ def setup_notice(protection: PrivacyProtection, *, has_secure_sum: bool) -> str:
     )
 
 
-def disclosure_notices(request: Mapping[str, Any], schema: Schema | None) -> list[str]:
+def disclosure_notices(request: PartialRequest, schema: Schema | None) -> list[str]:
     """Describe what the rounds of a private request reveal.
 
     Args:
-        request: The fields of a round or experiment.
+        request: A round or experiment request.
         schema: The schema of its model; None if it has none.
     """
-    protection = PrivacyProtection.of(request)
+    protection = PrivacyProtection.of(dict(request))
     exposed = ["which devices take part, when, and whether they fail"]
     if protection.sum_of is None:
         exposed.append("each device's update, row count and metrics, with noise")
     else:
         precision = "with noise" if protection.has_noise else "without noise"
         exposed.append(f"the totals of updates, row counts and metrics, {precision}")
-    if isinstance(test_device := request.get("test_on"), str):
+    if test_device := request.test_on:
         exposed.append(f"the row count and metrics of the test device {test_device}")
     if schema is not None:
         exposed.append("whether each table fits the model, with column names if it does not")
@@ -189,20 +186,19 @@ def disclosure_notices(request: Mapping[str, Any], schema: Schema | None) -> lis
     return [f"the server still sees: {'; '.join(exposed)}", *evaluation_notices(request, schema)]
 
 
-def evaluation_notices(request: Mapping[str, Any], schema: Schema | None) -> list[str]:
+def evaluation_notices(request: PartialRequest, schema: Schema | None) -> list[str]:
     """Describe what a private request's scores reveal, and which values its model ignores."""
-    protection, test_device = PrivacyProtection.of(request), request.get("test_on")
+    protection, test_device = PrivacyProtection.of(dict(request)), request.test_on
     lines = []
-    hyperparams = request.get("hyperparams")
-    has_holdout = isinstance(hyperparams, Mapping) and "holdout" in hyperparams
-    is_script = PROGRAM_SCHEME in str(request.get("task_wasm_image"))
+    has_holdout = "holdout" in request.hyperparams
+    is_script = PROGRAM_SCHEME in request.task_wasm_image
     if not (protection.has_noise or has_holdout or is_script):
         lines.append(_HELD_OUT_METRICS)
-    asks_for_auc = isinstance(hyperparams, Mapping) and hyperparams.get(AUC)
-    ranks_by_auc = metric_of(str(request.get("objective"))) == AUC
+    asks_for_auc = request.hyperparams.get(AUC)
+    ranks_by_auc = metric_of(str(request.objective)) == AUC
     if (asks_for_auc or ranks_by_auc) and not protection.has_noise:
         lines.append(_AUC_HISTOGRAM)
-    rescores = (request.get("promote") and test_device is None) or request.get("evaluate_every")
+    rescores = (request.promote and test_device is None) or request.evaluate_every
     if rescores and protection.sum_of is not None and not protection.has_noise:
         lines.append(_REPEATED_SCORES)
     if schema is not None and schema.output.classes:

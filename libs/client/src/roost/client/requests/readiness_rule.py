@@ -6,26 +6,24 @@ step and `restore_device_selector` after it.
 """
 
 import re
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from roost.client.errors import UsageError
 from roost.client.ids import SITE_PROGRAM
+from roost.client.requests.partial_request import PartialRequest
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Among, UpdateType
 from roost.protocol.task import cron as calendar
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.wire.refusal import RejectedError
 
-AMONG_FIELD: Final = "_among"
-"""A temporary field with the request's `among`, set if more devices may join later."""
-_RULE_FIELDS: Final = ("at_least", "idle", "on_power", "cron", "among", AMONG_FIELD)
 _TIME_OF_DAY: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
 
 
-def has_readiness_rule(order: Mapping[str, Any]) -> bool:
+def has_readiness_rule(request: PartialRequest) -> bool:
     """Return whether an experiment checks device readiness before each round."""
-    return any(order.get(name) not in (None, False) for name in _RULE_FIELDS)
+    is_conditional = request.at_least or request.idle or request.on_power
+    return bool(is_conditional or request.cron is not None or request.among or request.selector)
 
 
 def parse_schedule(said: str, zone: str = "UTC") -> str:
@@ -48,36 +46,37 @@ def parse_schedule(said: str, zone: str = "UTC") -> str:
     return cron
 
 
-def save_device_selector(given: dict[str, Any]) -> dict[str, Any]:
+def parse_among(value: object) -> Among:
+    """Validate a device selector, and raise `UsageError` if it is invalid."""
+    try:
+        return Among.model_validate(value)
+    except ValueError:
+        raise UsageError(
+            'labels must map names to strings, and among must be {"labels": {…}}'
+        ) from None
+
+
+def save_device_selector(request: PartialRequest) -> PartialRequest:
     """Store an experiment request's label selector before it is resolved to device names.
 
     Raises:
         UsageError: If its schedule or labels are invalid, or it selects devices in two ways.
     """
-    if not has_readiness_rule(given) or AMONG_FIELD in given:
-        return given
-    request = dict(given)
-    cron, zone = request.get("cron"), request.get("zone") or "UTC"
-    if isinstance(cron, str) and isinstance(zone, str):
-        request["cron"] = parse_schedule(cron, zone)
-    among = request.pop("among", None)
-    if among is not None and (request.get("participants") or request.get("labels")):
-        raise UsageError("specify only one of among, labels and participants")
-    if among is None and "participants" in request:
+    if not has_readiness_rule(request):
         return request
-    try:
-        among = Among.model_validate(among or {"labels": request.get("labels") or {}})
-    except ValueError:
-        raise UsageError(
-            'labels must map names to strings, and among must be {"labels": {…}}'
-        ) from None
-    request.pop("participants", None)
-    return {**request, "labels": among.labels, AMONG_FIELD: among.model_dump(exclude_none=True)}
+    if request.cron is not None:
+        request = request.replace(cron=parse_schedule(request.cron, request.zone or "UTC"))
+    if request.among is not None and (request.participants or request.labels):
+        raise UsageError("specify only one of among, labels and participants")
+    if request.among is None and request.has_participants:
+        return request
+    among = request.among or parse_among({"labels": request.labels or {}})
+    return request.replace(among=None, participants=None, labels=among.labels, selector=among)
 
 
 def restore_device_selector(
-    filled: dict[str, Any], given: Mapping[str, Any], guest: str
-) -> dict[str, Any]:
+    filled: PartialRequest, given: PartialRequest, guest: str
+) -> PartialRequest:
     """Replace the device names in a completed request with its stored label selector.
 
     Args:
@@ -87,27 +86,22 @@ def restore_device_selector(
     """
     if not has_readiness_rule(given):
         return filled
-    request = dict(filled)
-    if request.get("at_least") is None:
-        is_summed = request.get("update_type") == UpdateType.SUM
-        fewest = (
-            (request.get("sum_of") or MIN_SUM_DEVICES)
-            if is_summed
-            else request.get("min_updates", 1)
-        )
-        request["at_least"] = given.get("k_of_n", fewest)
-    if "k_of_n" not in given and not request.get("participants_per_round"):
-        request["k_of_n"] = MAX_PARTICIPANTS
-    if (among := request.pop(AMONG_FIELD, None)) is not None:
-        mount = _required_mount(request, guest)
-        request |= {"participants": [], "among": {**({"mount": mount} if mount else {}), **among}}
-    return request
+    if filled.at_least is None:
+        is_summed = filled.update_type == UpdateType.SUM
+        fewest = (filled.sum_of or MIN_SUM_DEVICES) if is_summed else filled.min_updates
+        filled = filled.replace(at_least=given.k_of_n or fewest)
+    if not (given.k_of_n or filled.participants_per_round):
+        filled = filled.replace(k_of_n=MAX_PARTICIPANTS)
+    if (among := filled.selector) is None:
+        return filled
+    if among.mount is None and (mount := _required_mount(filled, guest)):
+        among = among.model_copy(update={"mount": mount})
+    return filled.replace(selector=None, participants=(), among=among)
 
 
-def _required_mount(order: Mapping[str, Any], guest: str) -> object:
+def _required_mount(request: PartialRequest, guest: str) -> object:
     """Return the mount that a participant must have, or None; programs may bring their own data."""
-    images, hyperparams = str(order["task_wasm_image"]).split(" "), order.get("hyperparams")
+    images = request.task_wasm_image.split(" ")
     if PROGRAM_SCHEME + SITE_PROGRAM in images:
         return None
-    named = hyperparams.get("dataset") if isinstance(hyperparams, Mapping) else None
-    return named or ("train" if images == guest.split(" ") else None)
+    return request.hyperparams.get("dataset") or ("train" if images == guest.split(" ") else None)

@@ -10,6 +10,7 @@ from roost.client.requests.guest_compatibility import (
     find_earlier_guests,
     is_training_guest,
 )
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.service_faults import Notify
 from roost.modeling.default_hyperparams import HYPERPARAMS_KEY, RECIPE_KEY
 from roost.protocol.round.feature_compatibility import SITE_IMAGE, Features
@@ -30,25 +31,23 @@ from roost.tables.series_rows import is_series_label
 NEW_MODEL_METADATA: Final = {"architecture": DEFAULT_ARCHITECTURE, RECIPE_KEY: "1"}
 """The metadata to assume for a table model that has yet to be built."""
 _FETCH_TIMEOUT_S: Final = 120.0
-_CHOSEN_FIELDS: Final = ("recipe", "refit")
-"""The fields that are chosen again for a copy of an earlier request."""
 
 
 def find_recipe(
-    request: Mapping[str, Any], metadata: Mapping[str, Any], extra: Features = frozenset()
+    request: PartialRequest, metadata: Mapping[str, Any], extra: Features = frozenset()
 ) -> frozenset[RecipePart] | None:
     """Return the parts of a model's recipe that a request's options allow; None for no recipe."""
     if RECIPE_KEY not in metadata or not _uses_training_guest(request):
         return None
-    parts = find_model_type(metadata.get("architecture")).choose_recipe(request, extra)
+    parts = find_model_type(metadata.get("architecture")).choose_recipe(request.fields, extra)
     # Last night's drift is stale on tonight's rows. A model from a dictionary corrects it anyway,
     # because its mean risk depends on SCAFFOLD.
-    if parts and request.get("cron") and HYPERPARAMS_KEY not in metadata:
+    if parts and request.cron and HYPERPARAMS_KEY not in metadata:
         return parts - {RecipePart.SCAFFOLD}
     return parts
 
 
-def find_refit(request: Mapping[str, Any], metadata: Mapping[str, Any]) -> tuple[RefitPart, ...]:
+def find_refit(request: PartialRequest, metadata: Mapping[str, Any]) -> tuple[RefitPart, ...]:
     """Return how a request follows the present rows of the tables that a model was built for."""
     if "schema" not in metadata or not _uses_training_guest(request):
         return ()
@@ -56,30 +55,30 @@ def find_refit(request: Mapping[str, Any], metadata: Mapping[str, Any]) -> tuple
         label = schema_from_json(metadata["schema"]).output.name
     except TableError:  # The devices report it when they train.
         return ()
-    return choose_refit(request, is_series=is_series_label(label))
+    return choose_refit(request.fields, is_series=is_series_label(label))
 
 
-def _uses_training_guest(request: Mapping[str, Any]) -> bool:
-    images = set(str(request.get("task_wasm_image", "")).split()) - {SITE_IMAGE}
-    is_fitted = find_model_type(request.get("architecture")).is_fitted
+def _uses_training_guest(request: PartialRequest) -> bool:
+    images = set(request.task_wasm_image.split()) - {SITE_IMAGE}
+    is_fitted = find_model_type(request.architecture).is_fitted
     return all(map(is_training_guest, images)) and not is_fitted
 
 
 def apply_recipe(
     wire: BrokerConnection,
-    request: dict[str, Any],
+    request: PartialRequest,
     base: ModelVersion | None,
     extra: Features,
     tell: Notify | None,
-) -> dict[str, Any]:
+) -> PartialRequest:
     """Add `recipe` and `refit` to a request that has its model, image and participants.
 
     A single round also gets its settings, which the coordinator chooses in an experiment. `base`
     is None for a table model that has yet to be built. `tell` receives a note if the request's own
     settings replace the recipe.
     """
-    request = {name: value for name, value in request.items() if name not in _CHOSEN_FIELDS}
-    if tell is None and not OPTIMIZATION_SETTINGS.isdisjoint(_list_names(request, "hyperparams")):
+    request = request.replace(recipe=None, refit=None)  # A copied request gets them anew.
+    if tell is None and not OPTIMIZATION_SETTINGS.isdisjoint(request.hyperparams):
         return request  # Neither the recipe nor its note can apply, so no model is downloaded.
     if base is None:
         metadata: Mapping[str, Any] = NEW_MODEL_METADATA
@@ -88,33 +87,32 @@ def apply_recipe(
     else:
         return request
     if refit := find_refit(request, metadata):
-        request["refit"] = [*refit]
+        request = request.replace(refit=refit)
     allowed = find_recipe(request, metadata, extra)
     if allowed is None:
         _report_own_settings(request, metadata, extra, tell)
         return request
-    parts = sorted(allowed & _supported_parts(wire, request))
-    if "experiment_id" in request:
-        return {**request, "recipe": parts}
+    parts = tuple(sorted(allowed & _supported_parts(wire, request)))
+    if request.experiment_id:
+        return request.replace(recipe=parts)
     previous = None
     if base is not None:
         previous = get_retained(wire, ROUND_COMPLETE, RoundComplete, round_id=base.publish_id)
-    devices = _list_names(request, "participants")
-    planned = plan_round(parts, RoundPosition(request["model_uri"], devices, previous=previous))
-    steps = dict.fromkeys([*devices, *_list_names(request, "reserve")], planned.steps)
-    return {
-        **request,
-        "recipe": parts,
-        "hyperparams": {**request.get("hyperparams", {}), **planned.hyperparams},
-        **({"steps": steps} if planned.steps else {}),
-    }
+    devices = request.participants
+    planned = plan_round(parts, RoundPosition(request.model_uri, devices, previous=previous))
+    steps = dict.fromkeys([*devices, *(request.reserve or ())], planned.steps)
+    return request.replace(
+        recipe=parts,
+        hyperparams={**request.hyperparams, **planned.hyperparams},
+        steps=steps if planned.steps else request.steps,
+    )
 
 
-def _supported_parts(wire: BrokerConnection, request: Mapping[str, Any]) -> set[RecipePart]:
+def _supported_parts(wire: BrokerConnection, request: PartialRequest) -> set[RecipePart]:
     """Return the parts that the guests of all of a request's devices support."""
-    if SITE_IMAGE in str(request["task_wasm_image"]).split():
+    if SITE_IMAGE in request.task_wasm_image.split():
         return set()  # A child site passes no steps on, and its devices' guests are unknown.
-    names = {*_list_names(request, "participants"), *_list_names(request, "reserve")}
+    names = {*request.participants, *(request.reserve or ())}
     devices = [card for card in list_retained(wire, PRESENCE, Presence) if card.proplet_id in names]
     parts = set(RecipePart)
     for guest in find_earlier_guests(request, devices):
@@ -125,21 +123,15 @@ def _supported_parts(wire: BrokerConnection, request: Mapping[str, Any]) -> set[
     return parts
 
 
-def _list_names(request: Mapping[str, Any], field: str) -> list[str]:
-    """Return the names in a field. Validation later rejects a value of another type."""
-    names = request.get(field)
-    return [*map(str, names)] if isinstance(names, list | tuple | Mapping) else []
-
-
 def _report_own_settings(
-    request: Mapping[str, Any], metadata: Mapping[str, Any], extra: Features, tell: Notify | None
+    request: PartialRequest, metadata: Mapping[str, Any], extra: Features, tell: Notify | None
 ) -> None:
     """Report that a request's hyperparameters turn off the whole recipe, if they do."""
-    given = request.get("hyperparams")
-    if tell is None or not isinstance(given, Mapping) or "experiment_id" not in request:
+    given = request.hyperparams
+    if tell is None or not request.experiment_id:
         return
     others = {name: value for name, value in given.items() if name not in OPTIMIZATION_SETTINGS}
-    if find_recipe({**request, "hyperparams": others}, metadata, extra) is not None:
+    if find_recipe(request.replace(hyperparams=others), metadata, extra) is not None:
         tell(
             f"training with your settings ({', '.join(sorted(given.keys() - others.keys()))}) "
             "instead of the default recipe, which is usually more accurate; omit them to use it"

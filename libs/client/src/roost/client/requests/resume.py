@@ -1,16 +1,13 @@
 """Building a request to resume an experiment, with the device selection and checks of a start."""
 
-from collections.abc import Iterable
-from typing import Final
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import (
-    RequestFields,
-    build_request,
-    parse_sample_size,
-    resolve_labels,
-)
+from roost.client.requests.defaults import build_request, resolve_labels
+from roost.client.requests.parsing import parse_sample_size
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners
 from roost.client.requests.preflight import omit_custom_strategy
 from roost.client.requests.sum_quorum import check_sum_quorum
@@ -66,8 +63,8 @@ def select_matching(request: ExperimentStart, presences: Iterable[Presence]) -> 
 def prepare_resume(
     wire: BrokerConnection,
     earlier: ExperimentStart | None,
-    fields: RequestFields,
-    selection: RequestFields | None,
+    fields: Mapping[str, Any],
+    selection: Mapping[str, Any] | None,
     tell: Notify | None,
 ) -> ExperimentResume:
     """Build a request to resume an experiment, and check the devices that it selects.
@@ -86,14 +83,16 @@ def prepare_resume(
     if not given:
         return build_request(ExperimentResume, fields)
     presences = list_labeled_presences(wire)
-    given = _resolve_selector(wire, earlier, parse_sample_size(given))
+    if _SAMPLE in given:
+        given[_SAMPLE] = parse_sample_size(given[_SAMPLE])
+    given = _resolve_selector(wire, earlier, given)
     fields = {**fields, **given, "v": ExperimentResume.VERSION}
     if isinstance(share := given.get(_SAMPLE, 1), float | None):  # None means all devices.
         if earlier is None:
             raise UsageError("this experiment lists so many devices that --per-round needs a count")
         changed = apply_resume(earlier, build_request(ExperimentResume, {**fields, _SAMPLE: None}))
         count = len(select_matching(changed, presences))
-        fields[_SAMPLE] = count_sample(share or count, count)
+        fields = {**fields, _SAMPLE: count_sample(share or count, count)}
     options = build_request(ExperimentResume, fields)
     if earlier is not None:
         _check_devices(wire, apply_resume(earlier, options), presences, tell)
@@ -142,8 +141,8 @@ def predict_refusal(
 
 
 def _resolve_selector(
-    wire: BrokerConnection, earlier: ExperimentStart | None, given: RequestFields
-) -> RequestFields:
+    wire: BrokerConnection, earlier: ExperimentStart | None, given: dict[str, Any]
+) -> dict[str, Any]:
     """Turn labels into a selector if devices are chosen before each round, and else into names."""
     stored = earlier.model_dump(mode="json") if earlier else {}
     if not (labels := given.pop("labels", None)):
@@ -154,13 +153,13 @@ def _resolve_selector(
         mount = stored["hyperparams"].get("dataset") if stored else None
         return {**given, "among": {**(stored.get("among") or {"mount": mount}), "labels": labels}}
     image = stored.get("task_wasm_image")
-    query = {
-        "labels": labels,
-        "test_on": stored.get("test_on"),
-        "reserve": given.get("reserve", stored.get("reserve")),
-        "task_wasm_image": None if image and project_digest(image) else image,
-    }
-    return {**given, "participants": resolve_labels(wire, query)["participants"]}
+    query = PartialRequest().replace(
+        labels=labels,
+        test_on=stored.get("test_on"),
+        reserve=tuple(given.get("reserve", stored.get("reserve")) or ()),
+        task_wasm_image=None if image and project_digest(image) else image,
+    )
+    return {**given, "participants": resolve_labels(wire, query).participants}
 
 
 def _check_devices(
@@ -169,7 +168,7 @@ def _check_devices(
     """Apply the checks of a start to the known devices of a resumed request."""
     mount, names = dataset_name(request), set(select_matching(request, known))
     selected = [device for device in known if device.proplet_id in names]
-    check_feature_conflicts(dict(request))
+    check_feature_conflicts(request)
     request = apply_owner_policies(request, known)
     preview = request.model_copy(update={"participants": tuple(d.proplet_id for d in selected)})
     presences = assume_approved(preview, known)

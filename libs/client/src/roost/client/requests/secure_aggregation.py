@@ -1,15 +1,12 @@
 """Applying device owners' requirements for secure aggregation to requests."""
 
 from collections.abc import Iterable
-from typing import Any
 
 from roost.client.errors import UsageError
+from roost.client.requests.partial_request import PartialRequest
 from roost.protocol.round.messages import UpdateType
-from roost.protocol.round.planning.quorum import find_required_sum_size
+from roost.protocol.round.planning.quorum import dataset_name, find_required_sum_size
 from roost.protocol.task.presence import Presence
-
-_DEFAULT_DATASET = "train"
-"""The dataset that a round reads if its request names none."""
 
 
 def required_secure_sum_devices(cards: Iterable[Presence], mounts: Iterable[str]) -> int | None:
@@ -28,8 +25,8 @@ def required_secure_sum_devices(cards: Iterable[Presence], mounts: Iterable[str]
 
 
 def apply_secure_aggregation_policies(
-    cards: Iterable[Presence], order: dict[str, Any]
-) -> dict[str, Any]:
+    cards: Iterable[Presence], request: PartialRequest
+) -> PartialRequest:
     """Return the round request with secure aggregation enabled if it or a device owner needs it.
 
     A request that cannot use secure aggregation is returned unchanged; validation then rejects it
@@ -37,25 +34,22 @@ def apply_secure_aggregation_policies(
 
     Args:
         cards: The presence messages of all devices.
-        order: The request's fields, including the participants.
+        request: The request, with its participants.
 
     Raises:
         UsageError: If the request combines `sum_of` with another update type.
     """
-    update_type, sum_of = order.get("update_type"), order.get("sum_of")
+    update_type, sum_of = request.update_type, request.sum_of
     if update_type not in (None, UpdateType.SUM):
         if sum_of is not None:
             raise UsageError(
                 f"sum_of requests secure aggregation, which conflicts with update_type "
                 f"{update_type}: remove update_type"
             )
-        return order
-    hyperparams = order.get("hyperparams") or {}
-    if order.get("max_staleness") or not isinstance(hyperparams, dict):
-        return order
-    invited = {name for name in order["participants"] if isinstance(name, str)}
-    mount = str(hyperparams.get("dataset", _DEFAULT_DATASET))
-    if sum_of is None or isinstance(sum_of, int):  # Validation rejects any other value.
-        minimums = (card.sums_of.get(mount, 0) for card in cards if card.proplet_id in invited)
-        sum_of = find_required_sum_size(minimums, sum_of, update_type, allows_stale=False) or sum_of
-    return order if sum_of is None else {**order, "update_type": "sum", "sum_of": sum_of}
+        return request
+    if request.max_staleness:
+        return request
+    invited, mount = {*request.participants}, dataset_name(request)
+    minimums = (card.sums_of.get(mount, 0) for card in cards if card.proplet_id in invited)
+    sum_of = find_required_sum_size(minimums, sum_of, update_type, allows_stale=False) or sum_of
+    return request if sum_of is None else request.replace(update_type=UpdateType.SUM, sum_of=sum_of)

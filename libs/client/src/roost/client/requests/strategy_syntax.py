@@ -1,12 +1,12 @@
 """The text form of an aggregation strategy, such as `fedadam:lr=0.02`."""
 
 import json
+from typing import Any
 
 from roost.client.errors import UsageError
-from roost.client.requests.defaults import RequestFields
 
 
-def parse_strategy(text: str) -> RequestFields:
+def parse_strategy(text: str) -> dict[str, Any]:
     """Parse `NAME` or `NAME:SETTING=NUMBER,…` into a request's strategy fields.
 
     Raises:

@@ -1,10 +1,11 @@
 """Choice of the encoding for secure aggregation, which all participants share (UPDATE-028)."""
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
 from roost.client.mqtt.connection import image_reference
 from roost.client.requests.guest_compatibility import recent_guest_images
+from roost.client.requests.partial_request import PartialRequest
 from roost.protocol.round.messages import UpdateType
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.projects import project_digest
@@ -15,14 +16,14 @@ _COMPATIBLE_BYTES: Final = 16
 
 
 def choose_sum_encoding(
-    request: dict[str, Any],
+    request: PartialRequest,
     presences: Iterable[Presence],
     mount: str,
     has_frozen_backbone: Callable[[], bool],
     *,
     has_fallbacks: bool = True,
     parameters: int = 0,
-) -> dict[str, Any]:
+) -> PartialRequest:
     """Select the wide encoding if every participant writes it, or a frozen backbone needs it.
 
     Args:
@@ -34,15 +35,15 @@ def choose_sum_encoding(
         has_fallbacks: Whether Roost chose the images, so that it may drop the earlier guests.
         parameters: The number of the model's parameters, including frozen ones.
     """
-    if request.get("update_type") != UpdateType.SUM or request.get("sum_encoding"):
+    if request.update_type != UpdateType.SUM or request.sum_encoding:
         return request
-    devices = [device for device in presences if device.proplet_id in request["participants"]]
+    devices = [device for device in presences if device.proplet_id in request.participants]
     policies = (policy for device in devices for policy in (device.policies or {}).get(mount, ()))
     if any(policy.numbers for policy in policies):
-        return {**request, "sum_encoding": "compatible"}  # An owner has fixed the input's length.
-    images, recent = request["task_wasm_image"].split(" "), recent_guest_images()
+        return request.replace(sum_encoding="compatible")  # An owner has fixed the input's length.
+    images, recent = request.task_wasm_image.split(" "), recent_guest_images()
     if all(image in recent or project_digest(image) for image in images):
-        return {**request, "sum_encoding": "wide"}
+        return request.replace(sum_encoding="wide")
     phones = [device for device in devices if device.labels.get("kind") == "phone"]
     limits = [phone.max_output_mb << 20 for phone in phones if phone.max_output_mb]
     is_too_large = any(parameters * _COMPATIBLE_BYTES > limit for limit in limits)
@@ -57,7 +58,7 @@ def choose_sum_encoding(
     is_refused = any(_needs_earlier_guest(device, mount) for device in guest_devices)
     if is_refused or not has_frozen_backbone():
         return request
-    return {**request, "sum_encoding": "wide", "task_wasm_image": " ".join(images)}
+    return request.replace(sum_encoding="wide", task_wasm_image=" ".join(images))
 
 
 def _needs_earlier_guest(device: Presence, mount: str) -> bool:

@@ -3,6 +3,7 @@
 from typing import Any
 
 from roost.client.mqtt.connection import BrokerConnection, get_retained
+from roost.client.requests.partial_request import PartialRequest
 from roost.protocol.round.messages import RoundStart, Speeds, UpdateType
 from roost.protocol.round.planning.device_speeds import (
     plan_steps,
@@ -18,20 +19,18 @@ from roost.protocol.round.timeouts import (
 from roost.protocol.round.topics import SPEEDS
 
 
-def with_default_timeout(order: dict[str, Any], size: int = 0) -> dict[str, Any]:
+def with_default_timeout(request: PartialRequest, size: int = 0) -> PartialRequest:
     """Give a request without a timeout one that suits its `work_s` and a model of `size` bytes."""
-    work_s, deadline_s = (
-        value if isinstance(value, int | float) else None
-        for value in (order.get("work_s"), order.get("deadline_s"))
-    )
-    waits = "experiment_id" in order and may_outlast_timeout(order)
-    if "timeout_s" in order or not (waits or work_s or deadline_s or is_large_model(size)):
-        return order
-    is_summed = order.get("update_type") == UpdateType.SUM
+    work_s, deadline_s = request.work_s, request.deadline_s
+    waits = bool(request.experiment_id) and may_outlast_timeout(request.fields)
+    if request.has_timeout or not (waits or work_s or deadline_s or is_large_model(size)):
+        return request
+    is_summed = request.update_type == UpdateType.SUM
     base_s = round_timeout_s(work_s or 0.0)
-    return order | default_timeout_fields(
+    timeouts = default_timeout_fields(
         size, base_s, deadline_s=deadline_s, is_summed=is_summed, waits=waits
     )
+    return request.replace(**timeouts)
 
 
 def step_count_fields(wire: BrokerConnection, start: RoundStart, work_s: float) -> dict[str, Any]:

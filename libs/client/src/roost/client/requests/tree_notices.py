@@ -1,8 +1,8 @@
 """The notices that say what the server sees of a fit, before it starts."""
 
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
+from roost.client.requests.partial_request import PartialRequest
 from roost.protocol.round.model_types.survey import may_survey
 from roost.protocol.round.notices import Notice
 from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
@@ -24,10 +24,10 @@ _UNMASKED: Final = (
 )
 
 
-def histogram_notice(request: Mapping[str, Any]) -> Notice:
+def histogram_notice(request: PartialRequest) -> Notice:
     """Describe what a fit reveals. For an incomplete request, describe the worst case."""
-    size = request.get("sum_of")
-    is_small = isinstance(size, int) and size < MIN_SUM_DEVICES
-    if is_small or request.get("unmasked_histograms"):
+    size = request.sum_of
+    is_small = size is not None and size < MIN_SUM_DEVICES
+    if is_small or request.unmasked_histograms:
         return Notice.warning(_UNMASKED)
-    return Notice.info(f"{_MASKED}. {_SURVEY}" if may_survey(request) else _MASKED)
+    return Notice.info(f"{_MASKED}. {_SURVEY}" if may_survey(request.fields) else _MASKED)

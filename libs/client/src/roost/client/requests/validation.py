@@ -3,7 +3,7 @@
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.reporter import NoticeReporter
@@ -18,7 +18,7 @@ from roost.protocol.round.feature_compatibility import (
     find_conflict,
     request_features,
 )
-from roost.protocol.round.messages import ExperimentStart, RoundStart
+from roost.protocol.round.messages import ExperimentStart, RoundPolicy, RoundStart
 from roost.protocol.round.planning.model_fit import FitProblem
 from roost.protocol.round.planning.quorum import dataset_name, has_quorum
 from roost.protocol.task.presence import Presence, image_reader_id
@@ -55,18 +55,18 @@ class _Obstacle:
     conflict: FeatureConflict | None = None
 
 
-def check_feature_conflicts(fields: Mapping[str, Any], extra: Features = frozenset()) -> None:
+def check_feature_conflicts(request: RoundPolicy, extra: Features = frozenset()) -> None:
     """Reject a training request that combines incompatible features.
 
     Args:
-        fields: The fields of the request; they may be incomplete.
-        extra: Features that the fields do not show, such as tuning.
+        request: The request, which may be partial.
+        extra: Features that the request does not show, such as tuning.
 
     Raises:
         RoostError: If two features cannot be combined.
     """
-    features = request_features(fields) | extra
-    if fields.get("sum_of") is not None:
+    features = request_features(dict(request)) | extra
+    if request.sum_of is not None:
         features |= {_SUM}
     if (conflict := find_conflict(features)) is not None:
         raise _error_type(conflict)(str(conflict))

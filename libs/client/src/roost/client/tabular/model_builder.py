@@ -19,10 +19,10 @@ from roost.client.privacy_protection import NO_PROTECTION, PrivacyProtection
 from roost.client.requests.defaults import default_image, select_trainers
 from roost.client.requests.draft import Draft, QueryContext
 from roost.client.requests.model_defaults import complete_hyperparams
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.privacy_notices import rare_class_notice
 from roost.client.requests.recipe import NEW_MODEL_METADATA, find_recipe
 from roost.client.requests.secure_aggregation import required_secure_sum_devices
-from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.tabular.device_queries import (
     TableQuery,
@@ -61,7 +61,6 @@ __all__ = [
     "QueryContext",
     "model_from_sample",
     "model_from_schema",
-    "prepare_tabular_request",
     "publish_tabular_model",
     "query_table_summaries",
 ]
@@ -129,25 +128,6 @@ def publish_tabular_model(  # noqa: PLR0913 - the options of `roost model init -
     return publish_new_model(survey.wire, name, model, survey.timeout_s), fitting
 
 
-# Compatibility: 0.2.0
-def prepare_tabular_request(
-    survey: QueryContext, mount: str, given: dict[str, Any]
-) -> dict[str, Any]:
-    """Fill in a request's dataset, model and participants, for programs of earlier releases.
-
-    Raises:
-        RoostError: If no device has a compatible table in `mount`.
-        UsageError: If the request names another dataset, or a model the guest cannot train.
-    """
-    check_feature_conflicts(given)
-    draft = Draft.of(survey, {**given, "data": mount})
-    if PROGRAM_SCHEME not in given.get("task_wasm_image", ""):
-        select_table_model(draft, mount)
-        if draft.is_new or draft.participants is None:
-            (build_model if draft.is_new else check_tables)(draft, mount)
-    return draft.fields
-
-
 def select_table_model(draft: Draft, mount: str) -> None:
     """Point a guest's request to its model, and check the model without asking any device.
 
@@ -155,7 +135,8 @@ def select_table_model(draft: Draft, mount: str) -> None:
         UsageError: If the guest cannot train the model, or the devices' dictionary rules it out.
     """
     context, wire = draft.context, draft.context.wire
-    name = draft.model = draft.model or mount
+    name = draft.model or mount
+    draft.update(model_uri=name)
     presences = list_retained(wire, PRESENCE, Presence)
     if draft.participants:
         presences = [
@@ -173,32 +154,35 @@ def select_table_model(draft: Draft, mount: str) -> None:
         unquantized_topic(name) if "/" in name else find_newest_trusted_version(wire, name).topic
     )
     version = index.find(topic)
-    if draft.options.get("task_wasm_image", default_image()) == default_image():
+    if draft.request.task_wasm_image in ("", default_image()):
         if (checked := check_guest_can_train(wire, topic)) is not None:
             draft.metadata[topic] = checked
         if conformance and version and "schema" in (metadata := draft.read_metadata(version)):
             check_model_columns(context, presences, mount, schema_from_json(metadata["schema"]))
-            if find_recipe(draft.fields, metadata, draft.extra) is None:
-                draft.options = complete_hyperparams({**draft.options}, metadata, draft.extra)
+            if find_recipe(draft.request, metadata, draft.extra) is None:
+                options = draft.request.replace(model_uri=None)
+                completed = complete_hyperparams(options, metadata, draft.extra)
+                draft.update(hyperparams=completed.hyperparams)
     if draft.participants is None and type_of_version(version).takes_samples:
         assume_tables_fit(draft, mount)  # Its data has no columns to check.
 
 
 def build_model(draft: Draft, mount: str) -> None:
     """Build a request's missing model, and restrict its participants to the tables that fit."""
-    _, draft.participants = publish_tabular_model(
+    _, fitting = publish_tabular_model(
         draft.context,
         draft.model,
         mount,
         _list_candidates(draft),
         HIDDEN_SIZES,
         0,
-        test_on=draft.options.get("test_on"),
+        test_on=draft.request.test_on,
         protection=draft.protection,
         architecture=draft.architecture or DEFAULT_ARCHITECTURE,
-        is_for_recipe=find_recipe(draft.fields, NEW_MODEL_METADATA, draft.extra) is not None,
+        is_for_recipe=find_recipe(draft.request, NEW_MODEL_METADATA, draft.extra) is not None,
         preview_schema=draft.preview_schema,
     )
+    draft.update(participants=tuple(fitting))
     draft.is_new = False
 
 
@@ -231,7 +215,7 @@ def check_tables(draft: Draft, mount: str) -> None:
     for column in schema.inputs:
         if column.takes_zero_one:  # A device may have joined since the model was built.
             context.tell(f"if {column.name!r} has numbers, {describe_zero_one(column.yes_no)}")
-    tests = [] if draft.participants else [draft.options.get("test_on", "")]
+    tests = [] if draft.participants else [draft.request.test_on or ""]
     reasons = find_incompatible_devices(
         wire,
         TableQuery.PRIVATE_CHECK if is_private else TableQuery.CHECK,
@@ -239,7 +223,7 @@ def check_tables(draft: Draft, mount: str) -> None:
         [name for name in online if name in names and name not in draft.unchecked],
         context.timeout_s,
         schema_for_devices(schema),
-        evaluators=names if "measure_on" in draft.options else tests,
+        evaluators=names if draft.request.measure_on else tests,
     )
     if len(reasons) == len(names):
         details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
@@ -286,7 +270,7 @@ def _list_candidates(draft: Draft) -> list[str]:
     """Return the devices from whose tables a missing model is built."""
     named = [require_id("proplet", device) for device in draft.participants or ()]
     online = online_proplets(draft.context.wire, draining=False)
-    return named or select_trainers(online, draft.fields)
+    return named or select_trainers(online, draft.request)
 
 
 def _leave_out(draft: Draft, mount: str, names: Sequence[str], reasons: Mapping[str, str]) -> None:
@@ -298,15 +282,16 @@ def _leave_out(draft: Draft, mount: str, names: Sequence[str], reasons: Mapping[
     )
     report_left_out(draft.context, mount, reasons, fix)
     fitting = [name for name in names if name not in reasons]
-    draft.participants = fitting if draft.participants else select_trainers(fitting, draft.fields)
+    trainers = fitting if draft.participants else select_trainers(fitting, draft.request)
+    draft.update(participants=tuple(trainers))
 
 
-def require_online_table(wire: BrokerConnection, given: dict[str, Any]) -> None:
+def require_online_table(wire: BrokerConnection, given: PartialRequest) -> None:
     """Raise `UsageError` if building a request's model would wait for offline devices."""
-    mount, named = given.get("data"), given.get("participants")
-    if not (mount and named) or PROGRAM_SCHEME in given.get("task_wasm_image", ""):
+    mount, named = given.data, given.participants
+    if not (mount and named) or PROGRAM_SCHEME in given.task_wasm_image:
         return
-    name, index = given.get("model_uri", mount), model_index(wire)
+    name, index = given.model_uri or mount, model_index(wire)
     if "/" in name or (index is not None and name in index.models):
         return
     check_model_name(name)

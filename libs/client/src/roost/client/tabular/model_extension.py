@@ -19,7 +19,7 @@ from roost.client.models import (
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import select_trainers
 from roost.client.requests.draft import Draft, QueryContext
-from roost.client.requests.readiness_rule import AMONG_FIELD
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.recipe import find_refit
 from roost.client.state.queries import (
     experiment_states,
@@ -31,8 +31,8 @@ from roost.client.state.service_faults import Notify, noop_notify
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
 from roost.client.tabular.dictionary_check import fetch_common_dictionary, warn_missing_categories
 from roost.protocol.round.formats.model_label import read_label, without_label
-from roost.protocol.round.messages import ModelIndex, ModelVersion
-from roost.protocol.round.model_types.base import ExtensionRules, Fields
+from roost.protocol.round.messages import ExperimentStart, ModelIndex, ModelVersion
+from roost.protocol.round.model_types.base import ExtensionRules
 from roost.protocol.round.model_types.registry import type_of_version
 from roost.protocol.round.model_types.survey import describe_unreported_categories, may_survey
 from roost.protocol.round.notices import NoticeCode
@@ -69,13 +69,13 @@ def select_base_version(draft: Draft) -> ModelVersion | None:
     survey can show whether the version suffices (TABLE-077).
     """
     index, topic = model_index(draft.context.wire) or ModelIndex(), unquantized_topic(draft.model)
-    user = draft.context.wire.requester
+    user, is_fresh = draft.context.wire.requester, bool(draft.request.fresh)
     if (line := index.models.get(draft.model)) is not None:
-        promote = bool(draft.options.get("promote"))
-        topic = select_base_topic(draft.model, line, user, is_fresh=draft.is_fresh, promote=promote)
-    is_pinned = (line is None or draft.is_fresh) and may_survey(draft.options)
+        promote = bool(draft.request.promote)
+        topic = select_base_topic(draft.model, line, user, is_fresh=is_fresh, promote=promote)
+    is_pinned = (line is None or is_fresh) and may_survey(draft.request.fields)
     extended = follow_extensions(index, topic, user)
-    if extended != topic and not (is_pinned or "measure_on" in draft.options):
+    if extended != topic and not (is_pinned or draft.request.measure_on):
         draft.use_version(topic := extended)
     return index.find(topic)
 
@@ -88,12 +88,20 @@ def read_table_traits(version: ModelVersion, metadata: Mapping[str, Any]) -> Sur
     return SurveyScope() if rules is None else read_survey_scope(metadata, rules)
 
 
-def list_table_holders(wire: BrokerConnection, mount: str, fields: Fields) -> list[Presence]:
+def list_table_holders(
+    wire: BrokerConnection, mount: str, request: ExperimentStart
+) -> list[Presence]:
     """Return the online devices that have a dataset, and that may train in a request."""
-    online = {*online_proplets(wire, draining=False)} - {fields.get("test_on")}
-    names, has_labels = fields.get("participants"), (fields.get(AMONG_FIELD) or {}).get("labels")
-    if names or (has_labels and names is not None):  # A schedule's labels may match no device yet.
-        online &= {*names}
+    online = {*online_proplets(wire, draining=False)} - {request.test_on}
+    # A schedule's labels may match no device yet.
+    is_matched = (
+        isinstance(request, PartialRequest)
+        and request.has_participants
+        and request.selector
+        and request.selector.labels
+    )
+    if request.participants or is_matched:
+        online &= {*request.participants}
     return [
         presence
         for presence in list_retained(wire, PRESENCE, Presence)
@@ -116,14 +124,14 @@ def takes_present_scales(draft: Draft) -> bool:
         return False
     metadata = draft.read_metadata(base)
     return (
-        bool(find_refit(draft.fields, metadata)) and read_survey_scope(metadata, rules).has_scales
+        bool(find_refit(draft.request, metadata)) and read_survey_scope(metadata, rules).has_scales
     )
 
 
 def survey_tables(draft: Draft, mount: str) -> None:
     """Survey the tables whose columns fit, and extend the request's model for them (TABLE-071)."""
     context, wire, timeout_s = draft.context, draft.context.wire, draft.context.timeout_s
-    holders = list_table_holders(wire, mount, draft.fields)
+    holders = list_table_holders(wire, mount, draft.request)
     devices, tell_once = [holder.proplet_id for holder in holders], cache(context.tell)
     rescales = takes_present_scales(draft)
     checked: list[Schema] = []
@@ -203,20 +211,20 @@ def _warn_unknown_categories(
 
 def _lacks_holders(draft: Draft, mount: str, asked: Sequence[str]) -> bool:
     """Return whether a device that may train later, such as an offline one, was not asked."""
-    among, holders = draft.fields.get(AMONG_FIELD), draft.fields.get("participants")
+    among, holders = draft.request.selector, draft.participants
     if among is not None or not holders:  # With labels, the participants are the online matches.
         holders = [
             device.proplet_id
             for device in list_labeled_presences(draft.context.wire)
             if mount in device.mounts
-            and matches_labels((among or {}).get("labels") or {}, device.labels)
+            and matches_labels(among.labels if among else {}, device.labels)
         ]
-    return not {*holders} <= {*asked, draft.fields.get("test_on")}
+    return not {*holders} <= {*asked, draft.request.test_on}
 
 
 def apply_dictionary(draft: Draft, mount: str) -> None:
     """Extend the request's model by the classes and categories of the devices' dictionary."""
-    holders = list_table_holders(draft.context.wire, mount, draft.fields)
+    holders = list_table_holders(draft.context.wire, mount, draft.request)
     dictionary = fetch_common_dictionary(draft.context, holders, mount)
     _extend_base(
         draft, mount, lambda schema, scope, _: plan_dictionary_extension(schema, scope, dictionary)
@@ -240,7 +248,7 @@ def _extend_base(
         metadata = draft.read_metadata(version)
         schema = schema_from_json(metadata["schema"])
         extension = find(schema, read_survey_scope(metadata, rules), rules)
-        if draft.options["hyperparams"].get(AUC) or draft.options.get("objective") == _MAX_AUC:
+        if draft.request.hyperparams.get(AUC) or draft.request.objective == _MAX_AUC:
             require_two_classes(schema, extension)
         return extension
 
@@ -263,16 +271,15 @@ def _validate(draft: Draft, mount: str) -> None:
 
     The settings that may only be valid once the model has its new classes are omitted.
     """
-    given = draft.options["hyperparams"]
+    request, given = draft.request, draft.request.hyperparams
     hyperparams = {name: given[name] for name in given if name not in (AUC, "class_weight")}
-    options = {**draft.options, "hyperparams": hyperparams}
-    options |= {"objective": "min:loss"} if options.get("objective") == _MAX_AUC else {}
-    holders = [
-        holder.proplet_id for holder in list_table_holders(draft.context.wire, mount, options)
-    ]
-    participants = draft.participants or select_trainers(holders, options)
-    silent = replace(draft.context, tell=noop_notify)
-    replace(draft, context=silent, options=options, participants=participants).complete()
+    objective = "min:loss" if request.objective == _MAX_AUC else request.objective
+    if not request.participants:
+        holders = list_table_holders(draft.context.wire, mount, request.replace(participants=None))
+        trainers = select_trainers([holder.proplet_id for holder in holders], request)
+        request = request.replace(participants=tuple(trainers))
+    request = request.replace(hyperparams=hyperparams, objective=objective)
+    replace(draft, context=replace(draft.context, tell=noop_notify), request=request).complete()
 
 
 def publish_extension(

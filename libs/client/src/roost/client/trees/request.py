@@ -1,8 +1,7 @@
 """Completing and checking an experiment request for gradient-boosted trees."""
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from roost.boosting.errors import BoostingError
 from roost.boosting.layout import read_layout
@@ -13,7 +12,6 @@ from roost.client.mqtt.connection import list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.defaults import (
     CompletedRequest,
-    RequestFields,
     apply_time_budget,
     build_request,
     check_test_device,
@@ -26,13 +24,10 @@ from roost.client.requests.draft import Draft, QueryContext
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
 from roost.client.requests.guest_compatibility import is_training_guest, needs_secure_sum
 from roost.client.requests.model_fit import find_base_version
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners
 from roost.client.requests.privacy_notices import evaluation_notices, model_schema
-from roost.client.requests.readiness_rule import (
-    AMONG_FIELD,
-    has_readiness_rule,
-    restore_device_selector,
-)
+from roost.client.requests.readiness_rule import has_readiness_rule, restore_device_selector
 from roost.client.requests.tree_notices import histogram_notice
 from roost.client.requests.validation import check_devices
 from roost.client.state.queries import model_index, online_proplets
@@ -59,7 +54,7 @@ from roost.protocol.round.messages import ExperimentStart, ModelVersion, UpdateT
 from roost.protocol.round.model_types.trees import TREES, find_hyperparams_error
 from roost.protocol.round.planning.base_version import find_last_fit
 from roost.protocol.round.pooled_metrics import AUC
-from roost.protocol.round.timeouts import TIMEOUT_IS_DEFAULT, may_outlast_timeout
+from roost.protocol.round.timeouts import may_outlast_timeout
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
@@ -70,35 +65,35 @@ from roost.wire.notes import format_sentence
 _ONE_FIT: Final = "one round fits all the trees, and stops early by itself"
 
 
-def check_tree_options(given: Mapping[str, Any], extra: Features = frozenset()) -> None:
+def check_tree_options(given: PartialRequest, extra: Features = frozenset()) -> None:
     """Raise `UsageError` if an option or hyperparameter does not apply to boosted trees."""
-    problem = _find_client_option_error(given) or TREES.find_conflict(given, extra)
-    hyperparams = given.get("hyperparams") or {}
+    problem = _find_client_option_error(given) or TREES.find_conflict(given.fields, extra)
+    hyperparams = given.hyperparams
     if problem := problem or _find_repetition_error(given) or find_hyperparams_error(hyperparams):
         raise UsageError(problem)
 
 
-def _find_client_option_error(given: Mapping[str, Any]) -> str | None:
-    if given.get("project") or not is_training_guest(given.get("task_wasm_image", default_image())):
+def _find_client_option_error(given: PartialRequest) -> str | None:
+    if given.project or not is_training_guest(given.task_wasm_image or default_image()):
         return "boosted trees run in the built-in guests; omit the project, --program and --image"
-    size = given.get("sum_of")
-    if size is not None and not (type(size) is int and 1 <= size <= MAX_SUM_DEVICES):
+    size = given.sum_of
+    if size is not None and not 1 <= size <= MAX_SUM_DEVICES:
         return f"sum_of must be an integer from 1 to {MAX_SUM_DEVICES:,}, got {size!r}"
-    if given.get("update_type") == UpdateType.F32:
+    if given.update_type == UpdateType.F32:
         return "boosted trees send histograms, not model updates; omit --update-type"
     return None
 
 
-def _find_repetition_error(given: Mapping[str, Any]) -> str | None:
+def _find_repetition_error(given: PartialRequest) -> str | None:
     """Reject several rounds without a schedule, since each would fit the same trees."""
-    if given.get("cron"):
+    if given.cron:
         return None
-    if (rounds := given.get("rounds", 1)) != 1:
+    if (rounds := given.rounds) > 1:
         return (
             f"with boosted trees, {_ONE_FIT}; omit --rounds (`rounds`), or limit the number of "
             f"trees with --set trees={rounds}"
         )
-    if given.get("until"):
+    if given.until and given.until.model_fields_set:
         return (
             f"with boosted trees, {_ONE_FIT}; instead of --until (`until`), use --set patience=10"
         )
@@ -107,7 +102,7 @@ def _find_repetition_error(given: Mapping[str, Any]) -> str | None:
 
 @dataclass
 class FitDraft(Draft):
-    """The draft of a fit. Its options have `sum_of` only if the user asked for secure sums.
+    """The draft of a fit. Its request has `sum_of` only if the user asked for secure sums.
 
     Attributes:
         sum_of: The user's fewest devices of a sum, which may be too few for a secure one; or None.
@@ -124,42 +119,44 @@ class FitDraft(Draft):
 
     def complete(self) -> CompletedRequest:
         """Fill in the fit's defaults, and check it against the owners' terms."""
-        context, fields, size = self.context, self.fields, self._choose_sum_size()
-        devices, own_size = fields["participants"], fields.pop("sum_of", None)
+        context, size = self.context, self._choose_sum_size()
+        request, devices = self.request.replace(sum_of=None), self.request.participants
         if (schema := self.read_schema()) is not None:
             columns = [*(column.name for column in schema.inputs), schema.output.name]
             check_owner_terms(context.wire, str(self.dataset), devices, size, columns)
         is_reduced = len(devices) < self.candidates
-        if (is_reduced or size < MIN_SUM_DEVICES) and fields.pop(AMONG_FIELD, None) is not None:
+        if (is_reduced or size < MIN_SUM_DEVICES) and request.selector is not None:
+            request = request.replace(selector=None)
             reason = "a device is left out" if is_reduced else "histograms are unmasked"
             context.tell(f"because {reason}, devices that join later do not take part")
-        filled = _fill_defaults(context, fields, size)
-        if size == MIN_SUM_DEVICES and own_size is None:
-            del filled["sum_of"]  # The default; see `Trees.asks_for_secure_aggregation`.
+        filled = _fill_defaults(context, request, size)
+        if size == MIN_SUM_DEVICES and self.request.sum_of is None:
+            # The default; see `Trees.asks_for_secure_aggregation`.
+            filled = filled.replace(sum_of=None)
         _check_request(context, filled)
         if schema is not None:
-            self._report_objective(schema, filled["model_uri"])
+            self._report_objective(schema, filled.model_uri)
         NoticeReporter.of(context.tell).report(histogram_notice(filled))
         for notice in evaluation_notices(filled, schema):
             context.tell(notice)
-        rule = {name: value for name, value in self.options.items() if name != "k_of_n"}
-        return CompletedRequest(restore_device_selector(filled, rule, filled["task_wasm_image"]))
+        rule = self.request.replace(k_of_n=None)
+        return CompletedRequest(restore_device_selector(filled, rule, filled.task_wasm_image))
 
     def preview_schema(self, schema: Schema) -> Schema:
         """Return the schema with the fit's objective; see `check_objective`."""
-        return check_objective(read_settings(self.options["hyperparams"]), schema)
+        return check_objective(read_settings(self.request.hyperparams), schema)
 
     def settle_objective(self) -> None:
         """Make an existing model's objective and exposure the defaults, and check the result.
 
         The coordinator applies the same rule, but the choice of guests depends on the result.
         """
-        context, hyperparams = self.context, self.options["hyperparams"]
+        context, hyperparams = self.context, self.request.hyperparams
         if (last_fit := self._find_last_fit()) is not None:
             schema = _require_schema(context, last_fit)
             hyperparams = preview_objective(hyperparams, schema, is_trained=last_fit.version > 0)
             check_objective(read_settings(hyperparams), schema)
-            self.options = {**self.options, "hyperparams": hyperparams}
+            self.update(hyperparams=hyperparams)
         if read_settings(hyperparams).variance_power is not None:
             check_guests_support_rates(context.wire, str(self.dataset), self.participants or ())
 
@@ -176,7 +173,7 @@ class FitDraft(Draft):
         base, last_fit = find_base_version(self.context.wire, base_topic), self._find_last_fit()
         metadata = self.read_metadata(base) if base else {"schema": schema.to_json()}
         inherited = self.read_metadata(last_fit) if last_fit else {}
-        settings = preview_settings(self.options["hyperparams"], inherited, metadata)
+        settings = preview_settings(self.request.hyperparams, inherited, metadata)
         check_objective(settings, schema)
         for note in describe_objective(settings, schema, metadata):
             self.context.tell(note)
@@ -191,7 +188,7 @@ class FitDraft(Draft):
         return None if version is None else _require_schema(self.context, version)
 
 
-def draft_fit(context: QueryContext, given: RequestFields, extra: Features) -> FitDraft:
+def draft_fit(context: QueryContext, given: PartialRequest, extra: Features) -> FitDraft:
     """Select the devices of a fit, and check it as far as possible without asking any of them.
 
     Raises:
@@ -199,27 +196,29 @@ def draft_fit(context: QueryContext, given: RequestFields, extra: Features) -> F
         RoostError: If an owner's terms rule out the fit.
     """
     check_tree_options(given, extra)
-    wire, fields = context.wire, resolve_labels(context.wire, given)
-    sum_of = fields.pop("sum_of", None)
-    if fields.pop("unmasked_histograms", None) is True:  # As in a copy of an earlier request.
-        sum_of = sum_of or 1
-    dataset = fields.get("data") or fields.get("hyperparams", {}).get("dataset")
-    model = fields.get("model_uri") or fields.get("data")
+    wire, request = context.wire, resolve_labels(context.wire, given)
+    # A copy of an earlier request has `unmasked_histograms`.
+    sum_of = given.sum_of or (1 if given.unmasked_histograms else None)
+    dataset, model = given.data or given.hyperparams.get("dataset"), given.model_uri or given.data
     if not (dataset and model):
         raise UsageError("boosted trees train on a table; name it with --dataset NAME (`data`)")
-    check_test_device(wire, fields.get("test_on"))
-    names = fields.get("participants") or select_trainers(
-        online_proplets(wire, draining=False), fields
-    )
+    check_test_device(wire, request.test_on)
+    names = request.participants or select_trainers(online_proplets(wire, draining=False), request)
     capable, unable = select_capable_devices(context, dataset, [*dict.fromkeys(names)])
-    fields |= {"data": dataset, "model_uri": model, "participants": capable}
-    check_tree_options(fields)  # The quorum depends on the devices.
+    request = request.replace(
+        data=dataset,
+        model_uri=model,
+        participants=tuple(capable),
+        unmasked_histograms=None,
+        sum_of=sum_of,
+    )
+    check_tree_options(request)  # The quorum depends on the devices.
     size = choose_sum_size(wire, dataset, capable, sum_of)
-    if TREES.asks_for_secure_aggregation({**fields, "sum_of": sum_of}) and size >= MIN_SUM_DEVICES:
-        fields["sum_of"] = size
+    is_masked = TREES.asks_for_secure_aggregation(request.fields) and size >= MIN_SUM_DEVICES
+    request = request.replace(sum_of=size if is_masked else None)
     check_owner_terms(wire, dataset, capable, size)
     is_new, candidates = _find_model(context, model) is None, len(capable) + len(unable)
-    draft = FitDraft.of(context, fields, is_new=is_new, sum_of=sum_of, candidates=candidates)
+    draft = FitDraft.of(context, request, is_new=is_new, sum_of=sum_of, candidates=candidates)
     draft.settle_objective()
     if (schema := draft.read_schema()) is not None:
         presences = [p for p in list_retained(wire, PRESENCE, Presence) if p.proplet_id in capable]
@@ -254,39 +253,42 @@ def _require_schema(context: QueryContext, version: ModelVersion) -> Schema:
     return schema
 
 
-def _fill_defaults(context: QueryContext, fields: RequestFields, sum_size: int) -> RequestFields:
-    filled = {**fields, **list_fit_guests(context.wire, fields["hyperparams"]["dataset"])}
+def _fill_defaults(context: QueryContext, request: PartialRequest, sum_size: int) -> PartialRequest:
+    filled = request.replace(**list_fit_guests(context.wire, request.hyperparams["dataset"]))
     # Stored: 0.5.0
-    if read_settings(fields["hyperparams"]).variance_power is not None:  # No earlier guest has it.
-        filled |= {"task_wasm_image": default_image(), "histogram_image": histogram_image()}
+    if read_settings(filled.hyperparams).variance_power is not None:  # No earlier guest has it.
+        filled = filled.replace(task_wasm_image=default_image(), histogram_image=histogram_image())
     if sum_size >= MIN_SUM_DEVICES:
-        filled |= {"update_type": UpdateType.SUM.value, "sum_of": sum_size}
-    elif filled.get("update_type"):
+        filled = filled.replace(update_type=UpdateType.SUM, sum_of=sum_size)
+    elif filled.update_type:
         raise UsageError(
             f"a secure sum needs {MIN_SUM_DEVICES} devices; add devices, omit --secure-aggregation "
             "(--update-type sum), or override an experiment file with --no-secure-aggregation"
         )
     else:
-        filled["unmasked_histograms"] = True
-    filled.pop("k_of_n", None)  # It is at least the number of participants, all of which count.
+        filled = filled.replace(unmasked_histograms=True)
+    filled = filled.replace(
+        k_of_n=None
+    )  # It is no lower than the participants, all of which count.
     if has_readiness_rule(filled):
-        if may_outlast_timeout(filled):  # The added `at_least` is not the user's.
-            filled[TIMEOUT_IS_DEFAULT] = True
-        filled["at_least"] = max(sum_size, filled.get("at_least") or 0)
-    has_held_out_rows = filled["hyperparams"].get("holdout") != 0
-    if filled.get("cron") and has_held_out_rows and not filled.get("test_on"):
-        filled.setdefault("evaluate_every", 1)  # A fit does not evaluate its base version.
+        if may_outlast_timeout(filled.fields):  # The added `at_least` is not the user's.
+            filled = filled.replace(timeout_is_default=True)
+        filled = filled.replace(at_least=max(sum_size, filled.at_least or 0))
+    has_held_out_rows = filled.hyperparams.get("holdout") != 0
+    if filled.cron and has_held_out_rows and not filled.test_on:
+        # A fit does not evaluate its base version.
+        filled = filled.replace(evaluate_every=filled.evaluate_every or 1)
     filled = request_objective_metric(fill_round_defaults(context.wire, filled))
     return apply_time_budget(context.wire, filled)
 
 
-def _check_request(context: QueryContext, filled: RequestFields) -> None:
+def _check_request(context: QueryContext, filled: PartialRequest) -> None:
     """Run the checks that a fit's evaluations share with other training requests."""
     wire = context.wire
-    request = build_request(ExperimentStart, {k: v for k, v in filled.items() if k != AMONG_FIELD})
+    request = build_request(ExperimentStart, filled.fields)
     presences = list_retained(wire, PRESENCE, Presence)
     scoring = {name: value for name, value in request.hyperparams.items() if name == AUC}
     evaluation = request.model_copy(update={"hyperparams": scoring})
     check_guest_request(wire, evaluation, find_base_version(wire, request.model_uri))
     check_devices(request, presences, tell=context.tell)
-    check_training_partners(wire, request, presences, filled["hyperparams"]["dataset"])
+    check_training_partners(wire, request, presences, filled.hyperparams["dataset"])

@@ -9,8 +9,9 @@ from roost.client.experiments import CurveRow, Experiment, Experiments
 from roost.client.model_download import open_version
 from roost.client.models import find_version, publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.requests.defaults import RequestFields, build_request
+from roost.client.requests.defaults import build_request
 from roost.client.requests.guest_checks import InvalidHyperparamsError
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.validation import check_devices, check_feature_conflicts
 from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.state.participant_failures import failed_participants
@@ -58,13 +59,13 @@ class Tuner:
 
     Attributes:
         call: The command's context.
-        request: The complete request fields that all trials share.
+        request: The complete request that all trials share.
         entries: The trials that have been started.
         metric: The comparison metric, known once a version has been evaluated.
     """
 
     call: SiteContext
-    request: RequestFields
+    request: PartialRequest
     entries: list[TrialRun] = field(default_factory=list)
     metric: TuningMetric | None = None
 
@@ -74,7 +75,7 @@ class Tuner:
         Raises:
             RoostError: If a request is rejected, or there are no results to compare.
         """
-        rounds = self.request["rounds"]
+        rounds = self.request.rounds
         try:
             self._start(settings, seeds)
             for number in pruning_rounds(rounds) if prune else ():
@@ -96,20 +97,19 @@ class Tuner:
             presences = list_retained(connection, PRESENCE, Presence)
             for per_seed in requests:  # An invalid trial must not leave earlier ones running.
                 check_feature_conflicts(per_seed[0], {Feature.TUNING})
-                request = build_request(ExperimentStart, per_seed[0])
+                request = build_request(ExperimentStart, per_seed[0].fields)
                 check_devices(request, presences, {Feature.TUNING}, noop_notify)
             copies = self._publish_copies(connection, len(settings) * seeds)
         for setting, per_seed in zip(settings, requests, strict=True):
             entry = TrialRun(Trial(setting))
             self.entries.append(entry)
-            for fields in per_seed:
+            for seeded in per_seed:
                 number, uri = next(copies)
-                overrides = {
-                    "experiment_id": f"{fields['experiment_id']}-{number}",
-                    "model_uri": uri,
-                }
+                trial = seeded.replace(
+                    experiment_id=f"{seeded.experiment_id}-{number}", model_uri=uri
+                )
                 try:
-                    run = Experiments(self.call.connect).submit(fields | overrides, noop_notify)
+                    run = Experiments(self.call.connect).submit(trial.fields, noop_notify)
                 except InvalidHyperparamsError as error:
                     if entry.trial.stop_reason is None:
                         self._end(entry, entry.trial, f"failed: {error}")
@@ -120,7 +120,7 @@ class Tuner:
         self, connection: BrokerConnection, count: int
     ) -> Iterator[tuple[int, str]]:
         """Publish the trials' copies of the base model, under names that later searches reuse."""
-        uri = self.request["model_uri"]
+        uri = self.request.model_uri
         base = find_version(connection, "", unquantized_topic(uri))
         model = open_version(connection, base, self.call.timeout_s)
         model = replace(model, metadata=without_label(model.metadata))

@@ -7,6 +7,7 @@ from roost.client.projects.arguments import (
     merge_hyperparams,
     warn_unread_hyperparams,
 )
+from roost.client.requests.partial_request import PartialRequest
 from roost.simulation.sources import Sources
 from roost.simulation.tuning.search_grid import Setting, apply_trial_setting
 from roost.wire.notes import Note, NoteCallback
@@ -22,7 +23,7 @@ def check_grid(
     """
     arguments, _ = declare_arguments(sources.settings, args if sources.project else ())
     for setting in grid:
-        merge_hyperparams(arguments, {}, apply_trial_setting({}, setting)["hyperparams"])
+        merge_hyperparams(arguments, {}, apply_trial_setting(PartialRequest(), setting).hyperparams)
     for warning in warn_unread_hyperparams(sources.files, arguments, grid[0]):
         note(Note.warning(warning))
     return arguments is not None and any(

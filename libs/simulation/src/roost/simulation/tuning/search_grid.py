@@ -10,7 +10,7 @@ from math import prod
 from typing import Final
 
 from roost.client.errors import UsageError
-from roost.client.requests.defaults import RequestFields
+from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.strategy_syntax import parse_strategy
 
 Setting = Mapping[str, str]
@@ -66,20 +66,19 @@ def expand_grid(varied: Sequence[str], seeds: int) -> list[Setting]:
 
 
 def apply_trial_setting(
-    request: RequestFields, setting: Setting, seed: int | None = None
-) -> RequestFields:
+    request: PartialRequest, setting: Setting, seed: int | None = None
+) -> PartialRequest:
     """Return an experiment request with a trial's hyperparameters and seed offset applied.
 
     Raises:
         UsageError: If the strategy is malformed.
     """
     overrides = {name: parse_value(text) for name, text in setting.items() if name != STRATEGY}
-    hyperparams = {**request.get("hyperparams", {}), **overrides}
+    hyperparams = {**request.hyperparams, **overrides}
     if seed is not None:
         hyperparams["seed"] = hyperparams.get("seed", 0) + seed
     strategy = parse_strategy(setting[STRATEGY]) if STRATEGY in setting else {}
-    merged = {**request, "hyperparams": hyperparams, **strategy}
-    return {name: value for name, value in merged.items() if value is not None}
+    return request.replace(hyperparams=hyperparams, **strategy)
 
 
 def parse_value(text: str) -> object:
