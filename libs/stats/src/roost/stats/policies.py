@@ -12,6 +12,7 @@ from typing import Any, Final, Self
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.protocol.round.model_types.tree_terms import only_allows_trees
 from roost.protocol.task.accounting import Renyi
+from roost.protocol.task.compatibility import takes_work
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.privacy_budgets import Budget, format_epsilon
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
@@ -19,6 +20,7 @@ from roost.stats.columns import other_spellings
 from roost.stats.errors import AnalysisRefusedError
 from roost.stats.options import MAX_HOLDOUT, Options
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.releases import SUPPORTED_RELEASES
 
 NOISY_ANALYSES: Final = ("describe", "histogram", "crosstab")
 """The analyses that support differential privacy."""
@@ -100,15 +102,23 @@ class Policies:
     outdated: tuple[str, ...] = ()
 
     @classmethod
-    def select(cls, presences: Iterable[Presence], options: Options, image: str) -> Self:
+    def select(
+        cls,
+        presences: Iterable[Presence],
+        options: Options,
+        image: str,
+        releases: Sequence[str] = SUPPORTED_RELEASES,
+    ) -> Self:
         """Select the requested devices, or else all online devices that have the mount.
+
+        `releases` are the series of Roost that the server supports. Other devices are left out.
 
         Raises:
             RoostError: If a requested device cannot take part, or there are too few.
         """
         known = {p.proplet_id: p for p in sorted(presences, key=lambda p: p.proplet_id)}
         mount, names = options.data, sorted(set(options.devices))
-        away = [name for name, p in known.items() if not _is_available(p)]
+        away = [name for name, p in known.items() if not takes_work(p, releases)]
         if names:
             _check_requested(known, names, mount, away)
             offline = []
@@ -320,10 +330,6 @@ class Policies:
             )
         if per_device and not (settings and all(e.get("per_device") for e in settings)):
             yield f"results per device are not allowed; the owner can run {allow} --per-device`"
-
-
-def _is_available(presence: Presence) -> bool:
-    return presence.status is PresenceStatus.ONLINE and not presence.draining
 
 
 def _is_lost(presence: Presence) -> bool:
