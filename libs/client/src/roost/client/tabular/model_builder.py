@@ -55,6 +55,7 @@ from roost.tables.model_dictionary import dictionary_metadata
 from roost.tables.public_columns import COLUMNS_KEY, DataDictionary
 from roost.tables.schemas.column_statistics import schema_for_devices
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.notes import format_sentence
 
 __all__ = [
     "HIDDEN_SIZES",
@@ -144,7 +145,7 @@ def select_table_model(draft: Draft, mount: str) -> None:
         ]
     conformance = describe_conformance(presences, mount)
     for note in conformance:
-        context.tell(note)
+        context.tell(format_sentence(note))
     index = model_index(wire) or ModelIndex()
     draft.is_new = "/" not in name and name not in index.models
     if draft.is_new:
