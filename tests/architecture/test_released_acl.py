@@ -73,7 +73,7 @@ def roost(tmp_path, port):
             services.callback(process.terminate)
             ready = "client_id=manager-fwd" if user == "manager" else "broker.connected"
             await_log_text(ready, log, process)
-        assert any("online" in run("proplet list") for _ in range(30))
+        assert any("online" in run("device list") for _ in range(30))
         run(f"image push {guest_path()}")
         yield run
 
@@ -81,7 +81,7 @@ def roost(tmp_path, port):
 def test_training_works_and_the_doctor_names_the_missing_rules(roost):
     """WIRE-073, WIRE-075, WIRE-114."""
     assert "completed, 2 of 2 rounds" in roost("experiment start --dataset fruit --id e --rounds 2")
-    roost("model promote latest --name fruit")
+    roost("model promote latest --model fruit")
     report = " ".join(roost("doctor").split())
     assert "not let model-server write `fl/models/production/+` (read by every user)" in report
     assert "`services/+/heartbeat` (read by people and services)" in report

@@ -143,14 +143,14 @@ def test_a_device_without_transfer_trains_and_the_model_can_be_deleted(
         )
         assert retained_topics(url) == [*"01234", "manifest"]
 
-        assert "confirm with --yes" in roost("model", "delete", "global_model", *at).err
-        assert "latest version" in roost("model", "delete", "global_model", 3, "--yes", *at).err
+        assert "confirm with --yes" in roost("model", "remove", "global_model", *at).err
+        assert "latest version" in roost("model", "remove", "global_model", 3, "--yes", *at).err
         models = connect(url).models
         assert models.retain(0, seconds=0).version == 0
         assert models.delete("global_model", [1]) == 1
         with pytest.raises(NotFound, match="has no version 1"):
             models.delete("global_model", [1])
-        assert "deleted 3 versions" in run("model", "delete", "global_model", "--yes")
+        assert "deleted 3 versions" in run("model", "remove", "global_model", "--yes")
         await_cleared(connection, url)
         run("model", "init", "--arch", "mlp", "--layers", "64,16,10")
         run("round", "start", "--on", "proplet-1", "-k", 1)

@@ -91,7 +91,7 @@ def test_a_missing_feature_is_rejected_with_the_owners_command(allowed, fields, 
     """RELEASE-009. A guest that would ignore or fail on the feature is never listed."""
     with pytest.raises(UsageError, match=f"does not support {feature}") as rejected:
         images(card("b", allowed), **fields)
-    command = f"roost data allow --proplet b --mount train --renew --image sha256:{guest_digest()}"
+    command = f"roost data allow --on b --dataset train --renew --image sha256:{guest_digest()}"
     assert command in str(rejected.value)
     assert allowed not in images(card("b", guarded=("train",)), **fields)
 

@@ -74,7 +74,7 @@ def record(state: StateDir, scratch: Path) -> None:
     paths.users.write_text(users.dump())
 
     terms = (
-        "--data patients --analyses describe --columns age,sex --min-subset 20 --min-cell 7 "
+        "--dataset patients --analyses describe --columns age,sex --min-subset 20 --min-cell 7 "
         f"--partner {PARTNER} --sum-of 4 --epsilon 2 --delta 1e-6"
     )
     rules = ["--file", str(state.root / "mounts.toml"), "--state", str(scratch)]

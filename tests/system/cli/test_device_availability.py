@@ -130,7 +130,7 @@ def test_experiment_waits_for_a_drained_device_across_a_coordinator_crash(
 ) -> None:
     """RULE-003."""
     client = connect(state=running.state.root)
-    assert roost("proplet", "drain", "proplet-2", *running.at).code == 0
+    assert roost("device", "drain", "proplet-2", *running.at).code == 0
 
     async def order() -> None:
         site = await aio.connect(state=running.state.root)
@@ -141,7 +141,7 @@ def test_experiment_waits_for_a_drained_device_across_a_coordinator_crash(
     wanted = "waiting with 1 of 2 devices ready; drained: proplet-2"
     assert any(each.message == wanted for each in changes)
     kill_and_wait(running.ready["pids"]["coordinator"])
-    assert roost("proplet", "drain", "proplet-2", "--undo", *running.at).code == 0
+    assert roost("device", "drain", "proplet-2", "--undo", *running.at).code == 0
     *rest, end = changes
     assert isinstance(end, ExperimentState)
     assert end.state == "completed"

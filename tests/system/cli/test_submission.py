@@ -261,7 +261,7 @@ def test_offline_device_rejection_stop_and_expiry(site, run, roost, approve):
     for name in ("north", "west"):
         site.start_device(name)
     site.await_devices("late", **dict.fromkeys(SITES, "pending"))
-    roost("program", "forbid", "late", "--dir", site.root / "south")
+    roost("program", "remove", "late", "--dir", site.root / "south")
     approve("late", "north", "west")
     end = site.outcome("late")
     assert (end.state, end.order["participants"]) == ("completed", ["north", "west"])

@@ -254,11 +254,11 @@ def test_a_device_owner_follows_the_manual(site, owner):
         operator.printed["join with pip"] = log.read_text()
         [hint] = re.findall(r"^1\. Import a table: (.*)$", log.read_text(), re.MULTILINE)
         owner.run("cat > FILE.csv", stdin=page("examples/fruit/attic.csv"))
-        owner.run(hint.replace("COLUMN", "kind") + " --mount fruit --replace")
+        owner.run(hint.replace("COLUMN", "kind") + " --dataset fruit --replace")
         [short] = re.findall(
             r"`(roost data import .*?)`", page("docs/guides/devices/macos-windows.md")
         )
-        owner.run(short.replace("COLUMN", "kind") + " --mount apples")
+        owner.run(short.replace("COLUMN", "kind") + " --dataset apples")
         owner.run("roost program allow NAME -- true")
         device.run("allow on the board")
         owner.run("roost program remove NAME")
@@ -271,10 +271,10 @@ def test_a_device_owner_follows_the_manual(site, owner):
 
     with owner.running("roost work --on-battery", "is waiting for tasks"):
         site.user.run_until("roost device list | grep 'online.*apples'", "attic")
-        start = "roost experiment start --data apples --participants attic --rounds 1"
+        start = "roost experiment start --dataset apples --on attic --rounds 1"
         assert "completed, 1 of 1 rounds" in site.user.run(start)
         assert "/updates/attic" in owner.run("roost data sent")
-        owner.run("roost data allow --mount apples --epsilon 3")
+        owner.run("roost data allow --dataset apples --epsilon 3")
         assert "apples" in owner.run("roost data budget")
         assert "apples" in owner.run("roost data policy")
         assert "completed, 1 of 1" not in site.user.run(start, code=None)

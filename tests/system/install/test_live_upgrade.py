@@ -185,7 +185,7 @@ def start_study(site: User, device: User) -> None:
 
 def site_records(site: User) -> dict[str, Any]:
     """Return what the site reports about the time before the upgrade."""
-    pull = "for n in 0 1 2 3; do roost model pull $n --name fruit -o - | sha256sum; done"
+    pull = "for n in 0 1 2 3; do roost model pull fl/models/fruit_v$n -o - | sha256sum; done"
     site.run("rm -f curve.csv; roost experiment export pilot --csv curve.csv")
     return {
         "models": site.run(pull),

@@ -35,7 +35,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.system, pytest.mark.thorough]
 ADD_A_DEVICE = "docs/getting-started/add-a-device.md"
 RUN_LOCAL_BROKER = "PATH=$PATH:/usr/sbin; exec mosquitto -p $PORT"
 RUN_DEVICE = "set -a; . .roost/board/proplet.env; exec python -m roost.updater"
-TRAIN = "roost experiment start ./study --dataset fruit --participants attic,proplet-1"
+TRAIN = "roost experiment start ./study --dataset fruit --on attic,proplet-1"
 SCRIPT = """
 import numpy as np
 import roost.train as fl
@@ -101,7 +101,7 @@ def assert_project_completes(site: User) -> None:
     assert "completed, 4 of 4 rounds" in site.run("roost experiment watch live")
     site.run("roost round verify live:0002; roost round verify live:0003")
     assert "completed, 1 of 1 rounds" in site.run(f"{TRAIN} --rounds 1 --approval-timeout 60")
-    site.run("roost model pull latest --name study -o study.safetensors")
+    site.run("roost model pull study -o study.safetensors")
     assert site.run(f"python -c {shlex.quote(PRINT_ROUNDS)}") == "[6.]\n"
 
 
@@ -146,10 +146,10 @@ def await_readings(device: User, batches: int) -> None:
     device.run_until("roost data collect --dataset pumps", counts)
 
 
-def train_and_promote(site: User) -> None:
-    site.run("""
-        roost experiment start --dataset pumps --participants attic --rounds 1
-        roost model promote latest --name pumps
+def train_and_promote(site: User, version: int) -> None:
+    site.run(f"""
+        roost experiment start --dataset pumps --on attic --rounds 1
+        roost model promote fl/models/pumps_v{version}
     """)
 
 
@@ -164,7 +164,7 @@ def collect_and_serve(site: User, device: User) -> None:
     await_readings(device, 1)
     device.run("roost data allow --dataset pumps --training")
     site.run_until("roost proplet list | grep pumps", "attic")
-    train_and_promote(site)
+    train_and_promote(site, 1)
     site.run("roost model serve pumps --on attic --monitor 1")
     predict_pump(device, 1)
 
@@ -172,7 +172,7 @@ def collect_and_serve(site: User, device: User) -> None:
 def retrain_and_predict(site: User, device: User, version: int) -> Any:
     """Train a version on as many batches of readings, and return the served model's answer."""
     await_readings(device, version)
-    train_and_promote(site)
+    train_and_promote(site, version)
     return predict_pump(device, version)
 
 

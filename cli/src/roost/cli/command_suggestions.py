@@ -6,7 +6,7 @@ from contextlib import suppress
 import click
 from roost.cli.guesses import GUESSED_VERBS
 
-# Verbs from other tools that are too ambiguous or destructive to run as guesses, and Roost's closest.
+# Verbs from other tools that are too ambiguous or destructive to run, and Roost's closest.
 _EQUIVALENTS = {
     "add": ("allow", "invite", "start", "run"),
     "create": ("allow", "invite", "run"),

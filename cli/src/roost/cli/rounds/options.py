@@ -380,7 +380,8 @@ resume_options = combine_options(
     )
 )
 TRAINING_SECTIONS = {
-    "Model and training": "--model --dataset --program --image --set --hyperparams --rounds --fresh",
+    "Model and training": "--model --dataset --program --image --set --hyperparams --rounds "
+    "--fresh",
     "Client selection and sampling": ("--on --per-round --choose --idle --on-power"),
     "Aggregation": "--strategy --on-worse",
     "Stragglers and timeouts": (

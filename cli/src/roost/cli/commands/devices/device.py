@@ -185,7 +185,7 @@ def drain(call: CommandContext, name: str, *, undo: bool, detach: bool) -> None:
 @click.option("--url", "url_only", is_flag=True, help="Print only the invitation URL, for scripts.")
 @broker_folder_option
 @with_local_options
-def invite(  # noqa: PLR0913 - one for each option
+def invite(
     call: CommandContext,
     name: str | None,
     labels: tuple[str, ...],
