@@ -238,7 +238,7 @@ def test_offline_devices_are_named(tmp_path):
     fleet = LocalFleet(tmp_path, [patients(40, seed) for seed in range(4)])
     fleet.fields = {"site-2": {"status": PresenceStatus.OFFLINE}}
     assert "not included: site-2" in str(fleet.describe(DATA, ["age"]))
-    with pytest.raises(RoostError, match="offline or draining: site-2"):
+    with pytest.raises(RoostError, match="draining or incompatible: site-2"):
         fleet.describe(DATA, devices=fleet.names)
 
 

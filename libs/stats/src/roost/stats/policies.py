@@ -128,7 +128,7 @@ class Policies:
             offline = [
                 name for name in away if mount in known[name].mounts or _is_lost(known[name])
             ]
-        absent = f" (offline or draining: {list_devices(offline)})" if offline else ""
+        absent = f" (not available: {list_devices(offline)})" if offline else ""
         if not names:
             mounts = sorted({name for presence in known.values() for name in presence.mounts})
             raise NotFound(
@@ -343,7 +343,10 @@ def _check_requested(
     if unknown := [name for name in names if name not in known]:
         raise NotFound(f"unknown device {list_devices(unknown)}; run `roost device list`")
     if offline := [name for name in names if name in away]:
-        raise RoostError(f"offline or draining: {list_devices(offline)}; wait, or change --on")
+        raise RoostError(
+            f"offline, draining or incompatible: {list_devices(offline)}; see `roost device list`, "
+            "or change --on"
+        )
     if lacking := [name for name in names if mount not in known[name].mounts]:
         raise NotFound(f"no data {mount!r} on {list_devices(lacking)}; change --on")
 
