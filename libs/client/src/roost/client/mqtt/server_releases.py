@@ -1,8 +1,7 @@
 """The check that a server supports this client's release (WIRE-130)."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final, Protocol
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.version import VERSION
@@ -11,16 +10,27 @@ from roost.wire.refusal import UNSUPPORTED_RELEASE, RejectedError
 from roost.wire.releases import SUPPORTED_RELEASES, Skew, describe_skew, find_skew
 from roost.wire.service_messages import HEARTBEAT, HEARTBEAT_INTERVAL_S, Heartbeat
 
-if TYPE_CHECKING:
-    from roost.client.mqtt.connection import BrokerConnection
-
 _TOPIC: Final = HEARTBEAT.format(service="manager")
 _LIVE_TIMEOUT_S: Final = 2 * HEARTBEAT_INTERVAL_S
 # Peer: 0.6.0, whose heartbeat lists no releases.
 _UNSTATED: Final = ("0.6",)
 
 
-def check_server_releases(connection: BrokerConnection) -> tuple[str, ...]:
+class _Connection(Protocol):
+    """The part of a `BrokerConnection` that the check uses. That class imports this module."""
+
+    def retained(self, topic: str) -> ReceivedMessage | None: ...
+
+    def subscribe(self, *topic_filters: str, retained: bool = True) -> None: ...
+
+    def unsubscribe(self, *topic_filters: str) -> None: ...
+
+    def await_message(
+        self, wanted: Callable[[ReceivedMessage], bool], timeout_s: float, otherwise: str
+    ) -> ReceivedMessage: ...
+
+
+def check_server_releases(connection: _Connection) -> tuple[str, ...]:
     """Return the series that the server supports, or this release's if no server shows them.
 
     Raises:
@@ -43,7 +53,7 @@ def check_server_releases(connection: BrokerConnection) -> tuple[str, ...]:
     return supported
 
 
-def _await_live_heartbeat(connection: BrokerConnection) -> ReceivedMessage | None:
+def _await_live_heartbeat(connection: _Connection) -> ReceivedMessage | None:
     connection.subscribe(_TOPIC, retained=False)
     try:
         return connection.await_message(lambda received: not received.retain, _LIVE_TIMEOUT_S, "")
