@@ -28,10 +28,10 @@ OWNER_COMMANDS = (
 )
 #: The other commands that must keep starting there.
 OTHER_COMMANDS = (
-    "examples", "up", "workload", "kafka", "phone", "top", "energy", "log", "record", "user",
-    "audit", "broker", "backup", "restore", "store", "clean", "proplet", "site", "device show",
+    "examples", "up", "workload", "kafka", "phone", "top", "energy", "record", "user",
+    "audit", "broker", "backup", "restore", "broker clean", "proplet", "site", "device show",
     "device remove", "device update", "device leave", "device phone list", "site move",
-    "device page",
+    "device page", "site log-level",
 )  # fmt: skip
 
 HIDE_PACKAGES = """

@@ -97,7 +97,7 @@ def test_a_program_in_a_file_that_no_proplet_reads_gets_a_warning(roost, device)
     assert "has no effect" not in right.err
 
 
-@pytest.mark.parametrize("how", ["environment", "dir", "file", "data", "working directory"])
+@pytest.mark.parametrize("how", ["environment", "dir", "file", "working directory"])
 def test_sent_finds_a_device_that_enrolled_in_another_folder(roost, device, monkeypatch, how):
     root = Path(device["ROOST_DATA_DIR"]).parent
     if how == "environment":
@@ -106,7 +106,6 @@ def test_sent_finds_a_device_that_enrolled_in_another_folder(roost, device, monk
     elif how == "working directory":
         monkeypatch.chdir(root)
     options = {"dir": ["--dir", root], "file": ["--file", root / "data/mounts.toml"]}
-    options["data"] = ["--data-dir", root / "data"]
     assert "attic t1 of program:x" in roost("data", "sent", *options.get(how, [])).out
 
 
