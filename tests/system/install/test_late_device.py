@@ -18,7 +18,7 @@ from tests.support.enrolled_devices import (
 )
 from tests.support.ports import free_port
 from tests.support.releases import RELEASES, export_release
-from tests.support.uv import find_uv, uv
+from tests.support.uv import ROOT, find_uv, uv
 from tests.support.waiting import DEADLINE_S, wait_until
 
 pytestmark = [
@@ -68,8 +68,10 @@ def test_late_device_is_left_out_until_the_printed_command_updates_it(
         line = json_result("device", "invite", "barn", *at)["line"]
         old_roost = Path(python).with_name("roost")
         subprocess.run([old_roost, "proplet", "join", line, "--dir", board], check=True)
-        allow = ["program", "allow", "hello", "--dir", board, "--", "echo", "hello"]
-        assert run(*allow)[1] == 0
+        allow = ["program", "allow", "hello", "--file", board / "data/programs.toml"]
+        subprocess.run([old_roost, *allow, "--", "echo", "hello"], check=True)
+        fruit = [ROOT / "examples/fruit/cellar.csv", "--label", "kind", "--dataset", "fruit"]
+        json_result("data", "import", *fruit, "--on", "proplet-1", *at)
         with supervised_proplet(board / "proplet.env", python) as log:
             await_online("barn", *at)
             listing, _ = wait_until(
@@ -79,14 +81,16 @@ def test_late_device_is_left_out_until_the_printed_command_updates_it(
 
             run("task", "run", "program:hello", "--id", "t", "--on", "barn", "--detach", *at)
             assert FIX in run("task", "show", "t", *at)[0]
-            said, code = run("round", "start", *at)
+            wait_until(lambda: "fruit" in run("device", "list", *at)[0], "the dataset")
+            train = ["experiment", "start", "--dataset", "fruit", "--rounds", 1, *at]
+            said, code = run(*train)
             assert (code, FIX in said) == (0, True), said
-            said, code = run("round", "start", "--on", "barn,proplet-1", *at)
+            said, code = run(*train, "--on", "barn,proplet-1")
             assert (code, FIX in said) == (1, True), said
 
             said, code = run("device", "update", "barn", *at)
             assert (code, "updated: 1 of 1" in said) == (0, True), said + log.read_text()
-            assert json_result("device", "show", "barn", *at)["release"].startswith(VERSION)
+            assert f" {VERSION}+" in run("device", "show", "barn", *at)[0]
             wait_until(
                 lambda: json_result("task", "show", "t", *at)["state"] == "succeeded", "the task"
             )

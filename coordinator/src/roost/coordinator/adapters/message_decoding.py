@@ -346,8 +346,7 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
         readers=presence.readers or {},
         limits=DeviceLimits.of(presence),
         needs_retained_chunks=not presence.supports_on_demand,
-        caches_stable_parts=presence.supports_on_demand
-        and not (presence.release or "").startswith("0.2."),
+        caches_stable_parts=presence.supports_on_demand,
         task_prefixes=frozenset(
             task_id.partition(DERIVED_SEPARATOR)[0] for task_id in presence.unfinished
         ),

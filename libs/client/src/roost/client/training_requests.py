@@ -18,6 +18,7 @@ from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.requests import TrainingDelivery, await_approvals, plan_training_delivery
 from roost.client.requests.defaults import build_request, check_options, resolve_labels
 from roost.client.requests.device_warnings import (
+    check_incompatible_devices,
     report_secure_sum_requirements,
     warn_offline_devices,
     warn_unknown_dataset,
@@ -195,6 +196,7 @@ def plan_request(
         RoostError: If the request is invalid or bound to fail.
     """
     wire, note = context.wire, NoticeReporter.of(context.tell)
+    check_incompatible_devices(note, wire, given)
     given, chosen = resolve_alias(wire, given), given.architecture
     given = resolve_architecture(wire, given, note) if given.experiment_id else given
     model_type = find_model_type(given.architecture)

@@ -16,10 +16,10 @@ from roost.protocol.task.topics import PRESENCE, STATE, WORKLOADS_STATE
 from roost.site.accounts.cluster_access.accounts import AccountFile
 from roost.site.broker.external_broker_checks import ping_services
 from roost.site.broker_folder import BrokerFolder
+from roost.wire.releases import find_skew
 
 _SUBJECT, _CAUSE = "broker ACL", "lets devices read each other's output and metrics"
 _MAX_PROBED: Final = 3
-_WITHOUT_PROBE: Final = ("0.2.", "0.3.", "0.4.")
 _READS_STATES: Final = re.compile(rf"^\w+ read \S*{re.escape(STATE.filter)}$", re.MULTILINE)
 _IS_DEVICE: Final = re.compile(
     r"^\w+ write \S*" + PRESENCE.template.format(proplet_id="[^+/]+") + "$", re.MULTILINE
@@ -58,7 +58,7 @@ def probe_device_permissions(connection: BrokerConnection, site: ReadModel) -> l
         presence.proplet_id
         for presence in map(site.presence, site.names(EntityKind.PROPLET))
         if presence is not None and presence.status is PresenceStatus.ONLINE
-        if presence.release and not presence.release.startswith(_WITHOUT_PROBE)
+        if presence.release and not find_skew(presence.release)
     ][:_MAX_PROBED]
     exposed = []
     with suppress(RoostError):  # This user may not query devices.

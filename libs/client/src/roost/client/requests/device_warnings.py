@@ -1,11 +1,12 @@
-"""Notes about offline devices and about how many devices secure aggregation needs."""
+"""Notes about unavailable devices and about how many devices secure aggregation needs."""
 
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
 from roost.client.mqtt.connection import BrokerConnection, list_retained
+from roost.client.requests.incompatible_devices import check_compatibility
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.readiness_rule import has_readiness_rule
-from roost.client.state.queries import list_proplets
+from roost.client.state.queries import list_labeled_presences, list_proplets
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart, UpdateType
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -13,6 +14,22 @@ from roost.protocol.task.secure_sum.sums import MIN_SUM_DEVICES
 from roost.protocol.task.topics import PRESENCE
 from roost.sums.plan import MAX_COMMITTEE_SIZE, unmask_threshold
 from roost.wire.name_lists import abbreviate_names
+
+
+def check_incompatible_devices(
+    tell: Notify, connection: BrokerConnection, given: PartialRequest
+) -> None:
+    """Name the devices that a request would use if the server supported their release.
+
+    Raises:
+        RoostError: If the request names one, and no readiness rule lets it continue without it.
+    """
+    devices, labels = list_labeled_presences(connection), given.labels or {}
+    if not given.has_participants:
+        check_compatibility(connection, (d for d in devices if d.has_labels(labels)), (), tell)
+    named = {*given.participants, *filter(None, [given.test_on])}
+    needed = () if has_readiness_rule(given) else named
+    check_compatibility(connection, (d for d in devices if d.proplet_id in named), needed, tell)
 
 
 def warn_offline_devices(tell: Notify, connection: BrokerConnection, given: PartialRequest) -> None:
