@@ -1,4 +1,4 @@
-"""Commands that users guess from other tools, such as `roost device ls` and `roost devices`.
+"""Commands that users guess from other tools, such as the verb `ls` and the plural `devices`.
 
 Help and completion show only the documented spellings.
 """
