@@ -1,11 +1,13 @@
 """A project waits for devices without its dataset, and a warning shows how to select the others."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from roost.client.projects import requests
+from roost.client import project_requests
 from roost.client.projects.packing import Project
 from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.wire.releases import SUPPORTED_RELEASES
 
 from tests.support.partial_requests import partial_request
 
@@ -14,7 +16,7 @@ EVERY_DEVICE = ["big", "small", "empty", "other"]
 
 
 def device(name, *mounts, **fields):
-    fields = {"status": PresenceStatus.ONLINE, "runtimes": (requests.PROJECTS,), **fields}
+    fields = {"status": PresenceStatus.ONLINE, "runtimes": (project_requests.PROJECTS,), **fields}
     return Presence(proplet_id=name, boot_id="b", mounts=mounts, **fields)
 
 
@@ -30,11 +32,10 @@ def fleet(tmp_path, monkeypatch):
 
 
 def plan(**fields):
-    notes = []
-    fields = {"experiment_id": "e", **fields}
-    return requests.plan_training_delivery(
-        None, partial_request(fields), Project(Path.cwd()), notes.append
-    ), "\n".join(notes)
+    notes, wire = [], SimpleNamespace(releases=SUPPORTED_RELEASES)
+    request, project = partial_request({"experiment_id": "e", **fields}), Project(Path.cwd())
+    delivery = project_requests.plan_training_delivery(wire, request, project, notes.append)
+    return delivery, "\n".join(notes)
 
 
 def test_owners_can_still_add_the_dataset(fleet):

@@ -6,8 +6,8 @@ from roost.cli.commands.experiment import _has_new_wait
 from roost.cli.options import CommandContext
 from roost.client.errors import RoostError
 from roost.client.experiment_control import describe_affected_experiments
+from roost.client.project_requests import plan_training_delivery
 from roost.client.projects.packing import Project
-from roost.client.projects.requests import plan_training_delivery
 from roost.coordinator.core.events import ExperimentStopRequested, RequestRejected
 from roost.protocol.round import topics
 from roost.protocol.task.topics import PRESENCE

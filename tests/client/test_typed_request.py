@@ -14,11 +14,11 @@ from roost.client.training_requests import parse_request
 from roost.protocol.round.messages import OnTimeout, Until
 
 CLIENT = Path(training_requests.__file__).parent
-STEPS = ("requests/*.py", "trees/request.py", "projects/requests.py", "tabular/model_*.py")
+STEPS = ("requests/*.py", "trees/request.py", "project_requests.py", "tabular/model_*.py")
 PLANS = ("training_requests.py", "dry_run.py", "submissions.py", "model_choice.py")
 REQUEST_NAMES = {"request", "given", "filled", "fields", "order", "options", "user_fields"}
 READERS_OF_RAW_FIELDS = {
-    *("parse_request", "parsing.py", "unknown_fields.py", "build_request"),  # They validate them.
+    *("parse_request", "unknown_fields.py", "build_request"),  # They validate them.
     *("resume.py", "idempotency.py"),  # They compare a user's fields with a stored request.
 }
 

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 from roost.client.errors import UsageError
+from roost.client.project_requests import plan_training_delivery
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.packing import Project
-from roost.client.projects.requests import plan_training_delivery
 from roost.client.requests.draft import QueryContext
 from roost.client.state.read_model import ReadModel
 from roost.client.tasks import Tasks

@@ -25,7 +25,7 @@ from roost.cli.simulation.options import simulation_options
 from roost.cli.simulation.script_options import NOTES, ScriptCommand
 from roost.cli.simulation.script_runner import debug_simulation, run_simulation
 from roost.client.errors import UsageError
-from roost.client.requests.parsing import parse_sample_size
+from roost.client.requests.defaults import parse_sample_size
 from roost.client.requests.strategy_syntax import parse_strategy
 from roost.protocol.round.planning.quorum import choose_quorum
 from roost.simulation.config import MAX_ROUNDS, MAX_STAYING_DEVICES, RayCluster, SimulationConfig

@@ -21,8 +21,8 @@ from roost.client.formatting import chart
 from roost.client.ids import generate_id
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.projects.folder import read_project
+from roost.client.request_parsing import read_request
 from roost.client.requests.defaults import select_trainers
-from roost.client.requests.parsing import read_request
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.validation import check_feature_conflicts
 from roost.client.state.device_rows import Row

@@ -197,12 +197,12 @@ def _preview_experiment(watch: LiveModelDep, body: ExperimentBody) -> Disclosure
     `plan` is the result of `roost experiment start --dry-run`. `notes` list what secure
     aggregation and `epsilon` would not protect, even if the request cannot start yet.
     """
-    from roost.client import dry_run, training_requests  # noqa: PLC0415 - load NumPy
-    from roost.client.requests import parsing, privacy_notices  # noqa: PLC0415
+    from roost.client import dry_run, request_parsing, training_requests  # noqa: PLC0415 - NumPy
+    from roost.client.requests import privacy_notices  # noqa: PLC0415
 
     with limit_concurrency_and_map_errors(), watch.sharing.roost().wire() as connection:
         try:
-            request = parsing.read_request("experiment", body.fields)
+            request = request_parsing.read_request("experiment", body.fields)
         except RoostError as error:
             return DisclosurePreview(notes=(), plan=None, problem=str(error))
         notes = tuple(privacy_notices.preview_disclosures(connection, request, body.data))

@@ -9,7 +9,7 @@ from roost.client.model_download import fetch_header
 from roost.client.models import inherit_spend
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.privacy_protection import PrivacyProtection
-from roost.client.projects.requests import TrainingDelivery
+from roost.client.project_requests import TrainingDelivery
 from roost.client.requests.defaults import build_request
 from roost.client.requests.draft import QueryContext
 from roost.client.requests.large_fleet import sample_large_fleet

@@ -16,8 +16,8 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
+from roost.client.project_requests import deliver_for_resume
 from roost.client.projects.packing import Project
-from roost.client.projects.requests import deliver_for_resume
 from roost.client.requests.draft import QueryContext
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.privacy_notices import model_schema

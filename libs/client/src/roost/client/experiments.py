@@ -16,8 +16,8 @@ from roost.client.experiment_control import resume_experiment, stop_experiment
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import decode_received, get_retained
+from roost.client.project_requests import print_note
 from roost.client.projects.packing import Project
-from roost.client.projects.requests import print_note
 from roost.client.requests.idempotency import require_unused_id
 from roost.client.requests.plan import ExperimentPlan
 from roost.client.results.record import ExperimentRecord, load_record

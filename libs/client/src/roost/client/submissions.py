@@ -9,8 +9,8 @@ from roost.client.formatting.notices import NoticePrinter
 from roost.client.formatting.reporter import log_notice
 from roost.client.ids import GeneratedId, generate_id
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.project_requests import TrainingDelivery
 from roost.client.projects.delivery import send_project
-from roost.client.projects.requests import TrainingDelivery
 from roost.client.requests.defaults import build_request
 from roost.client.requests.differential_privacy import TooFewRowsWarning
 from roost.client.requests.draft import Draft

@@ -18,8 +18,8 @@ from roost.client.mqtt.connection import (
     decode_received,
     get_retained,
 )
+from roost.client.project_requests import UNPACKED_IMAGE, deliver_for_task
 from roost.client.projects.packing import Project, names_folder
-from roost.client.projects.requests import UNPACKED_IMAGE, deliver_for_task
 from roost.client.requests import task_placement, task_sums
 from roost.client.requests.defaults import build_request, check_image_reference
 from roost.client.requests.unknown_fields import check_request_fields

@@ -15,7 +15,8 @@ from roost.client.model_choice import check_masked_sum_size, resolve_architectur
 from roost.client.model_references import split_model_reference
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.projects.requests import TrainingDelivery, await_approvals, plan_training_delivery
+from roost.client.project_requests import TrainingDelivery, await_approvals, plan_training_delivery
+from roost.client.request_parsing import RequestKind, read_request
 from roost.client.requests.defaults import build_request, check_options, resolve_labels
 from roost.client.requests.device_warnings import (
     check_incompatible_devices,
@@ -31,7 +32,6 @@ from roost.client.requests.initial_model_creation import (
 )
 from roost.client.requests.large_fleet import sample_large_fleet
 from roost.client.requests.options import TrainingOptions
-from roost.client.requests.parsing import RequestKind, read_request
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.readiness_rule import save_device_selector
 from roost.client.requests.unknown_fields import check_request_fields

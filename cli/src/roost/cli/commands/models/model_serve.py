@@ -11,8 +11,8 @@ from roost.cli.project_options import PROJECT_SECTION, pop_project, project_opti
 from roost.cli.tasks.launch import launch_task
 from roost.client.errors import UsageError
 from roost.client.model_serving import THEN_AT_ONCE, check_deployment, serving_request
+from roost.client.project_requests import UNPACKED_IMAGE
 from roost.client.projects.packing import names_folder
-from roost.client.projects.requests import UNPACKED_IMAGE
 from roost.client.state.production import promotion_history
 from roost.client.tasks import parse_task
 from roost.protocol.round.promotion import PRODUCTION

@@ -23,8 +23,8 @@ from roost.cli.tasks.request import build_task_request, request_options
 from roost.client.errors import RoostError
 from roost.client.ids import require_id
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.project_requests import UNPACKED_IMAGE
 from roost.client.projects.packing import names_folder
-from roost.client.projects.requests import UNPACKED_IMAGE
 from roost.client.state.device_rows import Row
 from roost.client.state.queries import load_snapshot
 from roost.client.state.read_model import EntityKind

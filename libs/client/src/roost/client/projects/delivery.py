@@ -11,12 +11,12 @@ from roost.client.ids import generate_id
 from roost.client.mqtt.connection import OPERATOR, BrokerConnection, decode_received
 from roost.client.projects.approvals import ApprovalProgress
 from roost.client.projects.packing import PackedProject
-from roost.client.requests.step_errors import raise_client_errors
 from roost.client.scratch import scratch_directory
 from roost.client.state.queries import list_labeled_presences
 from roost.client.state.service_faults import Notify
 from roost.client.state.waiting import REVIEW_HINT
 from roost.client.state.watch import subscribe_task, task_changes
+from roost.client.step_errors import raise_client_errors
 from roost.protocol.round.planning.approvals import PENDING
 from roost.protocol.task.compatibility import find_incompatibility
 from roost.protocol.task.presence import Presence

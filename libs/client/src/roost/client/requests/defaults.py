@@ -2,8 +2,10 @@
 
 import json
 import math
+import re
 import shlex
 from collections.abc import Mapping, Sequence
+from numbers import Integral, Real
 from typing import Any, Final, NamedTuple, TypeVar
 
 from roost.client.errors import UsageError
@@ -74,6 +76,7 @@ AnyRequest = TypeVar("AnyRequest", bound=Message)
 
 SITE_IMAGE: Final = feature_compatibility.SITE_IMAGE
 """The image that a whole site runs when it acts as one participant."""
+_PERCENTAGE: Final = re.compile(r"([0-9]{1,3})%")
 PLACEHOLDERS: Final[dict[str, Any]] = {
     "round_id": "preview",
     "experiment_id": "preview",
@@ -229,6 +232,26 @@ def _with_sum_encoding(
             "upload the frozen parameters, at 16 bytes each. If none does, add --sum-encoding wide"
         )
     return chosen
+
+
+def parse_sample_size(value: object) -> int | float | None:
+    """Convert a `participants_per_round` to a count, a fraction, or None for all devices.
+
+    Raises:
+        UsageError: If it is not a count, a fraction below 1 or a percentage such as `"50%"`.
+    """
+    if isinstance(value, Integral) and not isinstance(value, bool) and int(value) > 0:
+        return int(value)
+    percentage = _PERCENTAGE.fullmatch(value) if isinstance(value, str) else None
+    share = int(percentage[1]) / 100 if percentage else value
+    if value is None or (percentage and share == 1):
+        return None
+    if isinstance(share, Real) and 0 < float(share) < 1:
+        return float(share)
+    raise UsageError(
+        "--per-round (`per_round`, `participants_per_round`) must be a count such as 5, a fraction "
+        f"such as 0.2 or a percentage such as '20%', got {value!r}"
+    )
 
 
 def _preview(filled: PartialRequest, given: PartialRequest, guest: str) -> TrainingRequest:

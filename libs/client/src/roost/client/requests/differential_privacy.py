@@ -14,11 +14,11 @@ from roost.client.requests.guest_checks import read_model_input
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.privacy_unit import privacy_unit
-from roost.client.requests.step_errors import raise_client_errors
 from roost.client.requests.validation import TrainingRequest, warn_excluded
 from roost.client.state.participant_failures import describe_failures
 from roost.client.state.service_faults import Notify
 from roost.client.state.watch import round_changes, subscribe_round
+from roost.client.step_errors import raise_client_errors
 from roost.protocol.round.messages import (
     CoordinatorState,
     ExperimentStart,

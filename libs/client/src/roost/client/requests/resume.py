@@ -5,8 +5,7 @@ from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.defaults import build_request, resolve_labels
-from roost.client.requests.parsing import parse_sample_size
+from roost.client.requests.defaults import build_request, parse_sample_size, resolve_labels
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners
 from roost.client.requests.preflight import omit_custom_strategy

@@ -1,16 +1,20 @@
 """Converting the fields that a front end received to a typed request."""
 
-import re
 from collections.abc import Mapping
-from numbers import Integral, Real
-from typing import Any, Final, Literal, TypeAlias
+from numbers import Integral
+from typing import Any, Literal, TypeAlias
 
 from pydantic import ValidationError
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
 from roost.client.model_choice import check_architecture
 from roost.client.projects.packing import Project
-from roost.client.requests.defaults import PLACEHOLDERS, build_request, check_image_reference
+from roost.client.requests.defaults import (
+    PLACEHOLDERS,
+    build_request,
+    check_image_reference,
+    parse_sample_size,
+)
 from roost.client.requests.differential_privacy import require_epsilon
 from roost.client.requests.options import TrainingOptions
 from roost.client.requests.partial_request import PartialRequest
@@ -19,7 +23,6 @@ from roost.protocol.round.messages import MAX_RESERVE, EvaluationStart, Experime
 from roost.wire.message import summarize_validation_error
 
 RequestKind: TypeAlias = Literal["round", "experiment"]
-_PERCENTAGE: Final = re.compile(r"([0-9]{1,3})%")
 
 
 def read_request(kind: RequestKind, fields: Mapping[str, Any]) -> PartialRequest:
@@ -76,26 +79,6 @@ def _read_wider_fields(given: Mapping[str, Any]) -> dict[str, Any]:
         if name is not None:
             require_id("proplet", name)
     return values
-
-
-def parse_sample_size(value: object) -> int | float | None:
-    """Convert a `participants_per_round` to a count, a fraction, or None for all devices.
-
-    Raises:
-        UsageError: If it is not a count, a fraction below 1 or a percentage such as `"50%"`.
-    """
-    if isinstance(value, Integral) and not isinstance(value, bool) and int(value) > 0:
-        return int(value)
-    percentage = _PERCENTAGE.fullmatch(value) if isinstance(value, str) else None
-    share = int(percentage[1]) / 100 if percentage else value
-    if value is None or (percentage and share == 1):
-        return None
-    if isinstance(share, Real) and 0 < float(share) < 1:
-        return float(share)
-    raise UsageError(
-        "--per-round (`per_round`, `participants_per_round`) must be a count such as 5, a fraction "
-        f"such as 0.2 or a percentage such as '20%', got {value!r}"
-    )
 
 
 def _resolve_program(request: PartialRequest) -> PartialRequest:
