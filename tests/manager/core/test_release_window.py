@@ -47,7 +47,7 @@ def test_task_waits_with_the_fix_and_starts_after_the_update(world, release, pro
     world.presence("a", release=release, programs=programs)
     record = PropletState.decode(world.retained[PROPLET_STATE.format(proplet_id="a")])
     assert record.incompatibility.fix.startswith(fix)
-    world.launch("pinned", proplet="a")
+    world.launch("pinned", proplet="a", deadline_s=3600)
     world.launch("anywhere")
     assert starts(world) == []
     for task in ("pinned", "anywhere"):
@@ -56,6 +56,17 @@ def test_task_waits_with_the_fix_and_starts_after_the_update(world, release, pro
         assert fix in message
     world.presence("a", release=CURRENT, boot_id="b2")
     assert starts(world) == [("a", 1), ("a", 1)]
+
+
+@pytest.mark.parametrize("status", ["online", "offline"])
+def test_task_that_cannot_outlast_an_update_fails_with_the_fix(world, status):
+    """A client that does not leave the device out is told at once (TASK-102)."""
+    world.presence("a", status, release=OLD, **ENROLLED)
+    world.launch("t", proplet="a")
+    assert world.state("t")["state"] == ("failed" if status == "online" else "queued")
+    world.presence("a", release=OLD, **ENROLLED)
+    assert world.state("t")["state"] == "failed"
+    assert FIX in world.state("t")["message"]
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from roost.protocol.task.refusals import PROTOCOL_VERSION
 from tests.manager.world import World, starts, stops
 
 MANAGER_VERSION = 5
+HOUR_S = 3600
 
 
 @pytest.fixture(autouse=True)
@@ -30,7 +31,7 @@ def why(theirs: int) -> str:
 def test_adjacent_protocol_versions_are_compatible(world: World, theirs: int, retain: bool) -> None:
     """TASK-101."""
     world.presence("p", protocols={"task": theirs}, retain=retain)
-    world.launch("t", proplet="p")
+    world.launch("t", proplet="p", deadline_s=HOUR_S)
     assert starts(world) == [("p", 1)]
     assert world.logged_reasons("proplet.refused") == []
 
@@ -42,14 +43,14 @@ def test_proplet_two_or_more_versions_apart_gets_no_task(
 ) -> None:
     """A task pinned to an incompatible proplet reports why, waits and expires (TASK-102)."""
     world.presence("p", protocols={"task": theirs}, retain=retain)
-    world.launch("t", proplet="p", deadline_s=100)
+    world.launch("t", proplet="p", deadline_s=HOUR_S)
     assert starts(world) == []
     state = world.state("t")
     assert (state["state"], state["message"]) == ("queued", why(theirs))
     assert world.logged_reasons("proplet.refused") == [PROTOCOL_VERSION.name]
-    world.wait(100)
+    world.wait(HOUR_S)
     assert world.state("t")["state"] == "expired"
-    assert world.state("t")["message"] == f"not started within 100 s: {why(theirs)}"
+    assert world.state("t")["message"] == f"not started within {HOUR_S} s: {why(theirs)}"
 
 
 def test_missing_protocol_version_defaults_to_1(
@@ -57,7 +58,7 @@ def test_missing_protocol_version_defaults_to_1(
 ) -> None:
     """A proplet without a task protocol version is compatible with 2 but not 5 (TASK-100)."""
     world.presence("p", protocols={"other": MANAGER_VERSION})
-    world.launch("t", proplet="p")
+    world.launch("t", proplet="p", deadline_s=HOUR_S)
     assert world.state("t")["message"] == why(1)
     monkeypatch.setattr(protocol_versions, "VERSION", 2)
     world.restart()
@@ -80,7 +81,7 @@ def test_unpinned_task_skips_incompatible_proplets(world: World) -> None:
 
 def test_queued_task_reports_the_version_mismatch_once(world: World) -> None:
     """Repeated heartbeats of an incompatible proplet publish and log nothing new (TASK-102)."""
-    world.launch("t", proplet="p")
+    world.launch("t", proplet="p", deadline_s=HOUR_S)
     assert "never seen" in world.state("t")["message"]
     world.take()
     world.presence("p", protocols={"task": MANAGER_VERSION + 2})
@@ -95,7 +96,7 @@ def test_queued_task_reports_the_version_mismatch_once(world: World) -> None:
 def test_queued_task_starts_after_a_compatible_upgrade(world: World) -> None:
     """A waiting task starts when its proplet returns only one version behind (TASK-103)."""
     world.presence("p", protocols={"task": MANAGER_VERSION - 2})
-    world.launch("t", proplet="p")
+    world.launch("t", proplet="p", deadline_s=HOUR_S)
     assert starts(world) == []
     world.presence("p", "offline", protocols={"task": MANAGER_VERSION - 2})
     world.presence("p", protocols={"task": MANAGER_VERSION - 1}, boot_id="b2")
@@ -106,7 +107,7 @@ def test_incompatible_upgrade_requeues_only_unaccepted_tasks(world: World) -> No
     """An accepted task can finish on a proplet that has become incompatible (TASK-102)."""
     world.presence("p", protocols={"task": MANAGER_VERSION})
     for task in ("kept", "sent"):
-        world.launch(task, proplet="p")
+        world.launch(task, proplet="p", deadline_s=HOUR_S)
     world.report("p", "kept", 1, "accepted")
     assert len(starts(world)) == 2
     running = [{"task_id": "kept", "attempt": 1}]

@@ -204,7 +204,9 @@ def test_offline_device_is_reported_with_its_disconnect_time(fleet: Fleet) -> No
 
 def test_outdated_protocol_version_is_reported(fleet: Fleet) -> None:
     fleet.start("old", version=0)
-    fleet.waits_for("old", "uses version 0 of the task protocol, but the server uses version 2")
+    fleet.site.start_round("with-old", ["old"], timeout_s=3600)  # A shorter round fails at once.
+    text = "uses version 0 of the task protocol, but the server uses version 2"
+    fleet.says("with-old", "old", text)
     fleet.until(lambda known: "protocol_version" in (known.task("with-old:old").message or ""))
 
 

@@ -99,7 +99,7 @@ def look(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:
     file = wasm(tmp_path, SLEEPER)
     image = roost("image", "push", file, *running.at).out.strip()
     order = ["task", "run", image, "--id", "t-future", "--on", "future", "--detach"]
-    assert roost(*order, *running.at).code == 0
+    assert roost(*order, "--deadline", "3600", *running.at).code == 0
     said = roost("task", "show", "t-future", *running.at).out
     assert "protocol_version (210): proplet 'future' uses version 9 of the task protocol" in said
     assert "Upgrade the server" in said

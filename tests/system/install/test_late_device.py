@@ -79,7 +79,10 @@ def test_late_device_is_left_out_until_the_printed_command_updates_it(
             )
             assert f"runs Roost {RELEASES[release]}, but" in listing
 
-            run("task", "run", "program:hello", "--id", "t", "--on", "barn", "--detach", *at)
+            hello = ["task", "run", "program:hello", "--on", "barn", *at]
+            said, code = run(*hello)
+            assert (code, FIX in said) == (1, True), said
+            run(*hello, "--id", "t", "--deadline", 3600, "--detach")
             assert FIX in run("task", "show", "t", *at)[0]
             wait_until(lambda: "fruit" in run("device", "list", *at)[0], "the dataset")
             train = ["experiment", "start", "--dataset", "fruit", "--rounds", 1, *at]

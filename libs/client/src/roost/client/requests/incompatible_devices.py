@@ -1,6 +1,7 @@
 """Refusals and notes for the devices whose release the server does not support (TASK-102)."""
 
 from collections.abc import Collection, Iterable, Mapping
+from typing import Final
 
 from roost.client.errors import RoostError
 from roost.client.formatting.reporter import NoticeReporter
@@ -9,6 +10,8 @@ from roost.client.state.service_faults import Notify
 from roost.protocol.task.compatibility import Incompatibility, find_incompatibility
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.wire.name_lists import abbreviate_names
+
+_MAX_DESCRIBED: Final = 3
 
 
 def check_compatibility(
@@ -35,13 +38,15 @@ def check_compatibility(
         if is_wanted and (incompatibility := find_incompatibility(presence, wire.releases)):
             found[name] = incompatibility
     if found and named:
-        raise RoostError(f"{_describe(found)}, or leave it out of --on")
+        raise RoostError(f"{_describe(found)}. To continue without updating, change --on")
     if found:
         NoticeReporter.of(tell).report_devices(f"left out: {_describe(found)}", found)
 
 
 def _describe(found: Mapping[str, Incompatibility]) -> str:
-    """Give the cause and the fix for the first device, and name the others."""
-    first, *others = sorted(found)
-    also = f" (likewise {abbreviate_names(others)})" if others else ""
-    return found[first].describe(first + also)
+    """Give the cause and the fix for each of the first few devices, and name the others."""
+    names = sorted(found)
+    parts = [found[name].describe(name) for name in names[:_MAX_DESCRIBED]]
+    if others := names[_MAX_DESCRIBED:]:
+        parts.append(f"likewise {abbreviate_names(others)}. `roost device update` updates them all")
+    return "; ".join(parts)

@@ -150,7 +150,11 @@ def _awaits_presence(changes: ManagerChanges, proplet: Proplet, at: float) -> bo
 
 
 def _assign(changes: ManagerChanges, task: Task, target: Proplet, at: float) -> Task:
-    refusal = incompatibility_reason(changes, task.request, target, at)
+    refusal = (
+        target.unavailable_reason
+        if target.cannot_be_updated_in_time(task, at)
+        else incompatibility_reason(changes, task.request, target, at)
+    )
     if refusal is not None:
         return changes.advance_task(task, ImageMissing(at, FailureReason.IMAGE_REFUSED, refusal))
     is_ready = target.accepts(task) and target.reachable(at)

@@ -24,6 +24,8 @@ from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import COMPONENTS, GUEST_OPTIONS, can_run_image
 
 ONLINE_S: Final = LEASE_S
+_UPDATE_S: Final = 3600.0
+"""The shortest deadline for which a task waits until an incompatible proplet is updated."""
 NO_TASKS: Final[Mapping[str, Any]] = {"running": (), "serving": None}
 """The fields of a presence that list tasks, with their empty values."""
 PROPLET: Final[Kind["Proplet"]] = Kind("proplet")
@@ -125,6 +127,12 @@ class Proplet:
         """Return whether the proplet may get this task. Any release keeps its services."""
         is_own_service = task.request.is_service and task.proplet == self.id
         return not self.draining if is_own_service else self.accepts_new(task.request)
+
+    def cannot_be_updated_in_time(self, task: Task, at: float) -> bool:
+        """Return whether a task would expire before an operator can update this online proplet."""
+        is_urgent = not task.request.is_service and task.request.deadline_s < _UPDATE_S
+        is_left_out = self.incompatibility is not None and not self.accepts(task)
+        return is_urgent and is_left_out and self.online(at)
 
     @property
     def unavailable_reason(self) -> str:
