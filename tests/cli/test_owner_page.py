@@ -422,18 +422,22 @@ def test_terms_name_what_bypasses_them_and_what_binds_a_link(owner, clinic, roos
     assert text_of(owner.get("datasets")).count("This device has no sandbox") == 2
 
 
-@pytest.mark.parametrize(("platform", "needs_consent"), [("linux", False), ("darwin", True)])
-def test_sandbox_checkbox_is_shown_only_if_it_decides(
-    owner, clinic, monkeypatch, platform, needs_consent
-):
+@pytest.mark.parametrize("was_approved", [False, True])
+def test_sandbox_checkbox_is_shown_only_if_it_decides(owner, clinic, monkeypatch, was_approved):
+    """PROG-054: the sandbox may also vanish after an approval."""
     digest = clinic.send({})
+    assert "I trust this code" not in text_of(owner.get("review", digest=digest))
+    if was_approved:
+        assert owner.post("approve", owner.review(digest)).is_success
     monkeypatch.setattr(SANDBOX_PROBLEM, lambda: "bubblewrap is not installed")
-    monkeypatch.setattr(project_decisions, "sys", SimpleNamespace(platform=platform))
     review = text_of(owner.get("review", digest=digest))
     assert "Bubblewrap is not installed" in review
-    assert ("I trust this code" in review) == needs_consent
-    assert owner.post("approve", owner.review(digest)).is_error == needs_consent
+    assert "I trust this code" in review
+    assert ("Approve again" in review) == was_approved
+    assert owner.post("approve", owner.review(digest)).is_error
     assert owner.post("approve", owner.review(digest) | {"no_sandbox": "yes"}).is_success
+    assert clinic.store.decisions().approved[digest].no_sandbox
+    assert "I trust this code" not in text_of(owner.get("review", digest=digest))
 
 
 def test_inherited_options_are_shown_and_bound_to_the_form(owner, clinic, roost):

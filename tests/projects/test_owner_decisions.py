@@ -123,7 +123,7 @@ def test_unreviewed_code_needs_a_sandbox_near_guarded_data(
     runtime = create_program_runtime(PropletSettings(), lambda: ("scans",))
     with pytest.raises(DataRefusedError, match="was not reviewed"):
         runtime.find(f"program:{digest}", 1)
-    roost("program", "approve", digest)
+    roost("program", "approve", digest, "--no-sandbox")
     assert runtime.find(f"program:{digest}", 1).identity == digest
 
 

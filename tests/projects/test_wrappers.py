@@ -11,7 +11,7 @@ import psutil
 import pytest
 from roost.proplet.adapters.service_shutdown import ServiceShutdown
 from roost.proplet.core.effects import Execute
-from roost.proplet.errors import DataRefusedError
+from roost.proplet.errors import DataRefusedError, ImageRefusedError
 from roost.proplet.guest import ModuleCache, Stopper
 from roost.proplet.runtimes.interface import RuntimeRegistry
 from roost.proplet.runtimes.program import wrapped_job
@@ -60,11 +60,12 @@ class Cluster:
         )
         self.stopper, self.progress, self.on_progress = Stopper(), [], lambda: None
 
-    def approve(self, script=REMOTE):
+    def approve(self, script=REMOTE, *options):
         """Approve the project with a shell script as its wrapper."""
         (self.root / "submit").write_text(f"#!/bin/sh\n{script}\n")
         (self.root / "submit").chmod(0o755)
-        approved = self.roost("program", "approve", self.digest, "--wrapper", self.root / "submit")
+        wrapper = ("--wrapper", self.root / "submit")
+        approved = self.roost("program", "approve", self.digest, *wrapper, *options)
         assert approved.code == 0, approved
 
     def break_sandbox(self, monkeypatch, script="echo Permission denied >&2; exit 1"):
@@ -158,10 +159,20 @@ def test_wrappers_failure_is_attributed_to_it(cluster, script, message):
     assert re.search(f"the wrapper submit {message}", outcome.message)
 
 
+def test_job_without_the_sandbox_needs_the_owners_consent(cluster, monkeypatch):
+    """PROJ-082, PROG-053."""
+    cluster.approve(cluster.break_sandbox(monkeypatch))
+    command = f"roost program approve {cluster.digest[:12]} --no-sandbox"
+    with pytest.raises(ImageRefusedError, match=f"denied.*wrapper submit; install.*{command}"):
+        cluster.run("Path.home().joinpath('saved').touch()")
+    assert not cluster.has_saved
+    assert "Tasks run through" in cluster.roost(*command.split()[1:]).err
+    assert cluster.value("(data / 'rows').read_text()") == "7"
+
+
 def test_protected_device_refuses_a_job_without_the_sandbox(cluster, monkeypatch):
     """PROJ-082."""
-    cluster.approve(cluster.break_sandbox(monkeypatch))
-    assert cluster.value("(data / 'rows').read_text()") == "7"
+    cluster.approve(cluster.break_sandbox(monkeypatch), "--no-sandbox")
     cluster.programs = replace(cluster.programs, protected=lambda: ("labs",))
     with pytest.raises(DataRefusedError, match=r"wrapper submit \(.*denied.*dataset labs"):
         cluster.run("Path.home().joinpath('saved').touch()")

@@ -8,8 +8,10 @@ from roost.client.projects.lock_file import lock_dependencies
 from roost.client.projects.requirements import Declaration
 from roost.projects.bundle import read_bundle
 from roost.projects.dependencies import Dependencies
+from roost.proplet.runtimes.program.config import parse_programs_file
 from roost.proplet.runtimes.program.project_records import ProjectRecord
 from roost.proplet.runtimes.program.project_store import ProjectStore
+from roost.proplet.runtimes.program.sandbox_consent import has_script_consent
 
 RECORDED = sorted((Path(__file__).parent / "projects").iterdir())
 
@@ -20,6 +22,7 @@ def test_approved_project_survives_an_upgrade(state: Path) -> None:
     store = ProjectStore(state)
     (digest,) = store.entries()
     assert [status.state for status in store.statuses()] == ["ready"]
+    assert not store.decisions().approval_of(digest, store.records()[digest]).no_sandbox
     decisions = store.decisions().model_dump(mode="json", exclude_defaults=True)
     assert decisions == json.loads(store.decisions_file.read_bytes())
     file = store.bundle_file(digest)
@@ -56,6 +59,17 @@ def test_stored_wrappers_are_read():
         (),
         ("/usr/bin/podman", "run", "cuda"),
     ]
+
+
+def test_stored_consent_to_run_without_a_sandbox_is_read():
+    """PROG-053. A proplet of 0.6.0 installed the project, so its record omits the consent."""
+    folder = Path(__file__).parent / "project_consent"
+    store, signed = ProjectStore(folder), ProjectRecord(name="s", signers=("site",))
+    assert all(store.decisions().approval_of(digit * 64, signed).no_sandbox for digit in "ab")
+    assert "not installed" in store.records()["a" * 64].missing_sandbox
+    assert [status.state for status in store.statuses()] == ["ready"]
+    programs = parse_programs_file("programs.toml", (folder / "programs.toml").read_bytes())
+    assert has_script_consent(programs["script"])
 
 
 def test_a_stored_extension_still_covers_its_datasets():

@@ -335,7 +335,10 @@ echo 'No permissions' >&2; exit 1
     (tmp_path / "bwrap").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     assert find_bubblewrap() is None
-    assert sandbox_unavailable_reason() == "bubblewrap does not work here (No permissions)"
+    assert sandbox_unavailable_reason() == (
+        "bubblewrap does not work here (No permissions); run Roost outside any container or "
+        "systemd unit that forbids user namespaces, or enable them, and restart Roost"
+    )
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root gives programs users of their own")

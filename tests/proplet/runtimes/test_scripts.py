@@ -18,13 +18,15 @@ from tests.proplet.programs import allow, entry, run_request, runtime
 
 SITE = ec.generate_private_key(ec.SECP256R1())
 TRUSTED = TrustedKey(Path("ca.pem"), SITE.public_key())
+CONSENT = {"ROOST_NO_SANDBOX": "1"}
+"""The owner's --no-sandbox, because these tests also run without bubblewrap."""
 
 
 def run(
     folder: Path, script: str, *, signer: Any = SITE, site: Any = (TRUSTED,), **more: Any
 ) -> GuestOutcome:
     """Run a script as a task brings it, where ``sh`` runs what says nothing else."""
-    allow(folder, script=entry(folder, ["/bin/sh"], script=True))
+    allow(folder, script=entry(folder, ["/bin/sh"], script=True, env=CONSENT))
     programs = runtime(folder)
     object.__setattr__(programs, "site_keys", lambda: site)
     task = run_request(folder, **more)
@@ -62,7 +64,7 @@ def test_unsigned_script_runs_on_a_site_without_a_ca(tmp_path: Path) -> None:
 
 
 def test_task_without_a_script_is_refused_with_a_usage_hint(tmp_path: Path) -> None:
-    allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
+    allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True, env=CONSENT))
     with pytest.raises(ImageRefusedError, match="roost task run FILE"):
         runtime(tmp_path).find("program:script", 1.0).run(run_request(tmp_path), Stopper(), None)
 
@@ -79,7 +81,7 @@ def test_script_is_refused_without_a_sandbox_if_a_mount_is_guarded(
 ) -> None:
     """Regression: without bubblewrap, a script could read any mount (PROG-052)."""
     monkeypatch.setattr("roost.proplet.runtimes.program.runtime.find_bubblewrap", lambda: None)
-    file = allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
+    file = allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True, env=CONSENT))
     settings = PropletSettings(proplet_id="attic", state_dir=tmp_path / "state", programs=(file,))
     assert create_program_runtime(settings).find("program:script", 1.0)
     with pytest.raises(DataRefusedError, match="guarded dataset patients"):

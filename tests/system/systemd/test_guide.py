@@ -119,7 +119,8 @@ def test_a_reviewed_project_finishes_its_experiment_after_a_reboot(site: Debian)
     site.run(f"{EXPORT}setsid --fork {start} > study.log 2>&1")
     for roost, user in ((".venv/bin/roost", USER), (f"{EXPORT}roost", "root")):
         site.await_output(f"{roost} program review", r"time\.sleep\(5\)", user)
-        site.run(f"{roost} program approve", user)
+        # The server's unit blocks bubblewrap, and the test's container may do so for the device.
+        site.run(f"{roost} program approve --no-sandbox", user)
     site.await_output("cat study.log", "from 2 updates")
     site.reboot()
     site.await_output(f"{EXPORT}roost experiment list", r"study .*completed")

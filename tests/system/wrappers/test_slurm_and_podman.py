@@ -106,7 +106,8 @@ class Site:
                 packages = ("--python", sys.prefix, "--add-missing")
                 run("program", "review", *device, *packages)
                 wrapper = ("--wrapper", self.wrappers[name]) if name in self.wrappers else ()
-                run("program", "approve", *device, "--public-seeds", *wrapper)
+                consent = () if name == "cluster" else ("--no-sandbox",)
+                run("program", "approve", *device, "--public-seeds", *wrapper, *consent)
             output, _ = process.communicate(timeout=3 * DEADLINE_S)
         assert "study_v2 from 3 updates" in output, output
         return list(connect(state=self.root / "state").models.pull(name="study")["w"])

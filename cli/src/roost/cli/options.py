@@ -294,5 +294,6 @@ slow_option = click.option(
 no_sandbox_option = click.option(
     "--no-sandbox",
     is_flag=True,
-    help="Allow the command even though this machine has no sandbox, as on macOS and Windows.",
+    help="Let the code run without a sandbox where none works, as on macOS, on Windows, or on "
+    "Linux without bubblewrap.",
 )

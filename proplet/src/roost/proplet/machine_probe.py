@@ -34,11 +34,11 @@ def probe_machine(state: Path) -> Machine:
             "drive in WSL does, so passwords and keys are not private"
             f"{', and no program or project can run' if mode & stat.S_IWOTH else ''}; {STATE_FIX}"
         )
-    # Compose's containers cannot install a sandbox; approving a program there still warns.
+    # Compose's containers cannot install a sandbox; an approval there names the cause.
     if sandbox is not None and not is_in_compose_container():
         limitations["sandbox"] = (
-            "programs and projects run without a sandbox, so a project that writes beside its data "
-            f"changes the original folder: {sandbox}"
+            "programs and projects run without a sandbox, so code from the server needs the "
+            f"owner's --no-sandbox, and can then change the original data: {sandbox}"
         )
     # Without a sandbox, a project uses the dataset's folder itself.
     if sandbox is None and overlays is not None:

@@ -21,6 +21,7 @@ from roost.doctor.finding import (
     modified_at,
     passed_finding,
 )
+from roost.doctor.sandbox_consent import check_project_consent, check_script_consent
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.site.context import SiteContext
@@ -44,19 +45,25 @@ def check_programs(call: SiteContext, *more: Path) -> Iterator[Finding]:
     """Check the allowed programs and their sandbox, including any extra program files."""
     try:
         entries = [*_allowed_programs(call, more)]
-        versions = find_versions(find_devices(call.state, None, None), None)
+        devices = find_devices(call.state, None, None)
+        versions = find_versions(devices, None)
     except UsageError as error:
         yield Finding("programs", PROBLEM, str(error))
         return
     allowed, sandbox_gap = sorted({name for name, _ in entries}), sandbox_unavailable_reason()
     allowed += sorted({f"project {version}" for version in versions if version.record.entry})
+    causes = (device.find_missing_sandbox() for device in devices)
+    sandbox_gap = sandbox_gap or next(filter(None, causes), None)
     if not allowed:
         yield passed_finding("programs", success_messages.NO_PROGRAMS)
     elif sandbox_gap is None:
         yield passed_finding("programs", success_messages.PROGRAMS, names=", ".join(allowed))
     else:
-        exposure = "they can access the network and every file that their user can read"
-        yield Finding("programs", WARNING, f"{', '.join(allowed)}; {sandbox_gap}, so {exposure}")
+        exposure = "Those that run can access the network and every file that their user can read"
+        yield Finding("programs", WARNING, f"{', '.join(allowed)}; {sandbox_gap}. {exposure}")
+    yield from check_script_consent(entries)
+    for device in devices:
+        yield from check_project_consent(device)
     for name, file in sorted({(name, entry.command[0]) for name, entry in entries}):
         yield from _check_executable(name, Path(file))
     for name, script in sorted(

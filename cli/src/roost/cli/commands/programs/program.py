@@ -29,6 +29,7 @@ from roost.proplet.file_names import PROGRAMS_FILE_NAME
 from roost.proplet.runtimes.program.config import GPU, POLL_S, ProgramEntry
 from roost.proplet.runtimes.program.device_secret import PUBLIC_SEEDS_VARIABLE
 from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
+from roost.proplet.runtimes.program.sandbox_consent import NO_SANDBOX_VARIABLE
 from roost.site.device import allowed_programs, local_proplets, unit_access
 from roost.site.device.project_approvals import find_devices, find_versions
 from roost.site.systemd_unit import UNIT, add_writable_paths, install_unit_command
@@ -160,10 +161,9 @@ def allow(
     is_confined = unit_access.is_read_by_units(call.state, files)
     if folder is None:
         folder = unit_access.choose_default_folder(call, command) if is_confined else Path()
-    entry = _build_entry(command, folder, **options)
-    allowed_programs.require_consent_if_unsandboxed(
-        call.out, is_given=no_sandbox or platform_guards.is_linux()
-    )
+    entry = _build_entry(command, folder, no_sandbox=no_sandbox, **options)
+    is_exempt = platform_guards.is_linux() and not entry.script  # The owner wrote the command.
+    allowed_programs.require_consent_if_unsandboxed(call.out, is_given=no_sandbox or is_exempt)
     if proplet is not None:
         _warn_if_unknown_proplet(call, proplet)
     isolated = allowed_programs.isolate_writes_per_device(entry)
@@ -250,6 +250,7 @@ def _build_entry(
     env: tuple[str, ...],
     gpu: bool,
     public_seeds: bool,
+    no_sandbox: bool,
     devices: tuple[str, ...],
     **options: Any,
 ) -> ProgramEntry:
@@ -260,10 +261,14 @@ def _build_entry(
     options |= {
         name: [str(Path(path).absolute()) for path in options[name]] for name in _PATH_OPTIONS
     }
+    grants = {
+        PUBLIC_SEEDS_VARIABLE: public_seeds,
+        NO_SANDBOX_VARIABLE: no_sandbox and options["script"],
+    }
     return allowed_programs.build_program_entry(
         command,
         folder,
-        env=parse_key_values("--env", env) | ({PUBLIC_SEEDS_VARIABLE: "1"} if public_seeds else {}),
+        env=parse_key_values("--env", env) | {name: "1" for name in grants if grants[name]},
         devices=[*([GPU] if gpu else []), *devices],
         **{field: value for field, value in options.items() if value not in (None, ())},
     )
@@ -398,6 +403,8 @@ def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
         yield "stay loaded"
     if entry.script:
         yield "run what tasks bring"
+    if entry.env.get(NO_SANDBOX_VARIABLE) == "1":
+        yield "run without a sandbox"
 
 
 @group.command("remove")

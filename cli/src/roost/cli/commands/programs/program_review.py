@@ -24,7 +24,7 @@ from roost.proplet.runtimes.program.project_records import (
 )
 from roost.protocol.task.projects import SHORT_DIGITS, ProjectState
 from roost.site.device import project_approvals, project_decisions, project_terms
-from roost.site.device.allowed_programs import require_consent_if_unsandboxed
+from roost.site.device.allowed_programs import describe_missing_sandbox
 from roost.site.device.device_status import folder_option
 from roost.site.device.project_approvals import WITHDRAWN, DeviceProjects, Version
 from roost.site.device.project_decisions import ApprovalOptions, describe_proposal
@@ -143,11 +143,21 @@ def review(
     if has_failed:
         decision = "Review again with another --index or --python, or send the error to the author."
     call.out.note(f"\n{_format_build_hint(target, missing) if missing else decision}")
+    for warning in dict.fromkeys(filter(None, map(_describe_needed_consent, copies))):
+        call.out.warn(warning)
     for copy in copies:
         _warn_missing_datasets(call, copy, folder)
         note_data_policy(call, copy)
     others = [other for other in pending if other.digest != version.digest]
     _note_pending(call, "Also awaiting approval", others)
+
+
+def _describe_needed_consent(version: Version) -> str | None:
+    """Return a warning if approving a version needs --no-sandbox, else None."""
+    warning = describe_missing_sandbox(version.device.find_missing_sandbox())
+    if warning is None or version.find_inherited_wrapper():
+        return None
+    return f"{warning}. An approval therefore needs --no-sandbox"
 
 
 def _parse_package_name(text: str) -> str:
@@ -270,13 +280,17 @@ def approve(
     takes_training_terms = options.pop("training_terms")
     wants_only_terms = takes_training_terms and ranks is None and not any(options.values())
     versions = _grant_terms_to_covered(call, versions) if wants_only_terms else versions
-    _require_consent(call, options)
+    no_sandbox = options.pop("no_sandbox")
     approvals, prefix = [], _require_wrapper_support(options.pop("wrapper"))
     for version in versions:
         approval = project_decisions.prepare_approval(
             version, ApprovalOptions(**options), ranks, prefix
         )
-        approvals.append(approval.model_copy(update={"plan": _show_plan(call, version, approval)}))
+        decided = project_decisions.add_sandbox_consent(
+            call.out, version.device, approval, is_given=no_sandbox
+        )
+        # The request for a plan approves nothing, so it carries no consent.
+        approvals.append(decided.model_copy(update={"plan": _show_plan(call, version, approval)}))
     for version, approval in zip(versions, approvals, strict=True):
         if takes_training_terms:
             project_terms.accept_offers(version, project_terms.find_offers(version))
@@ -373,7 +387,7 @@ def trust(
     is_site = signer == SITE_SIGNER
     name, key = (signer, None) if is_site else project_approvals.read_signer_key(Path(signer))
     devices = select_devices(call, proplet, folder)
-    _require_consent(call, options)
+    no_sandbox = options.pop("no_sandbox")
     wrapper = parse_wrapper(_require_wrapper_support(options.pop("wrapper")), ())
     trusted = TrustedSigner(
         key=key,
@@ -384,8 +398,14 @@ def trust(
         .apply(Approval())
         .model_copy(update={"wrapper": wrapper}),
     )
-    for device in devices:
-        device.set_signer(name, trusted)
+    approvals = [
+        project_decisions.add_sandbox_consent(
+            call.out, device, trusted.approval, is_given=no_sandbox
+        )
+        for device in devices
+    ]
+    for device, approval in zip(devices, approvals, strict=True):
+        device.set_signer(name, trusted.model_copy(update={"approval": approval}))
     names = ", ".join(device.proplet.name for device in devices)
     call.out.result({"signer": name}, f"projects signed by {name} run without a review on {names}")
     _note_wrapper(call, wrapper)
@@ -450,6 +470,7 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
     signers = [
         {"signer": name, "proplet": device.proplet.name, "datasets": signer.datasets or "any"}
         | signer.model_dump(include={"network", "gpu"})
+        | {"no_sandbox": signer.approval.no_sandbox}
         for device in devices
         for name, signer in device.decisions().signers.items()
     ]
@@ -460,13 +481,17 @@ def list_projects(call: CommandContext, devices: list[DeviceProjects]) -> None:
 
 
 def _describe_approval(version: Version) -> str | None:
-    approval = version.device.decisions().approval_of(version.digest, version.record)
+    approval = version.approval
     notes = ["uses public seeds"] if approval and approval.public_seeds else []
     if blockers := project_terms.find_blocked_approvals([version]):
         datasets = ", ".join(blocker.dataset for blocker in blockers)
         notes.append(f"blocked by the terms of {datasets}")
     if approval and approval.wrapper:
         notes.append(f"runs through {Path(approval.wrapper[0]).name}")
+    if approval and approval.no_sandbox:
+        notes.append("may run without a sandbox")
+    elif approval and not approval.wrapper and version.record.missing_sandbox:
+        notes.append("blocked until the sandbox works, or you pass --no-sandbox")
     return ", ".join(notes) or None
 
 
@@ -493,11 +518,6 @@ def select_devices(
         f"found no proplet{f' {proplet}' if proplet else ''} on this machine. Run this command on "
         "the device, with sudo or --dir if it enrolled with them"
     )
-
-
-def _require_consent(call: CommandContext, options: dict[str, Any]) -> None:
-    is_given = options.pop("no_sandbox") or platform_guards.is_linux()
-    require_consent_if_unsandboxed(call.out, is_given=is_given)
 
 
 def _warn_missing_datasets(call: CommandContext, version: Version, folder: Path | None) -> None:

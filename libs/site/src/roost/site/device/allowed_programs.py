@@ -61,24 +61,36 @@ _TRAIN = "roost.train"
 _INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' )?\"?(?P<python>/[^\n\"]*/python[0-9.]*)[ \"\n]")
 
 
-def describe_missing_sandbox() -> str | None:
-    """Return a warning if this machine cannot run programs in a sandbox, else None."""
-    if (cause := sandbox_unavailable_reason()) is None:
+def describe_missing_sandbox(known_cause: str | None = None) -> str | None:
+    """Return a warning if this machine cannot run programs in a sandbox, else None.
+
+    Args:
+        known_cause: Why the proplet has no sandbox, or None to probe as this user.
+    """
+    if (cause := known_cause or sandbox_unavailable_reason()) is None:
         return None
     return (
-        f"{cause}, so the program runs with your permissions: it can access the network and all "
-        "your files, including this device's password, its keys, and data protected by `roost "
-        "data allow`. Those rules apply to what it passes to Roost, not to what it sends directly"
+        f"{cause}. Without a sandbox, the program runs with your permissions: it can access the "
+        "network and all your files, including this device's password, its keys, and data "
+        "protected by `roost data allow`. Those rules apply to what it passes to Roost, not to "
+        "what it sends directly"
     )
 
 
-def require_consent_if_unsandboxed(out: Reporter | None, *, is_given: bool) -> None:
+def require_consent_if_unsandboxed(
+    out: Reporter | None, known_cause: str | None = None, *, is_given: bool
+) -> None:
     """Require the owner's consent before allowing a program on a machine without a sandbox.
+
+    Args:
+        out: Receives the warning, or None.
+        known_cause: Why the proplet has no sandbox, or None to probe as this user.
+        is_given: Whether the owner consents.
 
     Raises:
         UsageError: If there is no sandbox and `--no-sandbox` was not given.
     """
-    if (warning := describe_missing_sandbox()) is None:
+    if (warning := describe_missing_sandbox(known_cause)) is None:
         return
     if not is_given:
         raise UsageError(f"{warning}. If you trust it, pass --no-sandbox")

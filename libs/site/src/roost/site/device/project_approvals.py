@@ -67,6 +67,11 @@ class Version:
         """Whether it is approved, and its installation has not failed."""
         return self.state in (ProjectState.INSTALLING, ProjectState.READY)
 
+    @property
+    def approval(self) -> Approval | None:
+        """The approval under which it may run, which may be a signer's, or None."""
+        return self.device.decisions().approval_of(self.digest, self.record)
+
     def read(self) -> Bundle:
         """Read the bundle into memory, verifying its digest."""
         with _as_usage_error():
@@ -158,6 +163,13 @@ class DeviceProjects:
         return [
             Version(self, d, record, decisions.state_of(d, record)) for d, record in records.items()
         ]
+
+    def find_missing_sandbox(self) -> str | None:
+        """Return why the proplet found no sandbox; None if it has one, or has no project yet."""
+        with suppress(ProjectError):
+            causes = (record.missing_sandbox for record in self.store.records().values())
+            return next(filter(None, causes), None)
+        return None
 
     def find_once_allowed(self) -> set[str]:
         """Return the digests that the history shows as approved or withdrawn, if it is readable."""

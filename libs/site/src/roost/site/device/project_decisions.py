@@ -4,7 +4,6 @@ import hashlib
 import json
 import shlex
 import shutil
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -43,6 +42,7 @@ from roost.site.device.project_terms import (
 from roost.site.device.project_wrappers import SANDBOX_WARNING, parse_wrapper
 from roost.site.device.proplet_requests import is_running
 from roost.site.device.start_advice import describe_start
+from roost.site.reporting import Reporter
 from roost.wire.notes import Note, NoteLike
 
 
@@ -99,7 +99,9 @@ class Review:
         inherited: A digest of the baseline, and of the options that an approval inherits.
         problem: Why the version cannot be approved as it is shown, or None.
         warnings: The ways in which the version can escape the sandbox.
-        needs_consent: Whether an approval needs `no_sandbox`.
+        needs_consent: Whether the version may get no sandbox, so that it runs only with
+            `no_sandbox`.
+        lacks_consent: Whether it needs that consent, and is approved without it.
         offers: The existing terms that the owner can give the version.
     """
 
@@ -111,6 +113,7 @@ class Review:
     problem: str | None
     warnings: tuple[NoteLike, ...]
     needs_consent: bool
+    lacks_consent: bool
     offers: tuple[TermsOffer, ...]
 
     @property
@@ -129,7 +132,7 @@ def review_project(version: Version, *, full: bool = False) -> Review:
         full: Whether to show all files, instead of the changes since the last approved version.
     """
     baseline, inherited, problem = version.find_last_approved(), "", None
-    warnings: list[NoteLike | None] = [describe_missing_sandbox()]
+    warning: NoteLike | None = describe_missing_sandbox(version.device.find_missing_sandbox())
     try:
         approval = prepare_approval(version, ApprovalOptions())
     except UsageError as error:
@@ -137,7 +140,7 @@ def review_project(version: Version, *, full: bool = False) -> Review:
         problem = f"{error}. To do that, run `{command}` with the option in a terminal"
     else:
         inherited = _digest_inherited(version, baseline, approval)
-        warnings.append(SANDBOX_WARNING if approval.wrapper else None)
+        warning = SANDBOX_WARNING if approval.wrapper else warning
     lines, proposal = list(describe_review(version, full=full)), None
     if has_packages := bool(version.read().manifest.requirements):
         proposal = plan_packages(version, ApprovalOptions())
@@ -146,6 +149,7 @@ def review_project(version: Version, *, full: bool = False) -> Review:
     plan = proposal.plan.digest if proposal and proposal.plan else NO_PLAN
     if plan != NO_PLAN or not has_packages:
         version.device.mark_plan_shown(version.digest, plan)
+    current = version.approval
     return Review(
         version,
         tuple(lines),
@@ -153,8 +157,9 @@ def review_project(version: Version, *, full: bool = False) -> Review:
         baseline,
         inherited,
         problem,
-        tuple(filter(None, warnings)),
-        needs_consent=_needs_consent(),
+        (warning,) if warning else (),
+        needs_consent=warning is not None,
+        lacks_consent=bool(warning and current and not current.no_sandbox),
         offers=find_offers(version),
     )
 
@@ -192,13 +197,13 @@ def approve_reviewed(
             f"cannot approve {version}: its packages are not those that the review showed; start "
             f"{device.proplet.name} if it is stopped, and review the project again"
         )
-    require_consent_if_unsandboxed(None, is_given=no_sandbox or not _needs_consent())
     approval = prepare_approval(version, ApprovalOptions())
     if inherited != _digest_inherited(version, version.find_last_approved(), approval):
         raise UsageError(
             f"cannot approve {version}: its options or the project's last approved version have "
             "changed since the review; review the project again"
         )
+    approval = add_sandbox_consent(None, device, approval, is_given=no_sandbox)
     with noting(note):
         if terms is not None:
             grant_reviewed_terms(device, digest, terms)
@@ -240,6 +245,22 @@ def prepare_approval(
     approval, runner = options.apply(earlier), choose_runner(version, ranks, earlier.runner)
     prefix = parse_wrapper(wrapper, _inherit_wrapper(version) if wrapper is None else ())
     return approval.model_copy(update={"runner": runner, "wrapper": prefix})
+
+
+def add_sandbox_consent(
+    out: Reporter | None, device: DeviceProjects, approval: Approval, *, is_given: bool
+) -> Approval:
+    """Return an approval with the owner's answer on running without a sandbox (PROG-054).
+
+    Raises:
+        UsageError: If the device has no sandbox, and the owner did not consent.
+    """
+    if not approval.wrapper:  # Only a wrapper's job can find out whether its host has a sandbox.
+        cause = device.find_missing_sandbox()
+        require_consent_if_unsandboxed(out, cause, is_given=is_given)
+        if out is not None and is_given and describe_missing_sandbox(cause) is None:
+            out.note("The sandbox is still used. --no-sandbox applies only if the sandbox is lost.")
+    return approval.model_copy(update={"no_sandbox": is_given})
 
 
 def plan_packages(version: Version, options: ApprovalOptions) -> Proposal | None:
@@ -348,8 +369,9 @@ def describe_bypass(version: Version) -> str | None:
     """Return how a version can send data past a dataset's terms even on a device with a sandbox."""
     if version.record.network:
         return "it has network access"
-    approval = version.device.decisions().approval_of(version.digest, version.record)
-    return "its wrapper may run it without a sandbox" if approval and approval.wrapper else None
+    approval = version.approval
+    is_unsandboxed = approval and approval.wrapper and approval.no_sandbox
+    return "its wrapper may run it without a sandbox" if is_unsandboxed else None
 
 
 def find_missing_datasets(version: Version) -> list[str]:
@@ -361,11 +383,6 @@ def find_missing_datasets(version: Version) -> list[str]:
     if MOUNT in missing and not calls_data_folder(version.read().files):
         missing.remove(MOUNT)  # Every training request names it by default.
     return sorted(missing)
-
-
-def _needs_consent() -> bool:
-    """Return whether an approval needs `no_sandbox`. On Linux, a missing sandbox is a warning."""
-    return sys.platform != "linux" and describe_missing_sandbox() is not None
 
 
 def _digest_inherited(version: Version, baseline: Version | None, approval: Approval) -> str:

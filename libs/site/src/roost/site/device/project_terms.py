@@ -191,9 +191,8 @@ def _choose_fix(
     if is_covered_by_another_decision(version):
         return f"To give it {terms}", (*words, "--training-terms")
     words.append("--same-data-policy" if offer.source else "--training-terms")
-    if approval := version.device.decisions().approval_of(version.digest, version.record):
-        words += ["--proxy-password"] if approval.proxy_password else []
-        words += ["--public-seeds"] if approval.public_seeds else []
+    if approval := version.approval:
+        words += approval.grant_flags
     return f"To approve it with {terms}", tuple(words)
 
 

@@ -12,9 +12,10 @@ from roost.proplet.runtimes.program.wrapper_commands import starts_engine
 from roost.wire.notes import Note
 
 SANDBOX_WARNING: Final = Note.warning(
-    "Roost's sandbox runs inside the wrapper only if bubblewrap works there. Otherwise "
-    "the project can read this device's keys and other datasets, unless a container hides them, "
-    "and a device with a privacy budget, sum_of or partners refuses its tasks."
+    "Roost's sandbox runs inside the wrapper only if bubblewrap works there. Otherwise the "
+    "device refuses the project's tasks, unless you allow that with --no-sandbox. The project then "
+    "can read this device's keys and other datasets, unless a container hides them. A device with "
+    "a privacy budget, sum_of or partners refuses the tasks even then."
 )
 _FILE_SUFFIXES: Final = (".sif", ".simg", ".sqsh")
 _SHELL_OPERATORS: Final = frozenset({"&&", "||", ";", "|"})

@@ -29,6 +29,7 @@ class ProjectLaunch:
         has_proxy_password: Whether the owner granted the proxy's password.
         has_public_seeds: Whether the owner allowed public seeds for this project.
         models: The names of the base models in `view`.
+        may_lack_sandbox: Whether the owner lets the process run without a sandbox.
     """
 
     args: tuple[str, ...]
@@ -36,6 +37,7 @@ class ProjectLaunch:
     has_proxy_password: bool
     has_public_seeds: bool = False
     models: tuple[str, ...] = ()
+    may_lack_sandbox: bool = False
 
     def stage_network(self, entry: ProjectEntry, folder: Path) -> dict[str, str]:
         """Return the variables for the project's network access, with their files in `folder`."""
@@ -70,7 +72,9 @@ def plan_launch(
     models = (
         tuple(r.name for r in manifest.attachments.repositories) if manifest.attachments else ()
     )
-    return ProjectLaunch(args, view, approval.proxy_password, approval.public_seeds, models)
+    return ProjectLaunch(
+        args, view, approval.proxy_password, approval.public_seeds, models, approval.no_sandbox
+    )
 
 
 @lru_cache(maxsize=4)

@@ -27,6 +27,7 @@ class Approval(_Stored):
     Attributes:
         proxy_password: Whether a project with network access gets the proxy's credentials.
         public_seeds: Whether the project may use random seeds that the server can compute.
+        no_sandbox: Whether the project may run where the sandbox does not work.
         at: The Unix time of the decision. A new decision repeats a failed installation.
         python: The interpreter of an existing environment, or None for a new one.
         add_missing: Whether to install what that environment lacks, without changing it.
@@ -41,6 +42,7 @@ class Approval(_Stored):
 
     proxy_password: bool = False
     public_seeds: bool = False
+    no_sandbox: bool = False
     at: float = 0.0
     python: str | None = None
     add_missing: bool = False
@@ -55,6 +57,16 @@ class Approval(_Stored):
     def package_options(self) -> dict[str, object]:
         """The fields that decide which packages a project gets."""
         return self.model_dump(include={"python", "add_missing", "index", "extra_indexes"})
+
+    @property
+    def grant_flags(self) -> tuple[str, ...]:
+        """The flags that another approval must repeat, because it does not inherit them."""
+        grants = {
+            "--proxy-password": self.proxy_password,
+            "--public-seeds": self.public_seeds,
+            "--no-sandbox": self.no_sandbox,
+        }
+        return tuple(flag for flag, is_granted in grants.items() if is_granted)
 
 
 class Proposal(_Stored):
@@ -104,6 +116,8 @@ class ProjectRecord(_Stored):
         plan: The installed packages; None if Roost 0.3.0 installed them.
         code: The digest of everything but its datasets; None if it arrived before 0.5.0.
         wrapper: The wrapper that the proplet last read in its approval. Only 0.5.0 and later do.
+        missing_sandbox: Why the proplet last found no sandbox, or None. The owner's commands
+            cannot probe that, because they may run as another user or outside the proplet's unit.
     """
 
     name: str
@@ -122,6 +136,7 @@ class ProjectRecord(_Stored):
     plan: PackagePlan | None = None
     code: Digest | None = None
     wrapper: tuple[str, ...] = ()
+    missing_sandbox: str | None = None
 
 
 class Extension(_Stored):
@@ -219,9 +234,11 @@ class Decisions(_Stored):
         """Return a project's state."""
         if (approval := self.approval_of(digest, record)) is None:
             return ProjectState.REJECTED if digest in self.rejected else ProjectState.PENDING
+        # Stored: 0.6.0, which recorded the approval without `no_sandbox`.
+        previous = approval.model_copy(update={"no_sandbox": False})
         # Stored: 0.4.0, which recorded the approval without `public_seeds`.
-        legacy = approval.model_copy(update={"public_seeds": False})
-        if record.attempted not in (approval, legacy):
+        legacy = previous.model_copy(update={"public_seeds": False})
+        if record.attempted not in (approval, previous, legacy):
             return ProjectState.INSTALLING
         return ProjectState.READY if record.failure is None else ProjectState.FAILED
 

@@ -68,7 +68,8 @@ class Replay:
         place = Workspace.create(program.programs.folder, program.account, user, self.task.mounts)
         shutil.move(place.root, folder)
         entry = program.entry.model_copy(update={"unconfined": True, "overlay": ()})
-        command = self._stage(replace(program, entry=entry), Workspace(folder, place.home, None))
+        exported = replace(program, entry=entry, consent_advice=None)  # The owner starts it.
+        command = self._stage(exported, Workspace(folder, place.home, None))
         env = {name: text for name, text in command.env.items() if os.environ.get(name) != text}
         if not program.entry.unconfined:
             env["HOME"] = entry.env.get("HOME", str(place.home))

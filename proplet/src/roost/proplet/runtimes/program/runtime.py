@@ -50,6 +50,11 @@ from roost.proplet.runtimes.program.project_launch import ProjectLaunch, plan_la
 from roost.proplet.runtimes.program.project_staging import has_launcher, stage_project
 from roost.proplet.runtimes.program.run_as_user import is_root, login_name, resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
+from roost.proplet.runtimes.program.sandbox_consent import (
+    advise_project_consent,
+    advise_script_consent,
+    missing_consent_error,
+)
 from roost.proplet.runtimes.program.sandbox_mounts import SandboxDirectories
 from roost.proplet.runtimes.program.task_scripts import require_script, with_task_script
 from roost.proplet.runtimes.program.warm_pool import ProgramWorker, WarmPool
@@ -156,7 +161,8 @@ class ProgramRuntime:
         """Look up a program by name. See ``Runtime``.
 
         Raises:
-            ImageRefusedError: If the owner has not approved the program.
+            ImageRefusedError: If the owner has not approved the program, or it is code from the
+                server that would run without a sandbox and without the owner's consent to that.
             ImageUnavailableError: If its executable or directory no longer exists.
             DataRefusedError: If it runs task-supplied scripts, and no sandbox protects guarded
                 data.
@@ -191,7 +197,9 @@ class ProgramRuntime:
                 f"isolates them from the guarded dataset {', '.join(guarded)}",
                 "Send a guest instead, or ask the device's owner to allow the script itself.",
             )
-        return Program(name, entry, self)
+        program = Program(name, entry, self, consent_advice=advise_script_consent(name, entry))
+        program.require_sandbox_or_consent()
+        return program
 
     def _find_project(self, digest: str, entry: ProjectEntry) -> "Program":
         """Return a project with the wrapper that its owner set, if any (PROJ-080, PROJ-082)."""
@@ -199,12 +207,17 @@ class ProgramRuntime:
         assert store is not None
         decisions, record = store.decisions(), store.records().get(digest)
         approval = decisions.approval_of(digest, record) if record else None
-        if approval is None or not approval.wrapper:
+        if approval is None:  # The owner has just withdrawn it.
+            raise ImageRefusedError(_explain_not_allowed(PROGRAM_SCHEME + digest, ()))
+        advice = advise_project_consent(digest, approval, decisions)
+        program = Program(digest, entry, self, consent_advice=advice)
+        if not approval.wrapper:
             self._require_review_or_sandbox(digest, entry)
-            return Program(digest, entry, self)
+            program.require_sandbox_or_consent()
+            return program
         unreviewed = () if digest in decisions.approved else self.guarded()
-        wrapper = Wrapper(approval.wrapper).protecting((*self.protected(), *unreviewed))
-        return Program(digest, entry, self, wrapper)
+        wrapper = Wrapper(approval.wrapper, consent_advice=advice)
+        return replace(program, wrapper=wrapper.protecting((*self.protected(), *unreviewed)))
 
     def _require_review_or_sandbox(self, digest: str, entry: ProjectEntry) -> None:
         """Refuse a trusted signer's project if it could bypass the data rules (PROJ-013)."""
@@ -227,12 +240,14 @@ class Program:
         entry: Its command, permissions and limits.
         programs: The runtime.
         wrapper: The owner's wrapper for a project, or None to run it on this device.
+        consent_advice: How the owner allows it to run without a sandbox, or None if it may.
     """
 
     name: str
     entry: ProgramEntry
     programs: ProgramRuntime
     wrapper: Wrapper | None = None
+    consent_advice: str | None = None
 
     @property
     def identity(self) -> str:
@@ -376,6 +391,21 @@ class Program:
         read_only = {name: cause for name, cause in causes.items() if cause}
         return ProjectSetup(read_only, self._plan_launch(self.entry, run).models)
 
+    def require_sandbox_or_consent(self) -> None:
+        """Raise `ImageRefusedError` if it needs a sandbox, and this device has none (PROG-053)."""
+        if self.consent_advice is None or find_bubblewrap() is not None:
+            return
+        raise self._missing_consent_error(self.consent_advice)
+
+    def _missing_consent_error(self, advice: str) -> ImageRefusedError:
+        subject = (
+            f"project {format_project(self.entry.project, self.name)}"
+            if isinstance(self.entry, ProjectEntry)
+            else f"the script for program '{self.name}'"
+        )
+        cause = sandbox_unavailable_reason() or "bubblewrap was not found"
+        return missing_consent_error(subject, cause, advice)
+
     def _require_approval(self) -> None:
         if self.is_withdrawn:
             raise ImageRefusedError(
@@ -471,6 +501,9 @@ class Program:
             env = self._environment(entry, place, run, task, is_sandboxed=True)
             return job.stage(entry, env, self.programs.hidden)
         sandbox = None if entry.unconfined else find_bubblewrap()
+        # The sandbox may have vanished since `find`, and a replay omits the wrapper.
+        if sandbox is None and self.consent_advice is not None:
+            raise self._missing_consent_error(self.consent_advice)
         binds = place.expose_mounts(mounts, linked=sandbox is None)
         direct_paths = (self.programs.folder, *mounts.values())
         overlays = prepare_overlays(entry, place.changes, place.root, direct_paths)

@@ -41,6 +41,9 @@ _APPARMOR_HINT: Final = (
     "/usr/share/apparmor/extra-profiles/bwrap-userns-restrict /etc/apparmor.d/ && "
     "sudo apparmor_parser -r /etc/apparmor.d/bwrap-userns-restrict`"
 )
+_NAMESPACE_HINT: Final = (
+    "run Roost outside any container or systemd unit that forbids user namespaces, or enable them"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +166,8 @@ def _probe(path: str) -> Bubblewrap | str:
         output = subprocess.run([path, "--version"], capture_output=True, check=False).stdout  # noqa: S603
         return replace(sandbox, version=output.decode(errors="replace").strip().rpartition(" ")[2])
     denied = any(phrase in (error or "") for error in errors for phrase in _DENIED)
-    return f"bubblewrap does not work here ({errors[0]}){f'; {_APPARMOR_HINT}' if denied else ''}"
+    hint = _APPARMOR_HINT if denied else _NAMESPACE_HINT
+    return f"bubblewrap does not work here ({errors[0]}); {hint}, and restart Roost"
 
 
 def _run(command: Sequence[str]) -> str | None:

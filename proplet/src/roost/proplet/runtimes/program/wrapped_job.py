@@ -29,6 +29,7 @@ from roost.proplet.runtimes.program.limits import memory_limit_mb
 from roost.proplet.runtimes.program.process import Command, JobControl
 from roost.proplet.runtimes.program.run_as_user import GPU_FILES
 from roost.proplet.runtimes.program.sandbox import portable_options
+from roost.proplet.runtimes.program.sandbox_consent import missing_consent_error
 from roost.proplet.runtimes.program.sandbox_mounts import SandboxDirectories, program_mounts
 from roost.proplet.runtimes.program.slurm_notices import SlurmNotices
 from roost.proplet.runtimes.program.workspace import Workspace
@@ -78,10 +79,12 @@ class Wrapper:
     Attributes:
         command: The executable and its arguments.
         protected: The datasets that rule out running without the sandbox.
+        consent_advice: How the owner allows running without the sandbox, or None if the owner has.
     """
 
     command: tuple[str, ...]
     protected: tuple[str, ...] = ()
+    consent_advice: str | None = None
 
     def protecting(self, datasets: Iterable[str]) -> "Wrapper":
         """Return this wrapper with more protected datasets."""
@@ -170,7 +173,7 @@ class WrappedJob:
             "groups": os.getgroups(),
             "sandbox": portable_options(steps, entry.folder, user, network=entry.network),
             "probe": [*portable_options((), "/", user, network=False), "true"],
-            "needs_sandbox": bool(self._wrapper.protected),
+            "needs_sandbox": bool(self._wrapper.protected or self._wrapper.consent_advice),
             "devices": GPU_FILES if GPU in entry.devices else (),
             "marker": self._marker,
             "heartbeat": control.heartbeat,
@@ -261,7 +264,8 @@ class WrappedJob:
         """Put the job's result in `ended`, or return a failure if the project did not exit itself.
 
         Raises:
-            DataRefusedError: If the job needed the sandbox, and had none.
+            DataRefusedError: If a dataset needed the sandbox, and the job had none.
+            ImageRefusedError: If the job had no sandbox, and the owner did not allow that.
         """
         waited_s, started_at = ended.wall_s, self._started_at
         ended.wall_s = 0.0 if started_at is None else time.monotonic() - started_at
@@ -291,6 +295,12 @@ class WrappedJob:
         if result is None:
             return None
         if result.kind == "unsandboxed" and started_at is None:
+            if (advice := self._wrapper.consent_advice) and not self._wrapper.protected:
+                cause = (
+                    f"{result.message:.300} inside the wrapper {self._name}; install bubblewrap "
+                    "and allow user namespaces where the job runs"
+                )
+                raise missing_consent_error("the project", cause, advice)
             raise DataRefusedError(
                 f"the sandbox does not work inside the wrapper {self._name} ({result.message}), "
                 f"and the dataset {', '.join(self._wrapper.protected)} needs its protection",

@@ -1,7 +1,7 @@
 """Installation of approved projects, which turns each into a program named by its digest."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +18,7 @@ from roost.proplet.runtimes.program.project_records import (
     ProjectRecord,
     Proposal,
 )
+from roost.proplet.runtimes.program.sandbox import sandbox_unavailable_reason
 from roost.proplet.runtimes.program.sandbox_mounts import paths_to_expose
 from roost.proplet.runtimes.project.inbox import ProjectInbox
 from roost.protocol.task.projects import format_project
@@ -35,6 +36,12 @@ _ADD_ON_FOLDERS: Final = ("/opt/", "/nix/", "/gnu/")
 
 def _summarize(error: Exception) -> str:
     return str(error).encode("ascii", "replace").decode()[:_MAX_FAILURE_CHARS]
+
+
+def _has_sandbox_changed(records: Iterable[ProjectRecord]) -> bool:
+    """Return whether the sandbox has appeared or vanished since the records were refreshed."""
+    recorded = {record.missing_sandbox for record in records}
+    return any(cause != sandbox_unavailable_reason() for cause in recorded)
 
 
 @dataclass
@@ -72,7 +79,7 @@ class ProjectInstaller:
         store = self.inbox.store
         try:
             current = store.records(), store.decisions()
-            if current != self._settled:
+            if current != self._settled or _has_sandbox_changed(current[0].values()):
                 self._busy_polls = _REPORT_POLLS
                 with store.edit_records() as records:
                     records.update({d: self._refreshed(d, record) for d, record in records.items()})
@@ -93,7 +100,8 @@ class ProjectInstaller:
         store, signers = self.inbox.store, self.inbox.find_signers(digest, record.signatures)
         record, entry = record.model_copy(update={"signers": signers}), record.entry
         approval = store.decisions().approval_of(digest, record)
-        record = record.model_copy(update={"wrapper": approval.wrapper if approval else ()})
+        wrapper, missing = approval.wrapper if approval else (), sandbox_unavailable_reason()
+        record = record.model_copy(update={"wrapper": wrapper, "missing_sandbox": missing})
         is_lost = entry is not None and not (
             Path(entry.folder).is_relative_to(store.root) and Path(entry.command[0]).exists()
         )
