@@ -96,6 +96,22 @@ def test_update_reaches_an_incompatible_device_that_was_offline(world):
     assert starts(world) == [("a", 1)]
 
 
+@pytest.mark.parametrize(
+    ("place", "task_id"), [({"proplet": "a"}, "s"), ({"proplets": ["a"]}, "s:a")]
+)
+def test_service_can_be_restarted_on_an_incompatible_device(world, place, task_id):
+    """A restart is a cancellation and a rerun, but a service with a new id waits (TASK-102)."""
+    world.presence("a", **ENROLLED)
+    world.launch("s", image="program:x", restart="always", **place)
+    world.report("a", task_id, 1, "running")
+    world.presence("a", release=OLD, running=[{"task_id": task_id, "attempt": 1}], **ENROLLED)
+    starts(world)
+    world.launch("new", image="program:x", restart="always", **place)
+    world.receive("tasks/s/cancel", {})
+    world.receive("tasks/s/rerun", {"task_id": "s"})
+    assert starts(world) == [("a", 2)]
+
+
 def test_incompatible_device_keeps_the_version_of_its_service(world):
     """A lost service is sent again, but a new version waits for the update (TASK-102)."""
     for name in "ab":

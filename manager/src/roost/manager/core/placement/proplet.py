@@ -125,7 +125,7 @@ class Proplet:
 
     def accepts(self, task: Task) -> bool:
         """Return whether the proplet may get this task. Any release keeps its services."""
-        is_own_service = task.request.is_service and task.proplet == self.id
+        is_own_service = task.request.is_service and task.attempt > 0  # A restart continues it.
         return not self.draining if is_own_service else self.accepts_new(task.request)
 
     def cannot_be_updated_in_time(self, task: Task, at: float) -> bool:
