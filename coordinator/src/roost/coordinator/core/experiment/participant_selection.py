@@ -1,8 +1,10 @@
 """The selection of the participants of an experiment's next training round (RULE-001 ff.)."""
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, TypeAlias
 
+from roost.coordinator.core.experiment.notices import add_notices
 from roost.coordinator.core.experiment.start_requests import idle_participants
 from roost.coordinator.core.experiment.state import Experiment, ScheduleState, Training
 from roost.coordinator.core.planning import client_sampling, device_readiness, schedule
@@ -10,6 +12,7 @@ from roost.coordinator.core.planning.candidate_pool import bound_history, check_
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.planning.schedule import RoundStartDelay
 from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentStart
+from roost.protocol.round.notices import Notice, NoticeCode
 from roost.wire.name_lists import abbreviate_names
 
 RECHECK_INTERVAL_S: Final = 5.0
@@ -125,4 +128,19 @@ def _select_ready(
         invited = client_sampling.sample_uniformly(free, count, draw)
     quorum = min(request.k_of_n, max(needed, len(invited) + len(ready) - len(free)))
     devices = replace(devices, invitations=invitations, ready=ready)
+    experiment = add_notices(experiment, _incompatibility_notices(hindered, fleet))
     return replace(experiment, devices=devices), Training(invited, quorum)
+
+
+def _incompatibility_notices(names: Iterable[str], fleet: FleetSnapshot) -> list[Notice]:
+    """Name the candidates that are left out until an operator updates them (TASK-102)."""
+    left_out = [
+        name
+        for name in names
+        if (info := fleet.proplets.get(name)) and info.capabilities.incompatibility
+    ]
+    text = (
+        f"rounds ran without {abbreviate_names(left_out)}, whose release the server does not "
+        "support. Run `roost device update` on the server, or see `roost device list`"
+    )
+    return [Notice.of(NoticeCode.DEVICE_LEFT_OUT, text, left_out)] if left_out else []
