@@ -54,6 +54,7 @@ from roost.site.supervision import (
     restart_site_advice,
 )
 from roost.site.workload_folders import missing_round_binding_warning
+from roost.wire.refusal import UNSUPPORTED_RELEASE
 from roost.wire.service_messages import LogLevelNow
 
 # Services start one after another, which takes a while on a busy machine.
@@ -222,11 +223,9 @@ def explain_unreachable_broker(state: StateDir, url: str, error: RoostError) -> 
     if is_foreign or pid is not None or not isinstance(error, NoBroker) or is_reachable(url):
         config = state.broker / "mosquitto.conf"
         hint = f". Was {config} edited? {restart_site_advice()} to rewrite it"
-        return Finding(
-            "broker",
-            PROBLEM,
-            str(error) + (hint if is_local and instance and instance.kind != "external" else ""),
-        )
+        is_own = is_local and instance and instance.kind != "external"
+        is_skew = error.details.get("code") == UNSUPPORTED_RELEASE.code
+        return Finding("broker", PROBLEM, str(error) + (hint if is_own and not is_skew else ""))
     if instance is None or instance.broker != url:
         return Finding("broker", WARNING, str(error))
     lockout = find_lockout(state)
