@@ -1,6 +1,7 @@
 """Requests that named partners would make fail are rejected before they start (SUM-075)."""
 
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -9,11 +10,13 @@ from roost.client.requests import partners
 from roost.client.requests.validation import check_devices
 from roost.protocol.round.messages import ExperimentStart
 from roost.protocol.task.presence import Presence
+from roost.wire.releases import SUPPORTED_RELEASES
 
 from tests.sums.devices import cached_keys, device_name, partnership
 
 DIGEST = "a" * 64
 IMAGE = f"blob:operator/{DIGEST}"
+WIRE = SimpleNamespace(releases=SUPPORTED_RELEASES)
 
 
 def presence(number: int, *named: int, **fields: Any) -> Presence:
@@ -46,9 +49,9 @@ PAIR = [presence(0, 0, 1), presence(1, 0, 1), presence(2), presence(3)]
 
 @pytest.mark.usefixtures("keys")
 def test_mutual_partners_pass() -> None:
-    partners.check_training_partners(None, experiment(), PAIR, "train")
+    partners.check_training_partners(WIRE, experiment(), PAIR, "train")
     unannounced = presence(1, policies={"train": []})
-    partners.check_training_partners(None, experiment(), [PAIR[0], unannounced], "train")
+    partners.check_training_partners(WIRE, experiment(), [PAIR[0], unannounced], "train")
 
 
 @pytest.mark.usefixtures("keys")
@@ -70,7 +73,7 @@ def test_experiment_that_violates_a_partner_policy_is_rejected(
     second: Presence, fields: Any, message: str
 ) -> None:
     with pytest.raises(RoostError, match=message):
-        partners.check_training_partners(None, experiment(**fields), [PAIR[0], second], "train")
+        partners.check_training_partners(WIRE, experiment(**fields), [PAIR[0], second], "train")
 
 
 @pytest.mark.usefixtures("keys")
@@ -81,13 +84,13 @@ def test_unavailable_partner_is_reported_as_offline_or_draining(fields: Any, sta
     presences = [PAIR[0], presence(1, 0, 1, **fields), *PAIR[2:]]
     request = experiment(participants=[device_name(n) for n in (0, 2, 3)])
     with pytest.raises(RoostError, match=f"device-1 is {state}, and the owner of device-0"):
-        partners.check_training_partners(None, request, presences, "train")
+        partners.check_training_partners(WIRE, request, presences, "train")
 
 
 def test_a_regenerated_key_is_explained(keys: dict[str, Any]) -> None:
     keys[device_name(1)] = cached_keys(9)[1]
     with pytest.raises(RoostError, match="device-1 does not have the key"):
-        partners.check_partners(None, PAIR, list(keys), "train", IMAGE)
+        partners.check_partners(WIRE, PAIR, list(keys), "train", IMAGE)
 
 
 def test_a_quorum_does_not_make_up_for_a_partner_that_cannot_train() -> None:

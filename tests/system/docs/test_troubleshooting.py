@@ -510,7 +510,7 @@ def _(case: Case) -> str:
 def waiting(case: Case, task_id: str, proplet: str) -> str:
     """What `roost task show` prints of a task that waits for a proplet; it is cancelled then."""
     order = ["task", "run", pushed(case, SLEEPER), "--id", task_id, "--on", proplet]
-    assert case.roost(*order, "--detach", *case.place.at).code == 0
+    assert case.roost(*order, "--deadline", 3600, "--detach", *case.place.at).code == 0
     said = case.roost("task", "show", task_id, *case.place.at).out
     assert case.roost("task", "stop", task_id, *case.place.at).code == 0
     return said
