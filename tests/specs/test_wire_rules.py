@@ -102,7 +102,8 @@ def smallest(message: type[MessagePart]) -> dict[str, Any]:
 def parts(base: type[MessagePart] = MessagePart) -> Iterator[type[MessagePart]]:
     """Yield every class that a payload, or a piece of one, is read as."""
     for each in base.__subclasses__():
-        if each.__module__.startswith("roost."):
+        # The client's partial request inherits the messages' fields, but is never sent.
+        if each.__module__.startswith("roost.") and each.__name__ != "PartialRequest":
             yield each
             yield from parts(each)
 

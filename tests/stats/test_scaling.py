@@ -30,6 +30,7 @@ from roost.tables.dictionary.importer import conformance_tag
 from roost.tables.dictionary.table_schema import parse_table_schema
 from roost.tables.model_dictionary import columns_from_dictionary
 from roost.tables.schemas.schema import SchemaSource
+from roost.wire.releases import SUPPORTED_RELEASES
 from scipy.stats import mannwhitneyu
 
 from tests.client_wasm.runner import IDS, Job, run
@@ -261,6 +262,6 @@ def test_only_devices_whose_terms_allow_it_are_asked(terms):
 def test_a_mistaken_selection_publishes_no_midpoints(monkeypatch, dataset, devices, message):
     tags = dict.fromkeys("ab", conformance_tag(STUDY))
     monkeypatch.setattr(scaling, "list_retained", lambda *_: [presence("x", mount_tags=tags)])
-    connect = partial(nullcontext, SimpleNamespace(requester=None))
+    connect = partial(nullcontext, SimpleNamespace(requester=None, releases=SUPPORTED_RELEASES))
     with pytest.raises(UsageError, match=message):
         scaling.measure_scaling(connect, COLUMNS.schema(), STUDY, print, dataset, devices)

@@ -1,4 +1,4 @@
-"""A recorded model with a log link keeps its predictions, and Roost 0.5.0 refuses it (MODEL-140).
+"""A recorded model with a log link keeps its predictions (MODEL-140).
 
 ``python -m tests.upgrade.test_log_links 1`` records one.
 """

@@ -9,6 +9,7 @@ from roost.wire.releases import SUPPORTED_RELEASES
 
 from tests.manager.world import make_world, starts, stops
 
+from .test_problems import start_site
 from .test_rolling_updates import wait
 from .test_service_membership import announce, declare, members, report, settle
 
@@ -85,6 +86,19 @@ def test_incompatible_device_receives_its_update(world, monkeypatch, card):
         world.report("a", f"{UPDATE}:a", attempt, "running", service={"restarts": 0})
     wait(world, 20, "a")
     assert world.state(UPDATE)["update"]["state"] == "completed"
+
+
+def test_incompatible_device_is_a_problem_with_one_alert_until_it_is_updated():
+    """TASK-102."""
+    site = start_site()
+    site.add("a", release=OLD, **ENROLLED)
+    site.run(130)
+    assert site.listed == ["device_incompatible a: gets no new work"]
+    (alert,) = site.alerts
+    assert FIX in alert
+    announce(site, "a", release=CURRENT, boot_id="b2", **ENROLLED)
+    site.run(70)
+    assert (site.listed, len(site.alerts)) == ([], 2)
 
 
 def test_update_reaches_an_incompatible_device_that_was_offline(world):
