@@ -384,8 +384,9 @@ def test_the_advice_for_a_budget_suits_the_command(roost, site):
 def test_refusing_device_only_warns_if_quorum_is_reachable(roost, site, features):
     """COMPAT-002."""
     request = Request(frozenset(features), site.new_model())
-    quorum = ("--on", f"{GUARDED},{TESTER},{RESERVE}", "-k", 2)
-    answer = roost(*request.command, *quorum, *site.at)
+    command = [*request.command]
+    command[command.index("--on") + 1] = f"{GUARDED},{TESTER},{RESERVE}"
+    answer = roost(*command, "-k", 2, *site.at)
     assert (answer.code, f"warning: {GUARDED} cannot take part" in answer.err) == (0, True)
 
 
