@@ -6,6 +6,7 @@ from enum import StrEnum
 from typing import Annotated, Final
 
 from pydantic import Field, StringConstraints
+from roost.protocol.task.consent import MAX_CONSENTS, ConsentStatus
 from roost.protocol.task.field_types import Attempt, ShortText
 from roost.protocol.task.input_faults import MAX_INPUT_FAULTS, InputFault
 from roost.protocol.task.owner_policy import MountPolicy
@@ -220,6 +221,11 @@ class Presence(Message):
     )
     projects: tuple[ProjectStatus, ...] | None = Field(
         default=None, max_length=1024, description="projects that it has received, with their state"
+    )
+    consents: tuple[ConsentStatus, ...] | None = Field(
+        default=None,
+        max_length=MAX_CONSENTS,
+        description="requests for its owner's consent to read a dataset, with their state",
     )
     program_memory_mb: dict[Id, Count] | None = Field(
         default=None,

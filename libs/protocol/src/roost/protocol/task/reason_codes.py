@@ -49,6 +49,10 @@ class MessageCode(StrEnum):
     """The task would exceed the privacy budget of a mount."""
     COMPONENT_UNSUPPORTED = "component_unsupported"
     """The image is a WebAssembly component, and the device runs only core modules."""
+    NEEDS_CONSENT = "needs_consent"
+    """The task may not read a dataset until the device's owner approves the open request."""
+    CONSENT_WITHDRAWN = "consent_withdrawn"
+    """The device's owner withdrew or rejected the consent that the task needs."""
 
 
 class OfflineCode(StrEnum):

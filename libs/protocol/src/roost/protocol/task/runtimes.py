@@ -31,11 +31,15 @@ FOLLOW_UPS: Final = "follow-ups"
 """Capability: a task with `linger_s` runs its program again for further secure sums."""
 PROJECTS: Final = "projects"
 """Capability: the proplet receives projects for its owner to review."""
+CONSENTS: Final = "consents"
+"""Capability: the proplet receives requests for its owner's consent to read a dataset."""
 COMPILE_ONLY: Final = "ROOST_COMPILE_ONLY"
 """Environment variable for a task without outputs: compile the guest, but do not run it."""
 PROGRAM_SCHEME: Final = f"{PROGRAM}:"
 DELIVERY_IMAGE: Final = f"{PROGRAM_SCHEME}roost-delivery"
 """The built-in program that stores a project on a proplet with the `projects` capability."""
+CONSENT_IMAGE: Final = f"{PROGRAM_SCHEME}roost-consent"
+"""The built-in program that stores a request on a proplet with the `consents` capability."""
 _WASM_RUNTIMES: Final = frozenset({WASM, "wasi-preview1"})
 
 
@@ -52,6 +56,8 @@ def can_run_image(
     """
     if image == DELIVERY_IMAGE:
         return PROJECTS in runtimes
+    if image == CONSENT_IMAGE:
+        return CONSENTS in runtimes
     if image.startswith(PROGRAM_SCHEME):
         return image.removeprefix(PROGRAM_SCHEME) in programs
     return PROGRAM not in runtimes or not _WASM_RUNTIMES.isdisjoint(runtimes)
