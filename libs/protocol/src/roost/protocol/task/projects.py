@@ -41,6 +41,9 @@ class ProjectStatus(MessagePart):
     )
     message: ShortText | None = Field(default=None, description="why the installation failed")
     delivery: ShortText | None = Field(default=None, description="task that last delivered it")
+    withdrawn: bool | None = Field(
+        default=None, description="with `rejected`: true if the owner had approved it before"
+    )
     attachments: Digest | None = Field(
         default=None,
         description="digest of its list of large files, while the device stores them all",

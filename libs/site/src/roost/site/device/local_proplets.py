@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Final
 
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
@@ -12,6 +13,9 @@ from roost.site.state_dir import StateDir
 from roost.updater import SETTINGS_FILE_NAME
 from roost.updater.settings_file import parse_settings
 from roost.wire.notes import Note
+
+_TRUE_VALUES: Final = ("1", "on", "t", "true", "y", "yes")
+"""The texts that a proplet's settings read as true."""
 
 
 @dataclass(frozen=True)
@@ -25,6 +29,7 @@ class LocalProplet:
         programs: The files with the programs that it may run.
         data: Its data folder.
         settings: The `ROOST_…` variables of an enrolled device; empty for other proplets.
+        trusts_by_setting: Whether it runs with `ROOST_TRUST_SITE`, as those of `roost up` do.
     """
 
     name: str
@@ -33,6 +38,7 @@ class LocalProplet:
     programs: tuple[Path, ...]
     data: Path
     settings: Mapping[str, str] = field(default_factory=dict, compare=False, repr=False)
+    trusts_by_setting: bool = field(default=False, compare=False)
 
     def broker_login(self) -> dict[str, str]:
         """Return the broker settings of an enrolled device, by field name."""
@@ -148,7 +154,8 @@ def _will_run(state: StateDir, proplet: LocalProplet) -> bool:
 def _managed_proplet(state: StateDir, name: str) -> LocalProplet:
     programs = (state.programs_of(name), state.programs)
     folder = state.proplet(name)
-    return LocalProplet(name, folder / "state", state.mount_rules(name), programs, folder / "data")
+    rules, data = state.mount_rules(name), folder / "data"
+    return LocalProplet(name, folder / "state", rules, programs, data, trusts_by_setting=True)
 
 
 def proplet_from_settings(settings: Mapping[str, str], root: Path) -> LocalProplet:
@@ -161,4 +168,5 @@ def proplet_from_settings(settings: Mapping[str, str], root: Path) -> LocalPropl
         root / (settings.get("ROOST_MOUNT_RULES") or data.absolute() / RULES_FILE_NAME),
         tuple(root / path for path in programs) or (data / PROGRAMS_FILE_NAME,),
         data,
+        trusts_by_setting=settings.get("ROOST_TRUST_SITE", "").lower() in _TRUE_VALUES,
     )

@@ -53,7 +53,8 @@ class ProgramFiles:
     def stamp(self) -> tuple[int, ...]:
         """Return a value that changes whenever a file's content or permissions change."""
         times, store = [], self.projects
-        for path in (*self.paths, *((store.records_file, store.decisions_file) if store else ())):
+        stored = (store.records_file, store.decisions_file, store.trust_file) if store else ()
+        for path in (*self.paths, *stored):
             try:
                 status = path.stat()
             except OSError:

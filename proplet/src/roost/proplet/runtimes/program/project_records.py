@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from itertools import takewhile
 from typing import Final
 
-from pydantic import BaseModel, ConfigDict, model_validator
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.package_plans import PackagePlan
 from roost.protocol.task.projects import Digest, ProjectState
@@ -163,11 +163,14 @@ class Decisions(_Stored):
     Attributes:
         approved: The approvals by digest, oldest first.
         rejected: The digests that may not run, even if a trusted signer signed them.
-        reviewed: The digests that the owner was shown, oldest first.
+        reviewed: The digests and the requests for consent that the owner was shown, oldest first.
         signers: The trusted signers by name.
         plan_requests: The options of the latest reviews by digest. They approve nothing.
         shown_plans: The digest of the plan that the owner was shown last, by the project's digest.
         extensions: The extensions of approvals, by the approved digest.
+        withdrawn: The rejected digests that could once run, so that their requesters learn why not.
+        site_trust: The approval that every project has because the owner trusts the site, or None.
+            It is stored in another file, which no earlier release rewrites.
     """
 
     approved: dict[Digest, Approval] = {}
@@ -177,6 +180,8 @@ class Decisions(_Stored):
     plan_requests: dict[Digest, Approval] = {}
     shown_plans: dict[Digest, str] = {}
     extensions: dict[Digest, Extension] = {}
+    withdrawn: tuple[Digest, ...] = ()
+    site_trust: Approval | None = Field(default=None, exclude=True)
 
     @model_validator(mode="before")
     @classmethod
@@ -228,7 +233,9 @@ class Decisions(_Stored):
             if original in self.approved and extension.code == record.code
             if set(record.datasets) <= set(extension.datasets)
         )
-        return self.approved.get(digest) or next(extended, None) or next(trusted, None)
+        approval = self.approved.get(digest) or next(extended, None) or next(trusted, None)
+        # An owner who uses wrappers must choose one for each project, which trust cannot do.
+        return approval or (None if self.site_trust is None or self.wrappers else self.site_trust)
 
     def state_of(self, digest: str, record: ProjectRecord) -> ProjectState:
         """Return a project's state."""

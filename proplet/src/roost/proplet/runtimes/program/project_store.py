@@ -1,32 +1,30 @@
 """The `projects` folder of a proplet's state."""
 
-import stat
-import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import lru_cache
 from pathlib import Path
-from typing import Final, TypeVar, cast
+from typing import Final
 
-from pydantic import BaseModel, ValidationError
 from roost.chassis.files import write_atomic
 from roost.projects.errors import ProjectError
-from roost.proplet.file_modes import explain_unusable_folder
+from roost.proplet.runtimes.consent.site_trust import TRUST_FILE_NAME, read_site_trust
 from roost.proplet.runtimes.program.attachment_store import AttachmentStore
 from roost.proplet.runtimes.program.config import ProjectEntry
 from roost.proplet.runtimes.program.project_records import (
+    Approval,
     Decisions,
     ProjectRecord,
     ReceivedProjects,
 )
+from roost.proplet.runtimes.stored_files import read_stored
 from roost.protocol.task.projects import ProjectState, ProjectStatus
 
 MAX_PENDING: Final = 16
 """The number of stored versions that are not installed."""
 MAX_VERSIONS: Final = 8
 """The number of installed versions of one project."""
-_Model = TypeVar("_Model", bound=BaseModel)
+_REPAIR: Final = "approve projects again"
 
 
 class ProjectStore:
@@ -37,6 +35,7 @@ class ProjectStore:
         attachments: The projects' large files.
         records_file: The file with the received projects.
         decisions_file: The file with the owner's decisions.
+        trust_file: The file with the owner's trust in the site.
     """
 
     def __init__(self, state_dir: Path) -> None:
@@ -46,6 +45,7 @@ class ProjectStore:
         self.records_file = self.root / "received.json"
         # Outside `root`, which an owner who uses sudo would otherwise create for the wrong user.
         self.decisions_file = state_dir.absolute() / "project-decisions.json"
+        self.trust_file = state_dir.absolute() / TRUST_FILE_NAME
         self._lock = threading.Lock()
 
     def bundle_file(self, digest: str) -> Path:
@@ -54,11 +54,14 @@ class ProjectStore:
 
     def records(self) -> dict[str, ProjectRecord]:
         """Return the received projects by digest. Raise `ProjectError` if they are unreadable."""
-        return dict(_read(self.records_file, ReceivedProjects).projects)
+        return dict(read_stored(self.records_file, ReceivedProjects, _REPAIR).projects)
 
     def decisions(self) -> Decisions:
         """Return the owner's decisions. Raise `ProjectError` if they are unreadable."""
-        return _read(self.decisions_file, Decisions)
+        decisions = read_stored(self.decisions_file, Decisions, _REPAIR)
+        trust = read_site_trust(self.trust_file.parent)
+        approval = Approval(no_sandbox=trust.no_sandbox, at=trust.at) if trust.trusted else None
+        return decisions.model_copy(update={"site_trust": approval})
 
     def entries(self) -> dict[str, ProjectEntry]:
         """Return the projects that may run now, by digest: none while a file is unreadable."""
@@ -79,6 +82,8 @@ class ProjectStore:
                 state=(state := decisions.state_of(digest, record)).value,
                 message=record.failure if state is ProjectState.FAILED else None,
                 delivery=record.delivery,
+                withdrawn=(state is ProjectState.REJECTED and digest in decisions.withdrawn)
+                or None,
                 attachments=record.attachments
                 if self.attachments.has(record.attachments)
                 else None,
@@ -119,23 +124,3 @@ def _find_excess(records: dict[str, ProjectRecord], decisions: Decisions) -> lis
     waiting.sort(key=lambda d: decisions.state_of(d, records[d]) is ProjectState.INSTALLING)
     superseded = (digest for versions in installed.values() for digest in versions[:-MAX_VERSIONS])
     return [*waiting[:-MAX_PENDING], *superseded]
-
-
-def _read(file: Path, kind: type[_Model]) -> _Model:
-    try:
-        if file.stat().st_mode & stat.S_IWOTH and sys.platform != "win32":
-            raise ProjectError(
-                explain_unusable_folder(file) or f"{file} is world-writable; run `chmod o-w` on it"
-            )
-        return cast("_Model", _parse(kind, file.read_bytes()))
-    except FileNotFoundError:
-        return kind()
-    except OSError as error:
-        raise ProjectError(f"cannot read {file}: {error.strerror}") from error
-    except ValidationError:
-        raise ProjectError(f"{file} is damaged; delete it, and approve projects again") from None
-
-
-@lru_cache(maxsize=4)  # A running project checks its approval ten times a second.
-def _parse(kind: type[BaseModel], content: bytes) -> BaseModel:
-    return kind.model_validate_json(content)

@@ -31,6 +31,8 @@ def advise_project_consent(digest: str, approval: Approval, decisions: Decisions
     """Return how the owner consents for an approved project, or None if the owner has."""
     if approval.no_sandbox:
         return None
+    if approval is decisions.site_trust:
+        return "repeat `roost device trust` with --no-sandbox"
     # An approval of its own would let the version outlast the owner's trust in its signer.
     if any(signer.approval is approval for signer in decisions.signers.values()):
         return "repeat `roost program trust` for its signer with --no-sandbox"

@@ -1,0 +1,1 @@
+"""Requests for the owner's consent to read a dataset, and the owner's trust in the site."""
