@@ -5,7 +5,7 @@ from typing import Final
 from roost.client.errors import RoostError
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.guest_compatibility import is_training_guest
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.results.verdict import ScoredVersion, resolve_result
 from roost.client.trees.devices import suggest_trees
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine, ModelVersion

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from roost.cli.hyperparams import find_privacy_option
 from roost.client.errors import RoostError
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.defaults import SITE_IMAGE
-from roost.client.requests.guest_compatibility import is_training_guest
 from roost.protocol.round.messages import (
     DEFAULT_STRATEGY,
     MAX_PARTICIPANTS,

@@ -5,7 +5,6 @@ from shlex import quote
 from typing import Final
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import generate_id
 from roost.client.models import (
     find_newest_trusted_version,
@@ -13,12 +12,10 @@ from roost.client.models import (
     inherit_spend,
     publish_next_version,
 )
-from roost.client.mqtt.connection import BrokerConnection, list_retained
-from roost.client.requests.guest_compatibility import GuestFeature, earlier_guest_images
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.production import promotion_history
 from roost.client.state.queries import experiment_states
 from roost.client.state.service_faults import Notify
-from roost.client.state.serving_status import follows_model
 from roost.client.trainable_models import open_for_inference
 from roost.modeling.inference import with_decision_rule
 from roost.modeling.table_metadata import read_decision_rule
@@ -31,8 +28,6 @@ from roost.protocol.round.objective import metric_of
 from roost.protocol.round.publish_ids import CONFIGURE, is_configure_publish_id
 from roost.protocol.round.significance import standardized_gain
 from roost.protocol.round.topics import model_name
-from roost.protocol.task.state import TaskState
-from roost.protocol.task.topics import STATE
 from roost.tables.decision_rule import DecisionRule
 
 _HALF: Final = 0.5
@@ -101,21 +96,7 @@ def store_decision_rule(
         )
     if promotion_history(connection, name):
         note(f"to put it in production, run `roost model promote {name}@{version.version}`")
-    # Stored: 0.4.0
-    if any(
-        follows_model(task, name) and not task.state.final and _ignores_threshold(task.image)
-        for task in list_retained(connection, STATE, TaskState)
-    ):
-        NoticeReporter.of(note).warn(
-            f"{name} is served by the guest of an earlier release, which ignores the "
-            "threshold and reports no probability; repeat your `roost model serve` command"
-        )
     return version
-
-
-def _ignores_threshold(image: str | None) -> bool:
-    guest = earlier_guest_images().get(image or "")
-    return guest is not None and GuestFeature.THRESHOLDS not in guest.features
 
 
 def advise_on_version(index: ModelIndex | None, used: ModelVersion, model: Model) -> Iterator[str]:

@@ -23,7 +23,6 @@ from roost.coordinator.core.experiment.start_requests import (
 from roost.coordinator.core.experiment.state import Baselines, Ended, Experiment, Training
 from roost.coordinator.core.external_state import PropletInfo
 from roost.coordinator.core.model.scores import EFFECTIVE_SAMPLES, LocalBaselines, LocalSite
-from roost.coordinator.core.planning.device_readiness import allows_only_fallback
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import SITE_IMAGE
@@ -35,7 +34,6 @@ from roost.protocol.round.planning.evaluation_rounds import (
     evaluation_round_id,
     runs_program,
 )
-from roost.protocol.round.planning.quorum import dataset_name
 from roost.protocol.round.result_table import (
     LOCAL_BASELINE,
     MAX_LISTED_DEVICES,
@@ -127,8 +125,7 @@ def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
         if problem := _find_problem(
             state, score, samples, derive_id(context.round.round_id, device)
         ):
-            consent = None if score else _missing_consent(context.changes, request, device)
-            sites[device] = replace(site, note=consent or problem, alone=None)
+            sites[device] = replace(site, note=problem, alone=None)
             continue
         version, number = (None, site.previous) if state.step else (state.version, state.round)
         key = ScoreRecord(version=version, round=number, split=Split.HELD_OUT)
@@ -139,17 +136,6 @@ def advance(experiment: Experiment, context: RoundContext) -> ExperimentChange:
     experiment = result_table.append(context.changes, experiment, records)
     state = replace(state, sites={**state.sites, **sites}, step=state.step + 1)
     return _request_step(context.changes, experiment, state, context.at)
-
-
-def _missing_consent(changes: StateChanges, request: EvaluationStart, device: str) -> str | None:
-    """Return the fix if a device's owner allows only a fallback image of the request."""
-    if not allows_only_fallback(changes, request, device):
-        return None
-    dataset = dataset_name(request)
-    return (
-        "its owner allows only an earlier training guest; on the upgraded device, run "
-        f"`roost data allow --dataset {dataset} --renew`"
-    )
 
 
 def _find_problem(

@@ -104,7 +104,7 @@ def start_when_due(changes: StateChanges, change: ExperimentChange, at: float) -
     experiment = phases.update(replace(experiment, promotion=progress), Comparing(comparison))
     if is_test and is_own_round(experiment, round_):
         return _record_score(experiment, latest, is_ours=True)
-    return promotion_scoring.request_round(changes, experiment, comparison, line, at)
+    return promotion_scoring.request_round(experiment, comparison, line, at)
 
 
 def _find_objection(
@@ -214,7 +214,7 @@ def _record_score(
     if old is not None and (round_.policy.is_summed or comparison.rounds == MAX_ROUNDS):
         reason = "the data changed between the evaluations; use a test set that changes less often"
         return _decide(changes, experiment, at, PromotionOutcome.UNSCORED, reason)
-    return promotion_scoring.request_round(changes, experiment, comparison, line, at)
+    return promotion_scoring.request_round(experiment, comparison, line, at)
 
 
 def _compare(

@@ -17,11 +17,10 @@ from roost.coordinator.core.experiment.start_requests import (
 from roost.coordinator.core.experiment.state import Comparing, Experiment
 from roost.coordinator.core.experiment.sum_encoding import appendix_hyperparams
 from roost.coordinator.core.model.new_classes import NewClasses
-from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
+from roost.coordinator.core.planning.device_readiness import is_available
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.privacy_accounting import add_spend, round_mechanisms
 from roost.coordinator.core.round.reports import base_evaluation, mean_metrics
-from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.forecast_baseline import FORECAST_MAE, LAST_VALUE_MAE
 from roost.protocol.round.formats.update import NUM_SAMPLES
 from roost.protocol.round.inherited_spend import compose_spend
@@ -177,18 +176,11 @@ def _contributors(training: RoundContext) -> set[str]:
 
 
 def request_round(
-    changes: StateChanges,
-    experiment: Experiment,
-    comparison: Comparison,
-    line: ModelLine,
-    at: float,
+    experiment: Experiment, comparison: Comparison, line: ModelLine, at: float
 ) -> ExperimentChange:
     """Request a comparison's next round. The candidate and the incumbent alternate."""
     request = experiment.request
-    # Stored: 0.4.0
-    # An earlier guest rejects the hyperparameter, and a comparison needs every device.
-    has_earlier_guest = any(allows_only_fallback(changes, request, d) for d in comparison.devices)
-    if not has_earlier_guest and _extends_incumbent(line, experiment.model_uri):
+    if _extends_incumbent(line, experiment.model_uri):
         hyperparams = {**request.hyperparams, _ALL_ROWS_HYPERPARAM: True}
         request = request.model_copy(update={"hyperparams": hyperparams})
     repeat, is_incumbent = divmod(comparison.rounds, 2)

@@ -24,7 +24,7 @@ from roost.coordinator.core.experiment.start_requests import ExperimentChange, r
 from roost.coordinator.core.experiment.state import Experiment, TableCheck
 from roost.coordinator.core.model import ancestry, privacy_spend, rollbacks
 from roost.coordinator.core.model.state import ModelPublication
-from roost.coordinator.core.planning.device_readiness import allows_only_fallback, is_available
+from roost.coordinator.core.planning.device_readiness import is_available
 from roost.coordinator.core.planning.removed_devices import list_removed
 from roost.coordinator.core.round.privacy_accounting import add_spend, total_spend
 from roost.coordinator.core.state_changes import StateChanges
@@ -301,7 +301,7 @@ def _survey(
     devices = [
         name
         for name in _list_devices(experiment)
-        if is_available(changes, name) and not allows_only_fallback(changes, request, name)
+        if is_available(changes, name)
         if (info := changes.get(kinds.PROPLET, name))
         if any(can_run_image(image, info.capabilities.runtimes, ()) for image in images)
     ]

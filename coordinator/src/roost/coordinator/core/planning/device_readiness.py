@@ -16,7 +16,6 @@ from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import (
     Choose,
-    EvaluationStart,
     ExperimentStart,
     ModelIndex,
     ModelVersion,
@@ -24,7 +23,6 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.model_types.registry import find_model_type
-from roost.protocol.round.model_types.survey import GUEST_OF_0_5
 from roost.protocol.round.planning.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.protocol.round.planning.quorum import dataset_name, exclude_spare_devices
 from roost.protocol.round.topics import MODEL, unquantized_topic
@@ -116,20 +114,6 @@ def is_available(changes: StateChanges, proplet_id: str) -> bool:
         )
         is None
     )
-
-
-# Stored: 0.4.0
-def allows_only_fallback(
-    changes: StateChanges, request: EvaluationStart | ExperimentStart, proplet_id: str
-) -> bool:
-    """Return whether a device's owner allows only fallback images older than `GUEST_OF_0_5`."""
-    info = changes.get(kinds.PROPLET, proplet_id) or PropletInfo()
-    dataset = dataset_name(request)
-    allowed = info.capabilities.readers.get(dataset, {}).keys()
-    first, *fallbacks = request.task_wasm_image.split(" ")
-    recent = (image for image in fallbacks if image.rpartition("/")[2].startswith(GUEST_OF_0_5))
-    is_current = not allowed.isdisjoint({ANY_READER, *map(image_reader_id, (first, *recent))})
-    return not is_current and not allowed.isdisjoint(map(image_reader_id, fallbacks))
 
 
 def _unavailable_reason(info: PropletInfo | None, power: PowerState) -> str | None:

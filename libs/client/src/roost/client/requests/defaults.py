@@ -11,22 +11,18 @@ from typing import Any, Final, NamedTuple, TypeVar
 from roost.client.errors import UsageError
 from roost.client.formatting.reporter import NoticeReporter
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
+from roost.client.requests.built_in_guests import add_previous_guest, is_training_guest
 from roost.client.requests.differential_privacy import (
     check_dp_hyperparams,
     count_rows,
     plan_row_count,
 )
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
-from roost.client.requests.guest_compatibility import add_fallback_guest_images, is_training_guest
 from roost.client.requests.model_defaults import apply_model_defaults
 from roost.client.requests.model_fit import find_base_version, find_fit_problems
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners
-from roost.client.requests.privacy_notices import (
-    model_schema,
-    report_disclosures,
-    report_lost_guarantee,
-)
+from roost.client.requests.privacy_notices import report_disclosures, report_lost_guarantee
 from roost.client.requests.readiness_rule import restore_device_selector
 from roost.client.requests.recipe import apply_recipe
 from roost.client.requests.secure_aggregation import apply_secure_aggregation_policies
@@ -47,7 +43,6 @@ from roost.client_wasm import guest_digest
 from roost.modeling.graph_models import check_graph_allows_dp
 from roost.protocol.round import feature_compatibility
 from roost.protocol.round.feature_compatibility import Feature, Features
-from roost.protocol.round.forecast_baseline import is_forecast
 from roost.protocol.round.formats.non_trainable import declared_frozen
 from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import (
@@ -68,7 +63,6 @@ from roost.protocol.round.protection import describe_skipped_proposal
 from roost.protocol.round.topics import MODEL, quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
-from roost.tables.series_rows import is_series_label
 from roost.wire.message import Message
 from roost.wire.refusal import TOO_LARGE, RejectedError
 
@@ -151,14 +145,7 @@ def complete_request(
     if base is not None or model_is_checked:
         filled = apply_recipe(wire, filled, base, extra, tell if model_is_checked else None)
     if not given.task_wasm_image:
-        cards = list_retained(wire, PRESENCE, Presence)
-        filled = add_fallback_guest_images(
-            filled,
-            cards,
-            tell,
-            model_feature=model_type.guest_feature,
-            is_series=base is not None and _is_for_series(wire, base, is_table=model_is_checked),
-        )
+        filled = add_previous_guest(filled, list_retained(wire, PRESENCE, Presence))
     is_private = Feature.DP in feature_compatibility.request_features(filled.fields)
     if problem := find_base_conflict(base, filled.fields):
         raise UsageError(problem)
@@ -214,21 +201,18 @@ def _with_sum_encoding(
         return bool(declared_frozen(check_guest_can_train(wire, base.topic) or {}))
 
     presences = list_retained(wire, PRESENCE, Presence)
-    has_fallbacks = not given.task_wasm_image
     chosen = choose_sum_encoding(
         filled,
         presences,
         mount,
         has_frozen_backbone,
-        has_fallbacks=has_fallbacks,
+        is_default_image=not given.task_wasm_image,
         parameters=(base.parameters if base else 0) or 0,
     )
     is_undecided = not (chosen.sum_encoding or chosen.measure_on)
-    # Stored: 0.2.0
-    # An owner's terms may allow only a guest of that release.
     if tell and chosen.update_type == UpdateType.SUM and is_undecided and has_frozen_backbone():
         NoticeReporter.of(tell).warn(
-            "a participant may run a program from before Roost 0.3.0, so all will also "
+            "a participant may run a program without the wide encoding, so all will also "
             "upload the frozen parameters, at 16 bytes each. If none does, add --sum-encoding wide"
         )
     return chosen
@@ -499,10 +483,3 @@ def _to_builtin(value: object) -> object:
     if hasattr(value, "tolist"):
         return value.tolist()
     raise UsageError(f"a request cannot contain {value!r}: use numbers, strings, lists and dicts")
-
-
-def _is_for_series(wire: BrokerConnection, base: ModelVersion, *, is_table: bool) -> bool:
-    """Return whether a version is for a collected series. An untrained one's schema is read."""
-    if is_table and not base.metrics and (schema := model_schema(wire, base.topic)):
-        return is_series_label(schema.output.name)
-    return is_forecast(base.metrics)

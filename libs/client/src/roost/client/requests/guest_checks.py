@@ -6,7 +6,7 @@ from typing import Final
 from roost.client.errors import UsageError
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.guest_compatibility import is_training_guest
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.privacy_notices import model_schema
 from roost.client.requests.validation import TrainingRequest

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection
-from roost.client.requests.guest_compatibility import is_training_guest
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.queries import model_index
 from roost.modeling.default_hyperparams import with_model_defaults

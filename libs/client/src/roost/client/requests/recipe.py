@@ -5,11 +5,7 @@ from typing import Any, Final
 
 from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
-from roost.client.requests.guest_compatibility import (
-    GuestFeature,
-    find_earlier_guests,
-    is_training_guest,
-)
+from roost.client.requests.built_in_guests import is_training_guest
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.state.service_faults import Notify
 from roost.modeling.default_hyperparams import HYPERPARAMS_KEY, RECIPE_KEY
@@ -109,18 +105,14 @@ def apply_recipe(
 
 
 def _supported_parts(wire: BrokerConnection, request: PartialRequest) -> set[RecipePart]:
-    """Return the parts that the guests of all of a request's devices support."""
+    """Return the parts that all of a request's devices support."""
     if SITE_IMAGE in request.task_wasm_image.split():
         return set()  # A child site passes no steps on, and its devices' guests are unknown.
     names = {*request.participants, *(request.reserve or ())}
     devices = [card for card in list_retained(wire, PRESENCE, Presence) if card.proplet_id in names]
-    parts = set(RecipePart)
-    for guest in find_earlier_guests(request, devices):
-        if "max_grad_norm" not in guest.hyperparams:
-            parts.discard(RecipePart.CLIPPING)
-        if GuestFeature.STEPS not in guest.features:
-            parts -= {RecipePart.EQUAL_STEPS, RecipePart.SCAFFOLD}
-    return parts
+    # A phone retains no state between rounds, which the recipe's SCAFFOLD needs.
+    has_phone = any(card.labels.get("kind") == "phone" for card in devices)
+    return set() if has_phone else set(RecipePart)
 
 
 def _report_own_settings(

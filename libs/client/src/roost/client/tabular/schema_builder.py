@@ -10,9 +10,9 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.ids import SITE_PROGRAM
 from roost.client.mqtt.connection import image_reference, list_retained
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.requests.built_in_guests import needs_secure_sum
 from roost.client.requests.defaults import default_image
 from roost.client.requests.draft import QueryContext
-from roost.client.requests.guest_compatibility import needs_secure_sum
 from roost.client.requests.privacy_notices import setup_notice
 from roost.client.state.queries import online_proplets
 from roost.client.tabular.device_queries import (

@@ -10,6 +10,7 @@ from roost.client.formatting.reporter import NoticeReporter
 from roost.client.models import check_model_name, find_newest_trusted_version, find_version
 from roost.client.mqtt.connection import list_retained
 from roost.client.privacy_protection import PrivacyProtection
+from roost.client.requests.built_in_guests import is_training_guest, needs_secure_sum
 from roost.client.requests.defaults import (
     CompletedRequest,
     apply_time_budget,
@@ -22,7 +23,6 @@ from roost.client.requests.defaults import (
 )
 from roost.client.requests.draft import Draft, QueryContext
 from roost.client.requests.guest_checks import check_guest_request, request_objective_metric
-from roost.client.requests.guest_compatibility import is_training_guest, needs_secure_sum
 from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.partial_request import PartialRequest
 from roost.client.requests.partners import check_training_partners

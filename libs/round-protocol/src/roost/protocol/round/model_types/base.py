@@ -78,7 +78,6 @@ class ModelType:
         is_fitted: Whether a round is a fit, which the coordinator computes from secure sums without
             the base version's parameters. A request must name such a type in `architecture`.
         required_runtime: What a device must announce among its runtimes to train it, or None.
-        guest_feature: What a training guest of an earlier release must support to run it, or None.
         supports_class_weight: Whether the training guest can weight its classes.
         describes_participants: Whether a version describes only the devices that trained it, so
             that a version without one of those devices must not replace it (EXP-076).
@@ -95,7 +94,6 @@ class ModelType:
     extension: ExtensionRules | None = None
     is_fitted = False
     required_runtime: str | None = None
-    guest_feature: str | None = None
     supports_class_weight = True
     describes_participants = False
 

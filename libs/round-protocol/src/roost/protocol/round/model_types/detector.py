@@ -36,7 +36,6 @@ class Detector(ModelType):
     notes = MappingProxyType(
         {Feature.BUDGET: "The request is rejected, since a budget needs noise."}
     )
-    guest_feature = "collected time series"
     extension = ExtensionRules(surveyed_origins=frozenset({"plain"}), holds_moments=True)
     describes_participants = True
 

@@ -15,7 +15,6 @@ class Graph(ModelType):
     origin = "`roost model init --torch` or `--pretrained`"
     takes_samples = True
     notes = MappingProxyType({Feature.DP: "The network must not have batch normalization."})
-    guest_feature = "models converted from PyTorch"
     supports_class_weight = False
 
 

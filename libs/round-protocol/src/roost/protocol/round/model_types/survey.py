@@ -37,12 +37,7 @@ def may_survey(fields: Fields, *, model_allows: bool = True, has_owner_terms: bo
 
 def select_surveying_images(images: str) -> list[str]:
     """Return the guests among a request's images that can answer a survey (TABLE-080)."""
-    return [
-        image
-        for image in images.split(" ")
-        if not image.startswith(PROGRAM_SCHEME)
-        if not image.rpartition("/")[2].startswith(GUESTS_WITHOUT_SURVEY)
-    ]
+    return [image for image in images.split(" ") if not image.startswith(PROGRAM_SCHEME)]
 
 
 def describe_unreported_categories(model: str) -> str:

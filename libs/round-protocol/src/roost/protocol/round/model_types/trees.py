@@ -88,7 +88,6 @@ class Trees(ModelType):
     )
     is_fitted = True
     required_runtime = INT32_SUMS
-    guest_feature = "boosted trees"
 
     def find_experiment_error(self, request: ExperimentStart) -> str | None:
         """Return why a request lacks the fields of a fit, or has them without being one."""

@@ -24,12 +24,6 @@ from roost.protocol.round.privacy import dp_sgd_of
 from roost.protocol.round.topics import model_name, unquantized_topic
 from roost.wire.notes import INFO
 
-# Stored: 0.4.0
-_OLD_GUEST: Final = (
-    "the devices are not asked for new classes, because this experiment runs the training guest of "
-    "a release before 0.5.0; to have new classes added, stop it and start a new experiment"
-)
-
 
 class Step(StrEnum):
     """A step that prepares training. A start runs its steps in the order listed."""
@@ -208,17 +202,15 @@ def _plan_extension(request: PlanRequest, table: TableTraits) -> Iterator[Step |
     if not (table.classes or table.extensible_inputs or (request.rescales and request.may_survey)):
         return
     # A client uses its own guest, but the coordinator has only the request's images.
-    has_current_guest = request.occasion is Occasion.START or select_surveying_images(request.image)
+    has_guest = request.occasion is Occasion.START or select_surveying_images(request.image)
     if not request.may_survey:
-        if request.has_dictionary and has_current_guest:
+        if request.has_dictionary and has_guest:
             yield Step.APPLY_DICTIONARY
         elif table.extensible_inputs:
             text = describe_unreported_categories(request.model)
             yield Notice.of(NoticeCode.EXTENSION, text, level=INFO)
-    elif has_current_guest:
+    elif has_guest:
         yield Step.SURVEY_TABLES
-    elif not find_program(request.image):
-        yield Notice.of(NoticeCode.EXTENSION, _OLD_GUEST, level=INFO)
 
 
 def _outgrows_row_count(earlier: ExperimentStart, resumed: Fields) -> bool:
