@@ -13,6 +13,10 @@ from pathlib import Path
 
 __all__ = [
     "ANALYSES",
+    "AUC",
+    "STATISTICS",
+    "TRAINING",
+    "TREES",
     "GuestDamagedError",
     "guest_digest",
     "guest_path",
@@ -24,6 +28,12 @@ __all__ = [
 
 ANALYSES = ("describe", "quantiles", "histogram", "crosstab", "corr", "glm", "km", "cox", "roc")
 """The analyses that a device owner can allow the statistics guest to run."""
+
+# The purposes in purposes.toml, for which a dataset's owner admits the guests.
+TRAINING = "training"
+STATISTICS = "statistics"
+TREES = "trees"
+AUC = "auc"
 
 
 class GuestDamagedError(Exception):

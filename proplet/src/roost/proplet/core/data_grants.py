@@ -8,15 +8,22 @@ import math
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from typing import Any, Final
 
 from roost.chassis.toml import InvalidTomlError, Path, find_line, read_toml
-from roost.protocol.task.owner_policy import MAX_PARTNERS, PARTNER_PATTERN
+from roost.protocol.task.owner_policy import (
+    ANY_PROGRAM,
+    MAX_PARTNERS,
+    MIN_COUNT_SETTING,
+    PARTNER_PATTERN,
+)
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.secure_sum.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
 from roost.wire.ids import ID_PATTERN
 from roost.wire.json import dump_compact
 from roost.wire.message import MAX_SAFE_INT
+from roost.wire.purposes import PurposeLevel
 from roost.wire.spelling import spelling_hint
 from roost.wire.topic import find_filter_error
 
@@ -53,9 +60,24 @@ class PrivacyBudgetLimit:
     delta: float
 
 
+class GrantOrigin(StrEnum):
+    """The reason that a grant is in force."""
+
+    OWNER = "owner"
+    """It is one of the dataset's own terms."""
+    DEFAULT = "default"
+    """It is one of the default terms."""
+    APPROVAL = "approval"
+    """The owner approved it beside the default terms."""
+    TRUST = "trust"
+    """The owner trusts the site."""
+
+
 @dataclass(frozen=True, slots=True)
 class DataAccessGrant:
     """An ``[[allow]]`` entry: the programs that may read a mount, and where they may publish.
+
+    The attributes after ``requesters`` are not in the file; ``effective_terms`` derives them.
 
     Attributes:
         mount: The mount's name.
@@ -69,6 +91,10 @@ class DataAccessGrant:
         partners: The devices that must be in each secure sum, as ``NAME:FINGERPRINT``.
         settings_json: The settings for the programs to enforce, as a JSON object, or None.
         requesters: The users whose tasks the programs may run, or None for anyone's.
+        origin: The reason that the grant is in force.
+        purposes: The purposes for which it admits an installed guest. Empty if it pins its images.
+        peers: The images that are guests of the previous release, which know no purposes.
+        min_count: The lowest pooled threshold of a purpose's secure sums, or None for any.
     """
 
     mount: str
@@ -81,11 +107,23 @@ class DataAccessGrant:
     partners: tuple[str, ...] = ()
     settings_json: str | None = None
     requesters: tuple[str, ...] | None = None
+    origin: GrantOrigin = GrantOrigin.OWNER
+    purposes: tuple[PurposeLevel, ...] = ()
+    peers: frozenset[str] = frozenset()
+    min_count: int | None = None
 
     @property
     def settings(self) -> dict[str, Any] | None:
         """The settings for the programs to enforce, or None if the entry has none."""
         return None if self.settings_json is None else dict(json.loads(self.settings_json))
+
+    @property
+    def program_settings_json(self) -> str | None:
+        """The settings that the programs receive, which exclude what the proplet enforces."""
+        if self.min_count is None:
+            return self.settings_json
+        settings = self.settings or {}
+        return dump_compact({key: settings[key] for key in settings if key != MIN_COUNT_SETTING})
 
     @property
     def is_announced(self) -> bool:
@@ -97,9 +135,29 @@ class DataAccessGrant:
         """Return this grant restricted for a budget: no wildcard image and no reports."""
         return replace(self, images=self.images - {ANY}, reports=False, budget=budget)
 
-    def admits(self, image: str) -> bool:
-        """Return whether a guest SHA-256 or ``program:NAME`` may read the mount."""
+    def admits(self, image: str, *, is_program: bool = False) -> bool:
+        """Return whether a guest, a program or a project may read the mount.
+
+        Args:
+            image: The SHA-256 of a guest or a project, or ``program:NAME``.
+            is_program: Whether the digest is that of a project that the owner approved.
+        """
+        if ANY_PROGRAM in self.images:
+            return is_program or image.startswith(PROGRAM_SCHEME)
         return ANY in self.images or image in self.images
+
+    def serves(self, purpose: str | None) -> bool:
+        """Return whether the grant allows a purpose, at any level."""
+        return any(name == purpose for name, _ in self.purposes)
+
+
+def highest_levels(grants: Iterable[DataAccessGrant]) -> dict[str, int]:
+    """Return the highest level at which any of the grants allows each purpose."""
+    levels = dict[str, int]()
+    for grant in grants:
+        for name, level in grant.purposes:
+            levels[name] = max(level, levels.get(name, 0))
+    return levels
 
 
 def min_sum_size_by_program(grants: Iterable[DataAccessGrant], mount: str) -> dict[str, int]:

@@ -1,11 +1,14 @@
 """The parts of a device owner's policy that programs and clients see (GUEST-051 ff., SUM-070)."""
 
+import re
+from collections.abc import Mapping
 from typing import Annotated, Final
 
 from pydantic import Field, StringConstraints
 from roost.protocol.task.field_types import ShortText
 from roost.wire.ids import ID_PATTERN, Id
-from roost.wire.message import AnyJson, MessagePart
+from roost.wire.message import AnyJson, Count, MessagePart
+from roost.wire.purposes import PURPOSE_PATTERN
 
 POLICY_VARIABLE: Final = "ROOST_POLICY"
 """Environment variable with the owner's settings for a program: a JSON list of objects."""
@@ -13,6 +16,16 @@ GUARDED_VARIABLE: Final = "ROOST_GUARDED"
 """Environment variable with the number of the task's guarded datasets, unless it has none."""
 REPORTS_VARIABLE: Final = "ROOST_REPORTS"
 """Environment variable that is "0" if the owner allows only results to leave the device."""
+PURPOSES_VARIABLE: Final = "ROOST_PURPOSES"
+"""Environment variable with the purposes that admitted a guest, as `NAME:LEVEL,…` (GUEST-074)."""
+PURPOSE_VARIABLE: Final = "ROOST_PURPOSE"
+"""Environment variable with which a request limits its guest to one purpose (GUEST-075)."""
+MIN_COUNT_SETTING: Final = "min_count"
+"""The setting with the lowest pooled threshold of a secure sum, which the proplet enforces."""
+PRIVATE_CAUSE_FILE: Final = "private-cause"
+"""The output in which a failing program gives its whole cause, for the owner alone (GUEST-078)."""
+ANY_PROGRAM: Final = "program:*"
+"""The reader that stands for every program and project that the owner has allowed."""
 PROVENANCE: Final = "provenance"
 """The progress field in which a program describes its own code (CODE-003)."""
 ID_VARIABLE: Final = "PROPLET_ID"
@@ -22,6 +35,7 @@ REFUSED_EXIT_CODE: Final = 77
 FINGERPRINT_DIGITS: Final = 32
 PARTNER_PATTERN: Final = rf"{ID_PATTERN}:[0-9a-f]{{{FINGERPRINT_DIGITS}}}"
 MAX_PARTNERS: Final = 100
+_NEEDS: Final = re.compile(rf"\[needs ({PURPOSE_PATTERN})\]$")
 
 Partner = Annotated[str, StringConstraints(pattern=rf"^{PARTNER_PATTERN}$")]
 """A device's id and the fingerprint of its signing key, as ``NAME:FINGERPRINT``."""
@@ -30,6 +44,17 @@ Partner = Annotated[str, StringConstraints(pattern=rf"^{PARTNER_PATTERN}$")]
 def partner_name(partner: str) -> str:
     """Return the device id in a ``NAME:FINGERPRINT``."""
     return partner.partition(":")[0]
+
+
+def format_purposes(levels: Mapping[str, int]) -> str:
+    """Return the value of `PURPOSES_VARIABLE`."""
+    return ",".join(f"{name}:{level}" for name, level in levels.items())
+
+
+def find_needed_purpose(refusal: str) -> str | None:
+    """Return the purpose that a guest's refusal names as `[needs NAME]`, or None (GUEST-074)."""
+    match = _NEEDS.search(refusal.rstrip())
+    return None if match is None else match[1]
 
 
 class MountPolicy(MessagePart):
@@ -50,3 +75,18 @@ class MountPolicy(MessagePart):
     numbers: int | None = Field(
         default=None, ge=1, description="the required number of values in each of their secure sums"
     )
+    purposes: dict[Id, Count] | None = Field(
+        default=None,
+        max_length=32,
+        description="the purposes that it allows, with their levels; absent before 0.7.0",
+    )
+    sum_of: Count | None = Field(
+        default=None,
+        description="with `purposes`: the minimum number of devices in their secure sums",
+    )
+
+    @property
+    def has_terms(self) -> bool:
+        """Whether the entry has settings, partners, requesters or a required number of values."""
+        values = (self.settings, self.requesters, self.numbers)
+        return bool(self.partners) or any(value is not None for value in values)

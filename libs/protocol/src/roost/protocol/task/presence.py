@@ -9,7 +9,7 @@ from pydantic import Field, StringConstraints
 from roost.protocol.task.consent import MAX_CONSENTS, ConsentStatus
 from roost.protocol.task.field_types import Attempt, ShortText
 from roost.protocol.task.input_faults import MAX_INPUT_FAULTS, InputFault
-from roost.protocol.task.owner_policy import MountPolicy
+from roost.protocol.task.owner_policy import ANY_PROGRAM, MountPolicy
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.projects import ProjectStatus, project_digest
 from roost.protocol.task.protocol_versions import TRANSFER
@@ -196,12 +196,33 @@ class Presence(Message):
         default=None,
         description="for each guarded dataset, the images that its owner allows (`sha256:HEX`, "
         "`program:NAME` or `*`), each with the minimum number of devices in its secure sums, or 0 "
-        "if it needs none. A guarded dataset without an entry has an unknown policy",
+        "if it needs none. `default_policies` adds to these. Any other guarded dataset without an "
+        "entry has an unknown policy",
     )
     policies: dict[Id, tuple[MountPolicy, ...]] | None = Field(
         default=None,
         description="for each dataset, the owner's entries with settings, partners, numbers or "
         "requesters. A dataset that would take the total above 16 kB has an empty list",
+    )
+    purposes: dict[Id, dict[Id, Count]] | None = Field(
+        default=None,
+        max_length=1024,
+        description="for each guarded dataset, the purposes that its owner's entries allow, with "
+        "their levels. `default_policies` adds to these. Absent before 0.7.0",
+    )
+    default_terms: tuple[Id, ...] | None = Field(
+        default=None, max_length=1024, description="the guarded datasets with the default terms"
+    )
+    default_policies: tuple[MountPolicy, ...] | None = Field(
+        default=None,
+        max_length=32,
+        description="the default terms, listed once for all their datasets. An entry does not "
+        "apply to a dataset that has its purpose in `purposes`",
+    )
+    trusts_site: bool | None = Field(
+        default=None,
+        description="true if its owner trusts the site, so that datasets without own terms are "
+        "not guarded, and the owner is not asked for consent",
     )
     mount_tags: dict[Id, ShortText] | None = Field(
         default=None,
@@ -283,6 +304,48 @@ class Presence(Message):
         """Return whether the proplet has all the given mounts. Those ending in `?` are optional."""
         return all(name.endswith("?") or name in self.mounts for name in wanted)
 
+    def has_default_terms(self, mount: str) -> bool:
+        """Return whether a mount has the default terms, with or without approvals beside them."""
+        return mount in (self.default_terms or ())
+
+    def has_own_terms(self, mount: str) -> bool:
+        """Return whether the owner has replaced a mount's default terms."""
+        return mount in self.guarded and not self.has_default_terms(mount)
+
+    def _defaults_of(self, mount: str) -> tuple[MountPolicy, ...]:
+        replaced = (self.purposes or {}).get(mount, {}).keys()
+        defaults = (self.default_policies or ()) if self.has_default_terms(mount) else ()
+        return tuple(policy for policy in defaults if replaced.isdisjoint(policy.purposes or ()))
+
+    def readers_of(self, mount: str) -> dict[str, int] | None:
+        """Return a mount's `readers` with those of the default terms; None if they are unknown."""
+        listed = (self.readers or {}).get(mount)
+        if not self.has_default_terms(mount):
+            return listed
+        readers = dict(listed or {})
+        for policy in self._defaults_of(mount):
+            for image in policy.images:
+                readers[image] = max(readers.get(image, 0), policy.sum_of or 0)
+        return readers
+
+    def purposes_of(self, mount: str) -> dict[str, int]:
+        """Return the level of each purpose that a guarded mount's terms are known to include."""
+        defaults = (policy.purposes or {} for policy in self._defaults_of(mount))
+        levels = {name: level for purposes in defaults for name, level in purposes.items()}
+        return levels | (self.purposes or {}).get(mount, {})
+
+    def allows_purpose(self, mount: str, name: str) -> bool | None:
+        """Return whether a mount's terms include a purpose.
+
+        Returns:
+            None if that is unknown, because the proplet is of a release without purposes, or
+            because its owner's entries admit any guest, whose settings then decide.
+        """
+        if mount not in self.guarded or name in self.purposes_of(mount):
+            return True
+        is_unknown = self.purposes is None and not self.has_default_terms(mount)
+        return None if is_unknown or ANY_READER in (self.readers_of(mount) or ()) else False
+
     def may_read(self, mount: str, image: str) -> bool | None:
         """Return whether the owner's policy lets an image read a mount.
 
@@ -296,10 +359,12 @@ class Presence(Message):
         """
         if mount not in self.guarded:
             return True
-        allowed, reader = (self.readers or {}).get(mount), image_reader_id(image)
+        allowed, reader = self.readers_of(mount), image_reader_id(image)
         if allowed is None:
             return None
         if ANY_READER in allowed or reader in allowed:
+            return True
+        if ANY_PROGRAM in allowed and image.startswith(PROGRAM_SCHEME):
             return True
         is_unknown = reader is None and any(name.startswith(_DIGEST) for name in allowed)
         return None if is_unknown else False
@@ -309,24 +374,37 @@ class Presence(Message):
         listed = images.split(" ")
         return next((i for i in listed if self.may_read(mount, i) is not False), listed[0])
 
-    def min_sum_size(self, mount: str, image: str) -> int:
+    def _approvals_for(self, mount: str, purpose: str | None) -> tuple[MountPolicy, ...]:
+        """Return the approvals that alone bind a request for a purpose, if any (GUEST-075)."""
+        policies = (self.policies or {}).get(mount, ()) if self.has_default_terms(mount) else ()
+        return tuple(policy for policy in policies if purpose in (policy.purposes or ()))
+
+    def min_sum_size(self, mount: str, image: str, purpose: str | None = None) -> int:
         """Return the minimum devices in a secure sum for an image to output data from a mount.
 
-        0 means that no secure sum is required.
+        0 means that no secure sum is required. `purpose` is the request's `ROOST_PURPOSE`, if any.
         """
-        allowed = (self.readers or {}).get(mount, {})
+        if approvals := self._approvals_for(mount, purpose):
+            return max(policy.sum_of or 0 for policy in approvals)
+        allowed = self.readers_of(mount) or {}
         return allowed.get(image_reader_id(image) or "", self.sums_of.get(mount, 0))
 
-    def policies_for(self, mount: str, image: str) -> tuple[MountPolicy, ...]:
+    def policies_for(
+        self, mount: str, image: str, purpose: str | None = None
+    ) -> tuple[MountPolicy, ...]:
         """Return the owner's settings and partners that are known to apply to an image on a mount.
 
         Args:
             mount: The name of the mount.
             image: A reference such as ``blob:…/DIGEST`` or ``program:NAME``, or ``sha256:DIGEST``.
+            purpose: The request's `ROOST_PURPOSE`, or None if it sets none.
         """
         names = {ANY_READER, image_reader_id(image) or image}
-        policies = (self.policies or {}).get(mount, ())
-        return tuple(policy for policy in policies if names.intersection(policy.images))
+        policies = self._approvals_for(mount, purpose) or (
+            *self._defaults_of(mount),
+            *(self.policies or {}).get(mount, ()),
+        )
+        return tuple(p for p in policies if p.has_terms and names.intersection(p.images))
 
     @property
     def supports_on_demand(self) -> bool:
